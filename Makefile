@@ -80,10 +80,13 @@ sessions: .venv/.tools  ## count the log-ins that users of a shop lose by each e
 	$(BIN)/pytest -m browser tests/sessions
 	$(BIN)/python -m tests.sessions $(SESSIONS)
 
-clients: .venv/.tools  ## measure when clients of a region that went dark are served again; CLIENTS="--only curl" plays some
+clients: .venv/.tools  ## measure when clients of a lost region are served again, with gslb and with others; CLIENTS=--help says more
 	.ci/apt ip:iproute2 nft:nftables nginx:nginx unbound:unbound curl:curl go:golang-go java:default-jdk-headless \
-		chromium:chromium
-	$(BIN)/python -m tests.clients $(CLIENTS)
+		chromium:chromium dig:bind9-dnsutils nsd:nsd knotd:knot gdnsd:gdnsd pdns_server:pdns-server \
+		/usr/share/doc/pdns-backend-bind:pdns-backend-bind /usr/share/doc/pdns-backend-geoip:pdns-backend-geoip
+	@# Debian has no CoreDNS. Without it and without micromamba, the table lacks this product.
+	-command -v coredns .cache/coredns/bin/coredns || micromamba create -qy -p .cache/coredns -c conda-forge coredns
+	PATH="$$PATH:$(CURDIR)/.cache/coredns/bin" $(BIN)/python -m tests.clients $(CLIENTS)
 
 drill-report: .venv/.runtime  ## run each drill RUNS times and print percentiles; KINDS="kill,slow" runs some
 	.ci/apt redis-server:redis-server

@@ -1,4 +1,4 @@
-"""The commands `delegation` and `import`: the records that a parent zone needs, and those of another provider."""
+"""The commands `delegation`, `audit` and `import`: what a parent zone needs, and the zones of other providers."""
 
 from __future__ import annotations
 
@@ -15,6 +15,8 @@ from urllib.parse import urlsplit
 import click
 
 from gslb import packaged_data
+from gslb.audit.queries import look_up, use_resolver
+from gslb.audit.report import audit_of, screen
 from gslb.cli.answers import FINE
 from gslb.cli.options import DIRECTORY, FILE, OWN_DIRECTORY, json_option, own_config_option
 from gslb.config.files.zone_names import by_zone, nameservers
@@ -164,6 +166,25 @@ def _show(zone: str, seen: Observed, problems: Iterable[Finding]) -> None:
     asked = f"{counts[0]} of the parent zone {seen.parent}".rstrip() + f", {counts[1]} of ours"
     outcome = "see above" if problems else click.style("all is well", fg="green")
     click.echo(f"{zone}: {outcome} (servers asked: {asked})")
+
+
+# ---------------------------------------------------------------- any name
+@click.command()
+@click.argument("name")
+@click.option("--resolver", metavar="ADDRESS[:PORT]", help="Finds the name servers [default: that of this machine].")
+@click.option("--all", "whole", is_flag=True, help="Show all risks, also if they need more than 20 lines.")
+@json_option
+def audit(name: str, resolver: str | None, whole: bool, as_json: bool) -> int:
+    """Say how long users would wait if an address of NAME died now.
+
+    NAME is any host name, as www.example.com: it needs no gslb and no configuration. Each name server of its zone gets
+    three questions, and nothing is changed. The exit code is 1 if a risk is found, else 0.
+    """
+    if resolver:
+        use_resolver(*server_address(resolver))
+    found = audit_of(asyncio.run(look_up(name)), _location)
+    click.echo(json.dumps(asdict(found), indent=2) if as_json else "\n".join(screen(found, whole=whole)))
+    return 1 if found.risks else 0
 
 
 # ---------------------------------------------------------------- a domain from another provider

@@ -20,8 +20,8 @@ from gslb.errors import ConfigError, GslbError
 
 GC_THRESHOLD = 10_000  # the default, 700, makes the start a tenth slower: it scans imported modules, which stay
 MODULES = {  # by command
-    "alerts": "alerts", "check": "node", "delegation": "delegation", "demo": "demo", "drain": "overrides",
-    "drill": "drill", "explain": "node", "force": "overrides", "geo": "geo", "history": "history",
+    "alerts": "alerts", "audit": "delegation", "check": "node", "delegation": "delegation", "demo": "demo",
+    "drain": "overrides", "drill": "drill", "explain": "node", "force": "overrides", "geo": "geo", "history": "history",
     "import": "delegation", "keys": "keys", "plan": "plan", "reload": "node", "restart": "node", "scaling": "servers",
     "servers": "servers", "status": "status", "token": "keys", "undrain": "overrides", "weight": "overrides",
 }  # fmt: skip

@@ -35,6 +35,7 @@ SERVICES_MAX = 10  # whose answers are compared
 CNAMES_MAX = 50  # CNAMEs that are looked for in the parent zone
 CLIENTS = ("141.20.0.0/24", "128.122.0.0/24", "103.21.124.0/24")  # networks in Berlin, New York and Mumbai
 NO_ROUTE = frozenset({errno.ENETUNREACH, errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT})
+QUERY_ERRORS = (dns.exception.DNSException, OSError, EOFError)
 Place = tuple[str, str, int]  # the host's name, its address and port
 
 
@@ -51,26 +52,26 @@ class Observed:
     unresolved: dict[str, str]
 
 
-class _NoRoute(Exception):
+class NoRoute(Exception):
     """This machine can't reach the address at all, so that nothing is known of the server."""
 
 
 async def observe(wanted: Delegation, parent: tuple[str, int] | None) -> Observed:
     """Asks all servers; `parent` instead of those of the parent zone that a resolver finds."""
     unresolved: dict[str, str] = {}
-    name, places = ("", [("", *parent)]) if parent else await _parent_servers(wanted.zone, unresolved)
+    name, places = ("", [("", *parent)]) if parent else await parent_servers(wanted.zone, unresolved)
     slots = asyncio.Semaphore(PARALLEL_MAX)
 
     async def ask(place: Place, *, ours: bool) -> NameServer:
         async with slots:
             try:
                 return await _ask_ours(wanted, place) if ours else await _ask_parent(wanted, place)
-            except _NoRoute:
+            except NoRoute:
                 return NameServer(place[0], place[1], None)
 
     own = [(host, one, 53) for host, addresses in wanted.nameservers.items() for one in addresses]
     outside = [host for host, addresses in wanted.nameservers.items() if not addresses]
-    own += await _addresses(outside, unresolved)
+    own += await find_addresses(outside, unresolved)
     seen = await asyncio.gather(
         *(ask(one, ours=False) for one in places[:SERVERS_MAX]), *(ask(one, ours=True) for one in own[:SERVERS_MAX])
     )
@@ -79,24 +80,24 @@ async def observe(wanted: Delegation, parent: tuple[str, int] | None) -> Observe
 
 
 # ---------------------------------------------------------------- finding the servers
-async def _parent_servers(zone: str, unresolved: dict[str, str]) -> tuple[str, list[Place]]:
+async def parent_servers(zone: str, unresolved: dict[str, str]) -> tuple[str, list[Place]]:
     """The name of the parent zone, and its servers; none if the resolver doesn't find them."""
     above = dns.name.from_text(zone).parent()
     try:
         name = await dns.asyncresolver.zone_for_name(above, lifetime=RESOLVE_S)
         found = await dns.asyncresolver.resolve(name, "NS", lifetime=RESOLVE_S)
     except (dns.exception.DNSException, OSError) as error:
-        unresolved[_text(above) or "the root zone"] = _reason(error)
+        unresolved[name_text(above) or "the root zone"] = resolver_failure(error)
         return "", []
-    hosts = [_text(one.target) for one in found]
+    hosts = [name_text(one.target) for one in found]
     failed: dict[str, str] = {}
-    places = await _addresses(hosts, failed)
+    places = await find_addresses(hosts, failed)
     if not places:
         unresolved.update(failed or dict.fromkeys(hosts, "it has no address"))
-    return _text(name), places
+    return name_text(name), places
 
 
-async def _addresses(hosts: Iterable[str], unresolved: dict[str, str]) -> list[Place]:
+async def find_addresses(hosts: Iterable[str], unresolved: dict[str, str]) -> list[Place]:
     """The addresses of these names; a name without any is left out. Notes those that can't be looked up."""
 
     async def resolve(host: str) -> list[Place]:
@@ -105,14 +106,14 @@ async def _addresses(hosts: Iterable[str], unresolved: dict[str, str]) -> list[P
         except (dns.resolver.NXDOMAIN, dns.resolver.NoAnswer):
             return []
         except (dns.exception.DNSException, OSError) as error:
-            unresolved[host] = _reason(error)
+            unresolved[host] = resolver_failure(error)
             return []
         return [(host, address, 53) for address in found.addresses()]
 
     return [place for places in await asyncio.gather(*map(resolve, hosts)) for place in places]
 
 
-def _reason(error: Exception) -> str:
+def resolver_failure(error: Exception) -> str:
     """Why the resolver of this machine has not found a name."""
     if isinstance(error, dns.exception.Timeout):
         return f"it doesn't answer within {RESOLVE_S:g} s"
@@ -125,9 +126,9 @@ def _reason(error: Exception) -> str:
 async def _ask_parent(wanted: Delegation, place: Place) -> NameServer:
     host, address, _ = place
     kinds = ("NS", "DS")
-    seen = await _answers(wanted.zone, place, kinds, tcp=False)
+    seen = await ask_zone(wanted.zone, place, kinds, tcp=False)
     if seen.truncated:
-        seen = replace(await _answers(wanted.zone, place, kinds, tcp=True), truncated=True)
+        seen = replace(await ask_zone(wanted.zone, place, kinds, tcp=True), truncated=True)
     asked = wanted.unlisted[:CNAMES_MAX] if seen.nameservers else ()
     there = await asyncio.gather(*(_has_cname(one, place) for one in asked))
     return NameServer(host, address, replace(seen, cnames=tuple(itertools.compress(asked, there))))
@@ -136,57 +137,62 @@ async def _ask_parent(wanted: Delegation, place: Place) -> NameServer:
 async def _has_cname(record: Record, place: Place) -> bool:
     with contextlib.suppress(dns.exception.DNSException, OSError):  # a lost packet: there are others
         reply = await query_server(record.owner, "CNAME", place)
-        found = _record_set(reply, dns.name.from_text(record.owner), "CNAME")
-        return found is not None and f"{_text(found[0].target)}." == record.data
+        found = record_set(reply, dns.name.from_text(record.owner), "CNAME")
+        return found is not None and f"{name_text(found[0].target)}." == record.data
     return False
 
 
 async def _ask_ours(wanted: Delegation, place: Place) -> NameServer:
     host, address, _ = place
     kinds = ("NS", "SOA", "DNSKEY")
-    udp, tcp = await asyncio.gather(*(_answers(wanted.zone, place, kinds, tcp=tcp) for tcp in (False, True)))
+    udp, tcp = await asyncio.gather(*(ask_zone(wanted.zone, place, kinds, tcp=tcp) for tcp in (False, True)))
     steered: dict[tuple[str, str], frozenset[str]] = {}
     known = not udp.error and udp.rcode == "NOERROR" and udp.authoritative
     for service in wanted.services[:SERVICES_MAX] if known else ():
         with contextlib.suppress(dns.exception.DNSException, OSError):  # a lost packet: there are others
             replies = await asyncio.gather(*(query_server(service, "A", place, client=one) for one in CLIENTS))
             for client, reply in zip(CLIENTS, replies, strict=True):
-                found = _record_set(reply, dns.name.from_text(service), "A")
+                found = record_set(reply, dns.name.from_text(service), "A")
                 steered[service, client] = frozenset(one.address for one in found or ())
     return NameServer(host, address, udp, tcp, steered)
 
 
-async def _answers(zone: str, place: Place, kinds: tuple[str, ...], *, tcp: bool) -> Answers:
-    """The answers to a question of each type, the first of which is NS. Raises _NoRoute."""
+async def ask_zone(zone: str, place: Place, kinds: tuple[str, ...], *, tcp: bool) -> Answers:
+    """The answers to a question of each type, the first of which is NS. Raises NoRoute."""
     try:
         first, *others = [await query_server(zone, kind, place, tcp=tcp) for kind in kinds]
-    except dns.exception.Timeout:
-        return Answers(error=f"no answer within {TRY_S:g} s")
-    except EOFError:
-        return Answers(error="it closes the connection")
-    except dns.exception.DNSException as error:
-        return Answers(error=f"its answer is malformed: {error}")
-    except OSError as error:
-        if error.errno in NO_ROUTE:
-            raise _NoRoute from error
-        return Answers(error=os.strerror(error.errno).lower() if error.errno else str(error))
+    except QUERY_ERRORS as error:
+        return Answers(error=query_failure(error))
     origin = dns.name.from_text(zone)
-    found = _record_set(first, origin, "NS")
-    soa = next((one for reply in others if (one := _record_set(reply, origin, "SOA"))), None)
+    found = record_set(first, origin, "NS")
+    soa = next((one for reply in others if (one := record_set(reply, origin, "SOA"))), None)
     glue: dict[str, set[str]] = {}
     for rrset in first.additional:
         if rrset.rdtype in {dns.rdatatype.A, dns.rdatatype.AAAA}:
-            glue.setdefault(_text(rrset.name), set()).update(one.address for one in rrset)
+            glue.setdefault(name_text(rrset.name), set()).update(one.address for one in rrset)
     return Answers(
         rcode=dns.rcode.to_text(first.rcode()),
         authoritative=bool(first.flags & dns.flags.AA),
         truncated=bool(first.flags & dns.flags.TC),
-        nameservers=frozenset(_text(one.target) for one in found or ()),
+        nameservers=frozenset(name_text(one.target) for one in found or ()),
         ttl_s=found.ttl if found else 0,
         glue={host: frozenset(addresses) for host, addresses in glue.items()},
         serial=soa[0].serial if soa else 0,
-        signed=any(_record_set(reply, origin, kind) for reply in others for kind in ("DS", "DNSKEY")),
+        signed=any(record_set(reply, origin, kind) for reply in others for kind in ("DS", "DNSKEY")),
     )
+
+
+def query_failure(error: Exception) -> str:
+    """Why a server has not answered, by one of QUERY_ERRORS. Raises NoRoute."""
+    if isinstance(error, dns.exception.Timeout):
+        return f"no answer within {TRY_S:g} s"
+    if isinstance(error, EOFError):
+        return "it closes the connection"
+    if not isinstance(error, OSError):
+        return f"its answer is malformed: {error}"
+    if error.errno in NO_ROUTE:
+        raise NoRoute from error
+    return os.strerror(error.errno).lower() if error.errno else str(error)
 
 
 async def query_server(
@@ -209,11 +215,12 @@ async def query_server(
     raise AssertionError
 
 
-def _record_set(reply: dns.message.Message, owner: dns.name.Name, kind: str) -> dns.rrset.RRset | None:
+def record_set(reply: dns.message.Message, owner: dns.name.Name, kind: str) -> dns.rrset.RRset | None:
     """The records of the question's name, in the answer or in a referral."""
     wanted = dns.rdatatype.from_text(kind)
     return next((one for one in (*reply.answer, *reply.authority) if (one.name, one.rdtype) == (owner, wanted)), None)
 
 
-def _text(name: dns.name.Name) -> str:
+def name_text(name: dns.name.Name) -> str:
+    """In lower case, without the last dot; bytes that can't be printed are escaped."""
     return name.to_text(omit_final_dot=True).lower()

@@ -1,57 +1,119 @@
-"""Measures how soon real clients are served again after a region went dark: `make clients`.
+"""Measures how soon real clients are served again when a region is lost, with gslb and with others: `make clients`.
 
-Each line of the table has, for each TTL: the median and the 95th percentile of the seconds from the loss to the first
-request that was served, and the share of clients for whom this took at most 30 s. The last column is the price: the
-share of requests that went to the other region while all was well.
+A cell such as `9/15 (6.2)` means: the median client was served again 9 s after the loss, the last one after 15 s, and
+6.2 requests of each client failed. docs/failover-times.md says more.
 """
 
 from __future__ import annotations
 
 import argparse
+import os
+import re
+import subprocess
 import sys
+import textwrap
 import time
+from collections.abc import Iterable, Mapping, Sequence
+from pathlib import Path
 
 from gslb.cli.options import exit_on_signals
-from tests.clients import report
-from tests.clients.measure import HONEST, KINDS, Plan, measure, missing, say
+from tests.clients import report, shapes
+from tests.clients.driver import products
+from tests.clients.internet import KINDS, SERVERS, Plan, missing, say
+from tests.clients.measure import measure
+from tests.support.network import PATH
+from tests.support.sandbox import ROOT
 
-LOSSES = {"silent": "All packets to the region are dropped", "refused": "The region refuses connections"}
+USUAL = "curl,python,go,java,chromium"
+DOCUMENT = ROOT / "docs/failover-times.md"
+
+
+def arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+
+    def choice(name: str, known: Iterable[str], default: str = "") -> None:
+        def some(text: str) -> list[str]:
+            if unknown := set(text.split(",")).difference(known):
+                raise argparse.ArgumentTypeError(f"unknown: {', '.join(sorted(unknown))}; known: {', '.join(known)}")
+            return text.split(",")
+
+        text = f"comma-separated, of: {', '.join(known)}"
+        parser.add_argument(name, type=some, default=default or ",".join(known), help=text)
+
+    choice("--only", KINDS, USUAL)
+    choice("--products", products())
+    choice("--losses", report.LOSSES)
+    parser.add_argument("--ttl", type=int, default=10, help="of all answers, in seconds (%(default)s)")
+    parser.add_argument("--clients", type=int, help="for each cell (20; with --audit 10)")
+    parser.add_argument("--limit", type=float, default=5.0, help="seconds after which a client gives up a request")
+    parser.add_argument("--patience", type=float, help="seconds after the loss for which clients are watched")
+    parser.add_argument("--save", type=Path, metavar="FILE", help="write every figure to this file, as JSON")
+    parser.add_argument("--compare", type=Path, metavar="FILE", help="say which figures differ from those saved here")
+    parser.add_argument("--docs", action="store_true", help="write the table into docs/failover-times.md")
+    parser.add_argument("--audit", action="store_true", help="instead, judge `gslb audit` by what the clients do")
+    return parser.parse_args()
+
+
+def installed(asked: Sequence[str], commands: Mapping[str, Sequence[str]]) -> list[str]:
+    """Those whose program is there."""
+    absent = [name for name in asked if missing(commands[name][:1])]
+    if absent:
+        say(f"not installed, so left out: {', '.join(absent)}")
+    return [name for name in asked if name not in absent]
+
+
+def versions(commands: Iterable[Sequence[str]]) -> str:
+    """`curl 7.88.1, go 1.19.8`"""
+    found = {}
+    for command in commands:
+        done = subprocess.run(command, capture_output=True, text=True, check=False, env=os.environ | {"PATH": PATH})
+        number = re.search(r"\d+\.\d+(\.\d+)?", done.stdout + done.stderr)
+        found[f"{Path(command[0]).name} {number[0] if number else '?'}"] = None
+    return ", ".join(found)
+
+
+def publish(table: str, facts: str, section: str, *, docs: bool) -> None:
+    """Prints it, and perhaps writes it between the marks of this section in the document."""
+    text = f"{table}\n\n" + textwrap.fill(f"Measured on {time.strftime('%Y-%m-%d')}: {facts}", 120)
+    sys.stdout.write(text + "\n")
+    if docs:
+        start, end = f"<!-- {section} -->\n", f"\n<!-- end of {section} -->"
+        before, _, rest = DOCUMENT.read_text().partition(start)
+        DOCUMENT.write_text(before + start + text + end + rest.partition(end)[2])
+
+
+def compare_products(asked: argparse.Namespace, kinds: Sequence[str]) -> int:
+    earlier = report.from_json(asked.compare.read_text()) if asked.compare else None
+    commands = {name: product.version for name, product in products().items()}
+    chosen = {name: products()[name] for name in installed(asked.products, commands)}
+    plan = Plan(kinds, asked.clients or 20, asked.limit, patience_s=asked.patience or asked.ttl + 150.0)
+    rows = [row for loss in asked.losses for row in measure(plan, chosen, loss, asked.ttl)]
+    if asked.save:
+        asked.save.write_text(report.as_json(rows))
+    programs = [*(commands[name] for name in chosen), ("nginx", "-v"), ("unbound", "-V"), *map(KINDS.get, kinds)]
+    facts = f"{plan.clients} clients for each cell, a TTL of {asked.ttl} s. {versions(programs)}."
+    publish(report.as_markdown(rows, kinds), facts, "products", docs=asked.docs)
+    if earlier:
+        sys.stdout.write(report.comparison(earlier, rows) + "\n")
+    return 0
+
+
+def judge_audit(asked: argparse.Namespace, kinds: Sequence[str]) -> int:
+    plan = Plan(kinds, asked.clients or 10, asked.limit, patience_s=asked.patience or 480.0)
+    verdicts = shapes.judge(plan)
+    facts = f"{plan.clients} clients for each cell, watched for at most {plan.patience_s:.0f} s."
+    publish(shapes.as_markdown(verdicts, kinds), facts, "audit", docs=asked.docs)
+    return 0 if all(one.agrees or one.is_open for one in verdicts) else 1
 
 
 def main() -> int:
     """Runs, prints, and returns the exit code."""
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--only", default=",".join(KINDS), help="clients, comma-separated, of: %(default)s")
-    parser.add_argument("--answers", default=",".join(report.ANSWERS), help="comma-separated, of: %(default)s")
-    parser.add_argument("--ttls", default="10,20,60", help="in seconds, comma-separated (%(default)s)")
-    parser.add_argument("--losses", default=",".join(LOSSES), help="comma-separated, of: %(default)s")
-    parser.add_argument("--clients", type=int, default=10, help="of each kind, for each answer and TTL (%(default)s)")
-    parser.add_argument("--addresses", type=int, default=1, help="of the region that is lost (%(default)s)")
-    parser.add_argument("--limit", type=float, default=5.0, help="seconds after which a client gives up a request")
-    parser.add_argument("--json", action="store_true", help="print JSON with every figure")
-    asked = parser.parse_args()
-    kinds = asked.only.split(",")
-    for name, values, known in (
-        ("--only", kinds, KINDS), ("--answers", asked.answers.split(","), report.ANSWERS),
-        ("--losses", asked.losses.split(","), LOSSES),
-    ):  # fmt: skip
-        if unknown := set(values) - known.keys():
-            parser.error(f"{name}: unknown: {', '.join(sorted(unknown))}; known: {', '.join(known)}")
-    if absent := missing({KINDS[kind] for kind in kinds}):
-        say(f"not installed, so their clients are left out: {', '.join(absent)}")
-    cases = [report.Case(answer, int(ttl_s)) for answer in asked.answers.split(",") for ttl_s in asked.ttls.split(",")]
-    plan = Plan(
-        [kind for kind in kinds if KINDS[kind] not in absent], cases, asked.clients, asked.addresses, asked.limit
-    )
-    started = time.monotonic()
-    for loss in asked.losses.split(","):
-        found = measure(plan, silent=loss == "silent")
-        found += report.together(found, HONEST, "those that honour TTLs")
-        table = report.as_json(found) if asked.json else f"{LOSSES[loss]}:\n\n{report.as_markdown(found)}\n"
-        sys.stdout.write(table + "\n")
-        sys.stdout.flush()
+    asked, started = arguments(), time.monotonic()
+    if os.geteuid() != 0 or missing(SERVERS):
+        sys.exit(f"this needs root, for network namespaces, and {', '.join(SERVERS)}: run `sudo make clients`")
+    code = (judge_audit if asked.audit else compare_products)(asked, installed(asked.only, KINDS))
     say(f"took {time.monotonic() - started:.0f} s")
-    return 0
+    return code
 
 
 if __name__ == "__main__":

@@ -1,204 +1,98 @@
-"""A region with many clients goes dark: when is each of them served again?
-
-Each client requests a name of its own, and the clients start one after another. So at the loss, the answers in the
-caches of the resolver and of the clients have any age.
-"""
+"""All products lose a region in the same way and at the same time: when is each client served again?"""
 
 from __future__ import annotations
 
-import subprocess
-import sys
 import tempfile
 import time
-from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from collections.abc import Mapping
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Self
 
-from tests.clients.report import Case, Result, Visit, results
-from tests.support.network import Network, ip
-from tests.support.reference_dns import unbound
-from tests.support.reference_proxies import executable, nginx_of
-from tests.support.sandbox import ROOT, until
+from tests.clients.driver import APPLICATION_PORT, Product, Site
+from tests.clients.internet import HERE, START_S, THERE, Internet, Plan, say
+from tests.clients.report import LOSSES, Row, cells
+from tests.support.reference_proxies import nginx_of
+from tests.support.sandbox import until
 
-PROGRAMS = ROOT / "tests/clients/programs"
-ADDRESSES = {
-    "edge": "192.0.2.53", "eu-west": "192.0.2.80", "us-east": "198.51.100.80", "resolver": "203.0.113.53",
-    "clients": "203.0.113.1",
-}  # fmt: skip
-HERE, THERE = "eu-west", "us-east"
-ZONE = "gslb.example.com"
-ALIAS_TTL_S = 300
-START_S = 40.0  # for the servers, on a busy machine
-LOOK_S = 2.0
-SERVERS = ("ip", "nft", "nginx", "unbound")
-KINDS = {  # by name, the program that it needs
-    "curl": "curl", "curl-kept": "curl", "urllib": "python3", "aiohttp": "python3", "go": "go", "java": "java",
-    "chromium": "chromium",
-}  # fmt: skip
-HONEST = ("curl", "urllib", "go")  # they keep no answer themselves, so they have it for its TTL
-_SILENCE = "add table inet dark; add chain inet dark input { type filter hook input priority 0; policy drop; }"
+OPERATOR_S = 90.0  # for what an operator did to have its effect, beside the TTL
 
 
-def say(text: str) -> None:
-    """Prints a line of progress."""
-    sys.stderr.write(f"{time.strftime('%H:%M:%S')} {text}\n")
+def measure(plan: Plan, products: Mapping[str, Product], loss: str, ttl_s: int) -> list[Row]:
+    """A row for each product. Where clients still wait after the plan's patience, an operator steps in."""
+    with tempfile.TemporaryDirectory() as name:
+        folder = Path(name)
+        sites = [Site(name, number, plan.hosts, ttl_s, folder / name) for number, name in enumerate(products, 1)]
+        hosts = {site.host(role): site.address(role) for site in sites for role in ("dns", HERE, THERE)}
+        zones = {site.zone: site.address("dns") for site in sites}
+        with Internet(folder, plan, hosts, zones) as internet, ThreadPoolExecutor(len(sites)) as threads:
+            for site in sites:
+                _start(internet, site, products[site.name])
+            for site in sites:
+                until(lambda site=site: _is_ready(internet, site), START_S, f"{site.name} answers")
+            internet.start_resolver()
+            lost_at = internet.start_clients(zones)
+            list(threads.map(lambda site: _lose(internet, site, loss), sites))
+            say(LOSSES[loss])
+            for zone in zones:
+                internet.check_served(zone, lost_at)
+            waiting = internet.watch(list(zones), lost_at + plan.patience_s)
+            ended_at = time.time()
+            done = {one.zone: _step_in(internet, one, products[one.name], loss) for one in sites if one.zone in waiting}
+            for zone in internet.watch(waiting, ended_at + ttl_s + OPERATOR_S):
+                done[zone] += "; some clients still wait"
+            return [
+                Row(loss, products[site.name].title, cells(internet.visits(site.zone), lost_at, ended_at, THERE),
+                    done.get(site.zone, "nothing"))
+                for site in sites
+            ]  # fmt: skip
 
 
-@dataclass(frozen=True, slots=True)
-class Plan:
-    """What to measure: these `kinds` of clients, with `clients` of each for each case.
-
-    `addresses`: of the region that is lost; `limit_s`: how long a client waits for a response; `spread_s`: the time
-    within which the clients start. Browsers keep an answer for 60 s, so it is the same by default.
-    """
-
-    kinds: Sequence[str]
-    cases: Sequence[Case]
-    clients: int = 10
-    addresses: int = 1
-    limit_s: float = 5.0
-    spread_s: float = 60.0
-    patience_s: float = 150.0
-
-    def names(self) -> Iterator[tuple[str, Case, float]]:
-        """Each name, its case, and when its clients start."""
-        for case in self.cases:
-            for number in range(self.clients):
-                yield f"{case.label}-{number}.{ZONE}", case, self.spread_s * number / self.clients
+def _start(internet: Internet, site: Site, product: Product) -> None:
+    network = internet.network
+    site.folder.mkdir()
+    name_server = product.configure(site)
+    for region in (HERE, THERE):
+        folder, host = site.folder / f"application-{region}", site.host(region)
+        folder.mkdir()
+        page = f"if (-f {folder}/ill) {{ return 503; }} add_header Cache-Control no-store; return 200 {region};"
+        server = f"server {{ listen 127.0.0.1:{APPLICATION_PORT}; {page} }}"
+        network.start(f"{host}-application", host, *nginx_of(folder, server))
+        network.start(f"{host}-balancer", host, *product.balancer(site, region), folder=site.folder)
+    for region in (HERE, THERE):  # a name server that sees them down at its start needs time to believe otherwise
+        until(lambda region=region: _serves(internet, site, region), START_S, f"{site.host(region)} serves")
+    network.start(site.host("dns"), site.host("dns"), *name_server, folder=site.folder)
+    if product.beside:
+        product.beside(site, network)
 
 
-class Internet:
-    """An edge, two regions and the clients: `with Internet(folder, plan) as internet: internet.lose(silent=True)`."""
-
-    def __init__(self, folder: Path, plan: Plan) -> None:
-        self.plan, self.folder = plan, folder
-        more = tuple(f"192.0.2.{80 + number}" for number in range(1, plan.addresses))
-        self.targets = {HERE: (ADDRESSES[HERE], *more), THERE: (ADDRESSES[THERE],)}
-        self.network = Network(folder, ADDRESSES, dict.fromkeys(("resolver", "clients"), ADDRESSES["resolver"]))
-
-    def __enter__(self) -> Self:
-        self.network.__enter__()
-        try:
-            self._start()
-        except BaseException:
-            sys.stderr.write(self.network.logs())
-            self.__exit__()
-            raise
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        for name in list(self.network.running):
-            self.network.stop(name)
-        until(self._is_quiet, START_S, "the browser, which writes to the folder, has ended")
-        self.network.__exit__()
-
-    def _is_quiet(self) -> bool:
-        pids = subprocess.run(
-            ["ip", "netns", "pids", self.network.namespace("clients")], capture_output=True, check=True
-        )
-        return not pids.stdout
-
-    def _start(self) -> None:
-        for address in self.targets[HERE][1:]:
-            ip("-n", self.network.namespace(HERE), "addr", "add", f"{address}/32", "dev", "eth0")
-        for region in (HERE, THERE):
-            (self.folder / region).mkdir()
-            page = f"listen 80; add_header Access-Control-Allow-Origin *; return 200 {region};"
-            command = nginx_of(self.folder / region, f"keepalive_requests 99999; server {{ {page} }}")
-            self.network.start(region, region, *command)
-        self._configure()
-        self.network.start("edge", "edge", "gslb", "edge", "--name", "edge-1")
-        resolver = unbound(self.folder / "resolver", ADDRESSES["resolver"], {ZONE: ADDRESSES["edge"]})
-        self.network.start("resolver", "resolver", *resolver)
-        first = next(name for name, _, _ in self.plan.names())
-        until(lambda: self._is_served(first), START_S, f"{first} is served")
-
-    def _is_served(self, name: str) -> bool:
-        return self.network.run("clients", "curl", "--silent", "--max-time", "1", name).stdout == HERE
-
-    def _configure(self) -> None:
-        services, aliases = [], []
-        for name, case, _ in self.plan.names():
-            steered = name.replace(case.label, f"to-{case.label}") if case.answer == "cname" else name
-            if steered != name:
-                aliases.append(f"{{name: {name}., type: CNAME, ttl: {ALIAS_TTL_S}s, data: {steered}.}}")
-            chain = f"[failover, {{limit: {{regions: {2 if case.answer == 'two' else 1}}}}}]"
-            ttl = f"{{min: {min(5, case.ttl_s)}s, max: {case.ttl_s}s}}"
-            services.append(f"  {steered}: {{regions: [{HERE}, {THERE}], ttl: {ttl}, steering: {chain}}}")
-        (self.folder / "regions").mkdir()
-        (self.folder / "regions/gslb.yaml").write_text(
-            "cluster: clients\nedge: {dns: {listen: ['0.0.0.0:53']}}\nedges: {edge-1: {}}\n"
-            f"zones:\n  {ZONE}:\n    nameservers: {{ns1: [{ADDRESSES['edge']}]}}\n    records: [{', '.join(aliases)}]\n"
-            "services:\n" + "\n".join(services) + "\n"
-        )
-        for region, targets in self.targets.items():
-            (self.folder / f"regions/{region}.yaml").write_text(
-                f"region: {region}\nlocation: {{latitude: 50, longitude: 8}}\nurl: http://{targets[0]}\n"
-                f"targets: [{', '.join(targets)}]\ncheck: {{type: http, path: /}}\n"
-            )
-
-    def start_clients(self) -> None:
-        """A program for each kind; what it prints is in its log. Other users of the resolver keep its cache fresh."""
-        lines = "".join(f"{name} {start_s:.1f}\n" for name, _, start_s in self.plan.names())
-        (self.folder / "clients").write_text(lines)
-        words = str(self.plan.limit_s), str(self.folder / "clients")
-        for kind in ("others", *self.plan.kinds):
-            match kind:
-                case "go":
-                    command = [str(self.folder / "go-client")]
-                    subprocess.run(["go", "build", "-o", *command, PROGRAMS / "client.go"], check=True)
-                case "java":
-                    command = ["java", str(PROGRAMS / "Client.java")]
-                case _:
-                    command = [sys.executable, "-m", "tests.clients.programs.python", kind]
-            self.network.start(f"{kind}-client", "clients", *command, *words, folder=ROOT)
-
-    def lose(self, *, silent: bool) -> None:
-        """All packets to the region are dropped; or its server is gone, and its host refuses connections."""
-        if silent:
-            done = self.network.run(HERE, "nft", _SILENCE)
-            assert done.returncode == 0, done.stderr
-        else:
-            self.network.stop(HERE)
-
-    def visits(self) -> list[Visit]:
-        """All requests that have ended."""
-        cases = {name: case for name, case, _ in self.plan.names()}
-        found = []
-        for kind in self.plan.kinds:
-            for line in (self.folder / f"{kind}-client.log").read_text().splitlines():
-                words = line.split()
-                if len(words) == 3 and words[0] in cases:
-                    name, region, at = words
-                    found.append(Visit(kind, cases[name], name, "" if region == "-" else region, float(at)))
-        return found
-
-    def served_since(self, since: float) -> int:
-        """How many clients had a request served after this time."""
-        return len({(one.kind, one.client) for one in self.visits() if one.region and one.at > since})
+def _serves(internet: Internet, site: Site, region: str) -> bool:
+    return internet.region_of(f"{site.address(region)}/health") == region
 
 
-def missing(programs: Iterable[str]) -> list[str]:
-    """Those that aren't installed."""
-    return [one for one in programs if executable(one) is None]
+def _is_ready(internet: Internet, site: Site) -> bool:
+    """Whether the name server answers, and with the same TTL as all others. The resolver must not learn it yet."""
+    question = f"@{site.address('dns')}", f"{site.hosts[0]}.{site.zone}"
+    words = internet.network.run("clients", "dig", "+noall", "+answer", "+time=1", "+tries=1", *question).stdout.split()
+    return words[1:5] in ([str(site.ttl_s), "IN", "A", site.address(role)] for role in (HERE, "dns"))
 
 
-def measure(plan: Plan, *, silent: bool) -> list[Result]:
-    """Starts everything, takes the region away, and waits until all clients are served, or for `patience_s`."""
-    with tempfile.TemporaryDirectory() as folder, Internet(Path(folder), plan) as internet:
-        everybody = len(plan.kinds) * sum(1 for _ in plan.names())
-        say(f"{everybody} clients start, within {plan.spread_s:.0f} s")
-        internet.start_clients()
-        time.sleep(plan.spread_s)
-        until(lambda: internet.served_since(0.0) == everybody, START_S, "all clients are served")
-        internet.lose(silent=silent)
-        lost_at = time.time()
-        say("the region is dark")
-        served = 0
-        while served < everybody and time.time() < lost_at + plan.patience_s:
-            time.sleep(LOOK_S)
-            before, served = served, internet.served_since(lost_at)
-            if served != before:
-                say(f"{served} of {everybody} clients are served again")
-        return results(internet.visits(), lost_at, THERE)
+def _lose(internet: Internet, site: Site, loss: str) -> None:
+    match loss:
+        case "killed":
+            internet.network.stop(f"{site.host(HERE)}-balancer")
+        case "dark":
+            internet.silence(site.host(HERE))
+        case "503":
+            site.write(f"application-{HERE}/ill", "")
+
+
+def _step_in(internet: Internet, site: Site, product: Product, loss: str) -> str:
+    """Does what an operator can do, and says it."""
+    done = []
+    if product.remove:
+        product.remove(site, internet.network)
+        done.append("remove the address")
+    if loss == "503":  # clients keep their connections to it, and ask DNS nothing
+        _lose(internet, site, "killed")
+        done.append("stop the balancer")
+    return ", ".join(done) or "wait"

@@ -2,25 +2,16 @@
 
 from __future__ import annotations
 
+import itertools
 import json
 import math
-from collections.abc import Collection, Iterable, Sequence
-from dataclasses import dataclass
+import statistics
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import asdict, dataclass
 
-ANSWERS = {"one": "one region", "two": "two regions", "cname": "a CNAME to one region"}
-WITHIN_S = 30.0
-
-
-@dataclass(frozen=True, slots=True)
-class Case:
-    """An answer of DNS: a key of ANSWERS, and its TTL."""
-
-    answer: str
-    ttl_s: int
-
-    @property
-    def label(self) -> str:
-        return f"{self.answer}-{self.ttl_s}"
+LOSSES = {"killed": "the balancer is killed", "dark": "the network is gone", "503": "the application answers 503"}
+TITLES = {"python": "Python", "go": "Go", "java": "Java", "chromium": "Chromium"}
+REPEATS_WITHIN = 0.2
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,91 +19,114 @@ class Visit:
     """A request, which ended at this time; `region`: the one that served it, "" if it failed."""
 
     kind: str
-    case: Case
     client: str
     region: str
     at: float
 
 
 @dataclass(frozen=True, slots=True)
-class Result:
-    """The clients of one kind and case.
+class Cell:
+    """The clients of one kind. For each: the seconds until it was served again, its failed requests, its lost log-ins.
 
-    `far`: the share of requests that the other region served before the loss. `again_s`: for each client the seconds
-    from the loss to its first request that was served, infinite if there was none; the shortest first.
+    The seconds are infinite if it was not served again without an operator.
     """
 
-    kind: str
-    case: Case
-    far: float
-    again_s: tuple[float, ...]
-
-    def percentile(self, share: float) -> float:
-        """The time after which this share of the clients was served again."""
-        return self.again_s[max(0, math.ceil(share * len(self.again_s)) - 1)]
+    again_s: Sequence[float]
+    failed: Sequence[int]
+    log_ins: Sequence[int]
 
     @property
-    def soon(self) -> float:
-        """The share of clients that were served again within 30 s."""
-        return _share(one <= WITHIN_S for one in self.again_s)
+    def figures(self) -> dict[str, float]:
+        """Those of the table; the failed requests are those of the average client."""
+        failed = statistics.mean(self.failed)
+        return {"median": statistics.median(self.again_s), "worst": max(self.again_s), "failed": failed}
+
+    def __str__(self) -> str:
+        median, worst, failed = self.figures.values()
+        return "never" if math.isinf(median) else f"{median:.0f}/{seconds(worst)} ({failed:.1f})"
 
 
-def results(visits: Sequence[Visit], lost_at: float, other: str) -> list[Result]:
-    """One for each kind and case; `other`: the region that is left."""
-    kinds, answers = list(dict.fromkeys(one.kind for one in visits)), list(ANSWERS)
-    groups: dict[tuple[str, Case], list[Visit]] = {}
-    for one in sorted(visits, key=lambda one: (kinds.index(one.kind), answers.index(one.case.answer), one.case.ttl_s)):
-        groups.setdefault((one.kind, one.case), []).append(one)
-    found = []
-    for (kind, case), group in groups.items():
-        again = dict.fromkeys((one.client for one in group), math.inf)
-        for one in group:
-            if one.region and one.at > lost_at:
-                again[one.client] = min(again[one.client], one.at - lost_at)
-        far = _share(one.region == other for one in group if one.region and one.at <= lost_at)
-        found.append(Result(kind, case, far, tuple(sorted(again.values()))))
+@dataclass(frozen=True, slots=True)
+class Row:
+    """One product at one loss; `cells`: by the kind of client; `operator`: what one had to do."""
+
+    loss: str
+    product: str
+    cells: Mapping[str, Cell]
+    operator: str
+
+
+def seconds(value: float) -> str:
+    return "never" if math.isinf(value) else f"{value:.0f}"
+
+
+def cells(visits: Iterable[Visit], lost_at: float, ended_at: float, other: str) -> dict[str, Cell]:
+    """By kind. A client is served again from the request on after which only the `other` region served it.
+
+    Each region keeps its own log-ins, so a client loses one whenever another region serves it than the time before.
+    That is counted after `ended_at`, too, when an operator has stepped in.
+    """
+    clients: dict[str, dict[str, list[Visit]]] = {}
+    for one in sorted(visits, key=lambda one: one.at):
+        clients.setdefault(one.kind, {}).setdefault(one.client, []).append(one)
+    found = {}
+    for kind, each in clients.items():
+        again_s, failed, log_ins = [], [], []
+        for _, mine in sorted(each.items()):
+            after = [one for one in mine if lost_at < one.at <= ended_at]
+            served = list(itertools.takewhile(lambda one: one.region == other, reversed(after)))
+            again_s.append(round(served[-1].at - lost_at, 2) if served else math.inf)
+            failed.append(sum(not one.region for one in after))
+            log_ins.append(sum(a != b for a, b in itertools.pairwise(one.region for one in mine if one.region)))
+        found[kind] = Cell(again_s, failed, log_ins)
     return found
 
 
-def together(found: Sequence[Result], kinds: Collection[str], name: str) -> list[Result]:
-    """The clients of these kinds as one kind with this name."""
-    merged = []
-    for case in dict.fromkeys(one.case for one in found if one.kind in kinds):
-        mine = [one for one in found if one.case == case and one.kind in kinds]
-        again_s = sorted(each for one in mine for each in one.again_s)
-        merged.append(Result(name, case, sum(one.far for one in mine) / len(mine), tuple(again_s)))
-    return merged
-
-
-def _share(values: Iterable[bool]) -> float:
-    listed = list(values)
-    return sum(listed) / len(listed) if listed else 0.0
-
-
-def as_markdown(found: Sequence[Result]) -> str:
-    """A table for a terminal and for docs/failover-times.md: a line for each kind and answer, a column for each TTL."""
-    ttls = sorted({one.case.ttl_s for one in found})
-    lines = [("client", "answer", *(f"TTL {ttl_s} s" for ttl_s in ttls), "far before")]
-    for kind, answer in dict.fromkeys((one.kind, one.case.answer) for one in found):
-        row = {one.case.ttl_s: one for one in found if (one.kind, one.case.answer) == (kind, answer)}
-        cells = [_cell(row[ttl_s]) if ttl_s in row else "" for ttl_s in ttls]
-        far = sum(one.far for one in row.values()) / len(row)
-        lines.append((kind, ANSWERS[answer], *cells, f"{far:.0%}"))
+def table(lines: Sequence[Sequence[str]]) -> str:
+    """Markdown that can be read in a terminal, too; the first line is the heading."""
     widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
     text = ["| " + " | ".join(map(str.ljust, line, widths)) + " |" for line in lines]
     return "\n".join([text[0], "|" + "|".join("-" * (width + 2) for width in widths) + "|", *text[1:]])
 
 
-def _cell(one: Result) -> str:
-    half, most = (f"{it:.0f}" if it < math.inf else "never" for it in map(one.percentile, (0.5, 0.95)))
-    return f"{half} / {most} s, {one.soon:.0%}"
+def as_markdown(rows: Sequence[Row], kinds: Sequence[str]) -> str:
+    """A line for each loss and product, a column for each kind of client."""
+    lines = [("", *(TITLES.get(kind, kind) for kind in kinds), "log-ins lost", "an operator had to")]
+    for loss, group in itertools.groupby(rows, lambda row: row.loss):
+        lines.append((f"**{LOSSES[loss]}**", *[""] * (len(kinds) + 2)))
+        for row in group:
+            log_ins = statistics.mean(one for cell in row.cells.values() for one in cell.log_ins)
+            lines.append((row.product, *(str(row.cells[kind]) for kind in kinds), f"{log_ins:.1f}", row.operator))
+    return table(lines)
 
 
-def as_json(found: Sequence[Result]) -> str:
-    """Every figure."""
-    rows = [
-        {"client": one.kind, "answer": one.case.answer, "ttl_s": one.case.ttl_s, "far": one.far,
-         "again_s": [None if math.isinf(each) else round(each, 2) for each in one.again_s]}
-        for one in found
-    ]  # fmt: skip
-    return json.dumps(rows, indent=1)
+def as_json(rows: Sequence[Row]) -> str:
+    """Every figure; null stands for never."""
+    return json.dumps([asdict(row) for row in rows]).replace("Infinity", "null")
+
+
+def from_json(text: str) -> list[Row]:
+    def cell(again_s: list[float | None], **others: list[int]) -> Cell:
+        return Cell([math.inf if one is None else one for one in again_s], **others)
+
+    return [
+        Row(**row | {"cells": {kind: cell(**one) for kind, one in row["cells"].items()}}) for row in json.loads(text)
+    ]
+
+
+def pairs(first: Sequence[Row], second: Sequence[Row]) -> Iterator[tuple[str, float, float]]:
+    """Each figure that both runs have, with its name."""
+    before = {(row.loss, row.product, kind): cell for row in first for kind, cell in row.cells.items()}
+    for row in second:
+        for kind, cell in row.cells.items():
+            if earlier := before.get((row.loss, row.product, kind)):
+                for name, value in cell.figures.items():
+                    yield f"{row.loss}, {row.product}, {kind}, {name}", earlier.figures[name], value
+
+
+def comparison(first: Sequence[Row], second: Sequence[Row]) -> str:
+    """How many figures repeat within a fifth of the larger one, and those that don't."""
+    both = list(pairs(first, second))
+    unequal = [(name, a, b) for name, a, b in both if not math.isclose(a, b, rel_tol=REPEATS_WITHIN)]
+    lines = [f"  {name}: {a:.1f}, then {b:.1f}" for name, a, b in unequal]
+    return "\n".join([f"{len(both) - len(lines)} of {len(both)} figures repeat within {REPEATS_WITHIN:.0%}", *lines])

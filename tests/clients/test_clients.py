@@ -1,42 +1,61 @@
-"""A short run of `make clients`, and its table."""
+"""A short run of `make clients`, and its tables."""
 
 import math
 from dataclasses import replace
 
 import pytest
 
-from tests.clients.measure import SERVERS, Plan, measure, missing
-from tests.clients.report import Case, Visit, as_json, as_markdown, results, together
+from tests.clients.driver import products
+from tests.clients.internet import SERVERS, Plan, missing
+from tests.clients.measure import measure
+from tests.clients.report import Cell, Row, Visit, as_json, as_markdown, cells, comparison, from_json
+from tests.clients.shapes import SHAPES, Verdict
 
-ONE, TWO = Case("one", 2), Case("two", 2)
+ROW = Row("dark", "gslb", {"go": Cell((4.0, 9.0, math.inf), (1, 2, 30), (1, 1, 1))}, "wait")
 
 
 @pytest.mark.e2e
 @pytest.mark.slow
 @pytest.mark.skipif(bool(missing(SERVERS)), reason=f"install {', '.join(missing(SERVERS))}")
 def test_clients_of_a_region_that_goes_dark_are_served_by_the_next_one():
-    plan = Plan(("urllib",), (ONE, TWO), clients=3, limit_s=2.0, spread_s=3.0, patience_s=40.0)
-    one, two = measure(plan, silent=True)
-    assert one.far == 0.0  # the price is paid only with two regions
-    assert max(*one.again_s, *two.again_s) < plan.patience_s
+    plan = Plan(("python",), clients=2, limit_s=2.0, lead_s=0.0, spread_s=3.0, patience_s=60.0)
+    [row] = measure(plan, {"gslb": products()["gslb"]}, "dark", ttl_s=2)
+    assert max(row.cells["python"].again_s) < plan.patience_s
+    assert (min(row.cells["python"].log_ins), row.operator) == (1, "nothing")
 
 
 def test_when_clients_are_served_again():
     def visits(client: str, *ended: tuple[float, str]) -> list[Visit]:
-        return [Visit("curl", ONE, client, region, 100.0 + at) for at, region in ended]
+        return [Visit("curl", client, region, 100.0 + at) for at, region in ended]
 
-    [row] = results(
-        [
-            *visits("a", (-2, "here"), (-1, "there"), (3, ""), (4, "there"), (5, "there")),
-            *visits("b", (-2, "here"), (-1, "here"), (6, ""), (31, "there")),
-            *visits("c", (-1, ""), (2, ""), (99, "")),
-        ],
-        lost_at=100.0,
-        other="there",
-    )
-    assert (row.far, row.again_s, row.soon) == (0.25, (4.0, 31.0, math.inf), 1 / 3)
-    assert (row.percentile(0.3), row.percentile(0.5), row.percentile(0.95)) == (4.0, 31.0, math.inf)
-    assert "31 / never" in as_markdown([row])
-    [both] = together([row, replace(row, kind="go", far=0.75)], ("curl", "go"), "both")
-    assert (both.kind, both.far, both.again_s[:3]) == ("both", 0.5, (4.0, 4.0, 31.0))
-    assert "null" in as_json([row])
+    seen = [
+        *visits("a", (-2, ""), (-1, "here"), (0.1, "here"), (3, ""), (4, "there"), (5, "there")),
+        *visits("b", (-1, "here"), (2, "there"), (6, ""), (7, "here"), (31, "there")),  # the first success is no end
+        *visits("c", (-1, "here"), (2, ""), (49, ""), (51, ""), (60, "there")),  # an operator has helped
+    ]
+    [cell] = cells(seen, lost_at=100.0, ended_at=150.0, other="there").values()
+    assert cell == Cell([4.0, 31.0, math.inf], failed=[1, 1, 2], log_ins=[1, 3, 1])
+    assert str(cell) == "31/never (1.3)"
+
+
+def test_the_table_and_its_figures():
+    *_, line = as_markdown([ROW], ["go"]).splitlines()
+    assert [one.strip() for one in line.split("|")[1:-1]] == ["gslb", "9/never (11.0)", "1.0", "wait"]
+    [again] = from_json(as_json([ROW]))
+    assert again.cells["go"].figures == ROW.cells["go"].figures
+
+
+def test_a_second_run_is_compared_with_the_first():
+    other = replace(ROW, cells={"go": Cell((4.0, 12.0, math.inf), (1, 2, 33), (1, 1, 1))})
+    assert comparison([ROW], [other]) == "2 of 3 figures repeat within 20%\n  dark, gslb, go, median: 9.0, then 12.0"
+
+
+@pytest.mark.parametrize(
+    ("said_s", "measured_s", "shown"),
+    [
+        (40, 30, "40/30"), (41, 30, "41/30 **no**"), (19, 30, "19/30 **no**"), (3600, math.inf, "3600/>480"),
+        (60, math.inf, "60/>480 **no**"),
+    ],
+)  # fmt: skip
+def test_the_audit_must_agree_within_a_third(said_s, measured_s, shown):
+    assert str(Verdict(SHAPES[0], "go", said_s, measured_s, watched_s=480)) == shown

@@ -18,13 +18,19 @@ func get(client *http.Client, name string) string {
 	}
 	defer reply.Body.Close()
 	body, _ := io.ReadAll(reply.Body)
+	if reply.StatusCode != http.StatusOK {
+		return ""
+	}
 	return strings.TrimSpace(string(body))
 }
 
-func play(client *http.Client, name string, start float64) {
-	time.Sleep(time.Duration(start * float64(time.Second)))
+func play(name string, start time.Time, limit time.Duration) {
+	// The default transport keeps 100 connections: each client has a copy of it.
+	client := &http.Client{Timeout: limit, Transport: http.DefaultTransport.(*http.Transport).Clone()}
+	time.Sleep(time.Until(start))
 	for {
-		region, pause := get(client, name), 3*time.Second
+		region := get(client, name)
+		pause := 3*time.Second - time.Since(start)%(3*time.Second)
 		if region == "" {
 			region, pause = "-", time.Second
 		}
@@ -35,7 +41,6 @@ func play(client *http.Client, name string, start float64) {
 
 func main() {
 	limit, _ := strconv.ParseFloat(os.Args[1], 64)
-	client := &http.Client{Timeout: time.Duration(limit * float64(time.Second))}
 	lines, err := os.Open(os.Args[2])
 	if err != nil {
 		panic(err)
@@ -46,7 +51,7 @@ func main() {
 		if _, err := fmt.Fscan(lines, &name, &start); err != nil {
 			break
 		}
-		go play(client, name, start)
+		go play(name, time.UnixMilli(int64(1000*start)), time.Duration(limit*float64(time.Second)))
 	}
 	select {}
 }

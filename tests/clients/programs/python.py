@@ -1,8 +1,8 @@
 """Clients in Python, and those that Python starts: curl and Chromium.
 
-python -m tests.clients.programs.python KIND LIMIT_S FILE, whose lines are "NAME START_S". A client starts after its
-START_S, and requests http://NAME/ again and again. For each request a line "NAME REGION UNIX_TIME" is printed, with "-"
-for the region if it has failed.
+python -m tests.clients.programs.python KIND LIMIT_S FILE, whose lines are "NAME UNIX_TIME". A client starts at this
+time, and requests http://NAME/ every 3 s, or 1 s after a failure. For each request a line "NAME REGION UNIX_TIME" is
+printed, with "-" for the region if it has failed.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
+import socket
 import subprocess
 import sys
 import time
@@ -19,30 +20,43 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import aiohttp
+import dns.message
 
 from tests.support.browser import Browser
 
-PAUSE_S, RETRY_S = 3.0, 1.0  # after a request that was served, and after one that failed
-LOOK_S = 0.1
+PAUSE_S, RETRY_S = 3.0, 1.0
+LOOK_S = 0.5
+CURL = ("curl", "--silent", "--fail", "--location")
+BROWSER_FLAGS = (
+    "--disable-web-security",  # one page plays the users of many sites, and reads their responses
+    "--disable-extensions", "--disable-component-update",  # these and the next only save CPU time
+    "--disable-features=WebUIOmniboxPopup,WebUIOmniboxAimPopup,PreloadTopChromeWebUI,SpareRendererForSitePerProcess",
+)  # fmt: skip
 Clients = dict[str, float]  # by name, when they start
 Fetch = Callable[[str], Awaitable[str]]
 _PAGE = """
 window.seen = [];
 const wait = (seconds) => new Promise((done) => setTimeout(done, 1000 * seconds));
 async function play(name, start) {
-  await wait(start);
+  await wait(start - Date.now() / 1000);
   for (;;) {
     let region = "";
     try {
       const reply = await fetch(`http://${name}/`, {signal: AbortSignal.timeout(1000 * LIMIT)});
-      region = (await reply.text()).trim();
+      const text = await reply.text();
+      region = reply.ok ? text.trim() : "";
     } catch {}
     seen.push(`${name} ${region || "-"} ${Date.now() / 1000}`);
-    await wait(region ? PAUSE : RETRY);
+    await wait(region ? PAUSE - (Date.now() / 1000 - start) % PAUSE : RETRY);
   }
 }
-for (const [name, start] of CLIENTS) play(name, start);
+for (const [name, start] of CLIENTS) void play(name, start);  // `look` would wait for the promise
 """
+
+
+def timetable() -> Clients:
+    """FILE is a pipe: to open it says that this program is ready."""
+    return {name: float(start) for name, start in map(str.split, Path(sys.argv[3]).read_text().splitlines())}
 
 
 def say(name: str, region: str) -> None:
@@ -52,32 +66,33 @@ def say(name: str, region: str) -> None:
 async def play(fetch: Fetch, clients: Clients) -> None:
     """Runs all clients, until this process is killed."""
 
-    async def client(name: str, start_s: float) -> None:
-        await asyncio.sleep(start_s)
+    async def client(name: str, start: float) -> None:
+        await asyncio.sleep(start - time.time())
         while True:
             region = await fetch(name)
             say(name, region)
-            await asyncio.sleep(PAUSE_S if region else RETRY_S)
+            await asyncio.sleep(PAUSE_S - (time.time() - start) % PAUSE_S if region else RETRY_S)
 
-    await asyncio.gather(*(client(name, start_s) for name, start_s in clients.items()))
+    await asyncio.gather(*(client(name, start) for name, start in clients.items()))
 
 
 async def others(clients: Clients, _: float) -> None:
-    """Other users of the resolver, who only ask for the names."""
-
-    async def fetch(name: str) -> str:
-        with contextlib.suppress(OSError):
-            await asyncio.get_running_loop().getaddrinfo(name, 80)
-        return ""
-
-    await play(fetch, clients)
+    """Other users of the resolver, who ask for the names at the start of each second."""
+    resolver = Path("/etc/resolv.conf").read_text().split()[1], 53
+    questions = {dns.message.make_query(name, kind).to_wire(): name for name in clients for kind in ("A", "AAAA")}
+    with socket.socket(type=socket.SOCK_DGRAM) as sock:  # nobody reads the answers
+        while True:
+            await asyncio.sleep(1 - (time.time() - 0.05) % 1)
+            for question, name in questions.items():
+                if clients[name] <= time.time():
+                    sock.sendto(question, resolver)
 
 
 async def curl(clients: Clients, limit_s: float) -> None:
     """A new process for each request."""
 
     async def fetch(name: str) -> str:
-        words = ("curl", "--silent", "--max-time", str(limit_s), f"http://{name}/")
+        words = (*CURL, "--max-time", str(limit_s), f"http://{name}/")
         process = await asyncio.create_subprocess_exec(*words, stdout=subprocess.PIPE)
         output, _ = await process.communicate()
         return output.decode()
@@ -90,15 +105,15 @@ async def curl_kept(clients: Clients, limit_s: float) -> None:
     # What --write-out prints to stdout waits in a buffer for the next answer.
     pace = ("--rate", f"{60 / PAUSE_S:.0f}/m", "--write-out", "%{stderr}\n", "--no-buffer")
 
-    async def client(name: str, start_s: float) -> None:
-        await asyncio.sleep(start_s)
-        words = ("curl", "--silent", "--max-time", str(limit_s), *pace, f"http://{name}/?[1-9999]")
+    async def client(name: str, start: float) -> None:
+        await asyncio.sleep(start - time.time())
+        words = (*CURL, "--max-time", str(limit_s), *pace, f"http://{name}/?[1-9999]")
         process = await asyncio.create_subprocess_exec(*words, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
         assert process.stdout is not None
         while line := await process.stdout.readline():
             say(name, line.decode())
 
-    await asyncio.gather(*(client(name, start_s) for name, start_s in clients.items()))
+    await asyncio.gather(*(client(name, start) for name, start in clients.items()))
 
 
 async def urllib_new(clients: Clients, limit_s: float) -> None:
@@ -115,23 +130,25 @@ async def urllib_new(clients: Clients, limit_s: float) -> None:
 
 async def aiohttp_session(clients: Clients, limit_s: float) -> None:
     """One session, which keeps its connections."""
-    async with aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(limit_s)) as session:
+    connector = aiohttp.TCPConnector(limit=0)  # its clients must not wait for each other
+    async with aiohttp.ClientSession(connector=connector, timeout=aiohttp.ClientTimeout(limit_s)) as session:
 
         async def fetch(name: str) -> str:
             with contextlib.suppress(aiohttp.ClientError, TimeoutError):
-                async with session.get(f"http://{name}/") as reply:
+                async with session.get(f"http://{name}/", raise_for_status=True) as reply:
                     return await reply.text()
             return ""
 
         await play(fetch, clients)
 
 
-async def chromium(clients: Clients, limit_s: float) -> None:
+async def chromium(limit_s: float) -> None:
     """One browser, whose page sends the requests."""
     resolver = Path("/etc/resolv.conf").read_text().split()[1]
     script = _PAGE.replace("LIMIT", str(limit_s)).replace("PAUSE", str(PAUSE_S)).replace("RETRY", str(RETRY_S))
-    async with Browser(Path(sys.argv[3]).with_name("browser"), resolver) as browser:
-        await browser.look(script.replace("CLIENTS", json.dumps(list(clients.items()))))
+    async with Browser(Path(sys.argv[3]).with_suffix(".browser"), resolver, BROWSER_FLAGS) as browser:
+        await browser.call("Log.disable")  # it would report each failed request
+        await browser.look(script.replace("CLIENTS", json.dumps(list(timetable().items()))))
         while True:
             await asyncio.sleep(LOOK_S)
             lines = await browser.look("seen.splice(0).join('\\n')")
@@ -139,12 +156,8 @@ async def chromium(clients: Clients, limit_s: float) -> None:
                 print(lines, flush=True)
 
 
-KINDS = {
-    "others": others, "curl": curl, "curl-kept": curl_kept, "urllib": urllib_new, "aiohttp": aiohttp_session,
-    "chromium": chromium,
-}  # fmt: skip
+KINDS = {"others": others, "curl": curl, "curl-kept": curl_kept, "python": urllib_new, "aiohttp": aiohttp_session}
 
 if __name__ == "__main__":
-    kind, limit, file = sys.argv[1:]
-    asked = {name: float(start_s) for name, start_s in map(str.split, Path(file).read_text().splitlines())}
-    asyncio.run(KINDS[kind](asked, float(limit)))
+    kind, limit, _ = sys.argv[1:]
+    asyncio.run(chromium(float(limit)) if kind == "chromium" else KINDS[kind](timetable(), float(limit)))
