@@ -31,26 +31,27 @@ DOCUMENT = ROOT / "docs/failover-times.md"
 def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
 
-    def choice(name: str, known: Iterable[str], default: str = "") -> None:
+    def choice(name: str, known: Iterable[str], text: str, default: str = "") -> None:
         def some(text: str) -> list[str]:
             if unknown := set(text.split(",")).difference(known):
                 raise argparse.ArgumentTypeError(f"unknown: {', '.join(sorted(unknown))}; known: {', '.join(known)}")
             return text.split(",")
 
-        text = f"comma-separated, of: {', '.join(known)}"
+        text += f", comma-separated, of: {', '.join(known)}"
         parser.add_argument(name, type=some, default=default or ",".join(known), help=text)
 
-    choice("--only", KINDS, USUAL)
-    choice("--products", products())
-    choice("--losses", report.LOSSES)
+    choice("--only", KINDS, "clients", USUAL)
+    choice("--products", products(), "products")
+    choice("--losses", report.LOSSES, "losses")
     parser.add_argument("--ttl", type=int, default=10, help="of all answers, in seconds (%(default)s)")
-    parser.add_argument("--clients", type=int, help="for each cell (20; with --audit 10)")
+    parser.add_argument("--clients", type=int, default=15, help="for each cell (%(default)s)")
     parser.add_argument("--limit", type=float, default=5.0, help="seconds after which a client gives up a request")
     parser.add_argument("--patience", type=float, help="seconds after the loss for which clients are watched")
     parser.add_argument("--save", type=Path, metavar="FILE", help="write every figure to this file, as JSON")
     parser.add_argument("--compare", type=Path, metavar="FILE", help="say which figures differ from those saved here")
     parser.add_argument("--docs", action="store_true", help="write the table into docs/failover-times.md")
     parser.add_argument("--audit", action="store_true", help="instead, judge `gslb audit` by what the clients do")
+    choice("--shapes", [str(line) for line, _ in enumerate(shapes.SHAPES, 1)], "lines of the audit's table")
     return parser.parse_args()
 
 
@@ -86,7 +87,7 @@ def compare_products(asked: argparse.Namespace, kinds: Sequence[str]) -> int:
     earlier = report.from_json(asked.compare.read_text()) if asked.compare else None
     commands = {name: product.version for name, product in products().items()}
     chosen = {name: products()[name] for name in installed(asked.products, commands)}
-    plan = Plan(kinds, asked.clients or 20, asked.limit, patience_s=asked.patience or asked.ttl + 150.0)
+    plan = Plan(kinds, asked.clients, asked.limit, patience_s=asked.patience or asked.ttl + 150.0)
     rows = [row for loss in asked.losses for row in measure(plan, chosen, loss, asked.ttl)]
     if asked.save:
         asked.save.write_text(report.as_json(rows))
@@ -99,8 +100,8 @@ def compare_products(asked: argparse.Namespace, kinds: Sequence[str]) -> int:
 
 
 def judge_audit(asked: argparse.Namespace, kinds: Sequence[str]) -> int:
-    plan = Plan(kinds, asked.clients or 10, asked.limit, patience_s=asked.patience or 480.0)
-    verdicts = shapes.judge(plan)
+    plan = Plan(kinds, asked.clients, asked.limit, patience_s=asked.patience or 480.0)
+    verdicts = shapes.judge(plan, [shapes.SHAPES[int(line) - 1] for line in asked.shapes])
     facts = f"{plan.clients} clients for each cell, watched for at most {plan.patience_s:.0f} s."
     publish(shapes.as_markdown(verdicts, kinds), facts, "audit", docs=asked.docs)
     return 0 if all(one.agrees or one.is_open for one in verdicts) else 1

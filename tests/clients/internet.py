@@ -29,6 +29,7 @@ HERE, THERE = "eu-west", "us-east"  # the region that is lost, and the other one
 RESOLVER, CLIENTS = "81.2.69.253", "81.2.69.254"
 START_S = 60.0  # for the servers, on a busy machine
 LOOK_S = 2.0
+GOLDEN_RATIO = 1.618  # its multiples are spread evenly between whole numbers
 PAUSE_S = 3.0  # between the requests of a client, as in programs/
 SERVERS = ("ip", "nft", "nginx", "nsd", "unbound", "curl", "dig")
 KINDS = {  # by name, the command that prints its version
@@ -36,12 +37,13 @@ KINDS = {  # by name, the command that prints its version
     "java": ("java", "--version"), "chromium": ("chromium", "--version"), "curl-kept": ("curl", "--version"),
     "aiohttp": (sys.executable, "--version"),
 }  # fmt: skip
-# A Chromium has 256 sockets, 6 for each name. With more names, it gives up connections that one user's would wait for.
-BROWSER_NAMES_MAX = 40
+# Names for one program. A Chromium has 256 sockets, 6 for each name: with more names, it gives up connections that one
+# user's browser would wait for. The program that starts curl would fall behind.
+NAMES_MAX = {"chromium": 40, "curl": 40}
 _SILENCE = """table inet dark {
-  chain in { type filter hook input priority 0; iifname eth0 drop; }
-  chain out { type filter hook output priority 0; oifname eth0 drop; }
-}"""
+  chain in { type filter hook input priority 0; iifname eth0 meta l4proto { tcp, udp } drop; }
+  chain out { type filter hook output priority 0; oifname eth0 meta l4proto { tcp, udp } drop; }
+}"""  # neighbour discovery goes on: else clients would learn at once what no router tells them
 
 
 def say(text: str) -> None:
@@ -78,6 +80,10 @@ class Plan:
         """When a client begins. Their requests are spread evenly over a pause, too."""
         share = number / self.clients
         return PAUSE_S * (share * self.spread_s // PAUSE_S + share) + 0.01
+
+    def asked_s(self, number: int) -> float:
+        """When somebody else first asks the resolver for a client's name: the ages of both caches are unrelated."""
+        return self.start_s(number) - self.spread_s / 2 * (number * GOLDEN_RATIO % 1)
 
     @property
     def loss_s(self) -> float:
@@ -126,21 +132,24 @@ class Internet:
         """Starts their programs, and returns when it is time for the loss: this time."""
         if "go" in self.plan.kinds:
             subprocess.run(["go", "build", "-o", self.folder / "go-client", PROGRAMS / "client.go"], check=True)
-        hosts = list(enumerate(self.plan.hosts))
-        starts = [(f"{host}.{zone}", self.plan.start_s(number)) for zone in zones for number, host in hosts]
-        say(f"{len(starts) * len(self.plan.kinds)} clients start, within {self.plan.spread_s:.0f} s")
+        names = [(f"{host}.{zone}", number) for zone in zones for number, host in enumerate(self.plan.hosts)]
         with contextlib.ExitStack() as stack:
             timetables = []
             for kind in ("others", *self.plan.kinds):  # other users of the resolver keep its cache filled
-                programs = math.ceil(len(starts) / BROWSER_NAMES_MAX) if kind == "chromium" else 1
+                start_s = self.plan.asked_s if kind == "others" else self.plan.start_s
+                starts = [(name, start_s(number)) for name, number in names]
+                programs = math.ceil(len(names) / NAMES_MAX.get(kind, len(names)))
                 for number in range(programs):
                     pipe = stack.enter_context(self._start_program(kind, f"{kind}-{number}"))
                     timetables.append((pipe, starts[number::programs]))
-            zero = math.ceil(time.time() + self.plan.lead_s)  # the resolver counts whole seconds
+            early_s = min(map(self.plan.asked_s, range(self.plan.clients)))
+            zero = math.ceil(time.time() + self.plan.lead_s - early_s)  # the resolver counts whole seconds
             for pipe, mine in timetables:
                 pipe.writelines(f"{name} {zero + start_s:.3f}\n" for name, start_s in mine)
-        time.sleep(max(0.0, zero + self.plan.loss_s - time.time()))
-        return zero + self.plan.loss_s
+        lost_at = zero + self.plan.loss_s
+        say(f"{len(names) * len(self.plan.kinds)} clients start; the loss is in {lost_at - time.time():.0f} s")
+        time.sleep(max(0.0, lost_at - time.time()))
+        return lost_at
 
     def _start_program(self, kind: str, name: str) -> TextIO:
         """Waits until it is ready, which it shows by opening the pipe for its timetable. Returns the pipe."""

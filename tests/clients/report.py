@@ -39,7 +39,7 @@ class Cell:
     def figures(self) -> dict[str, float]:
         """Those of the table; the failed requests are those of the average client."""
         failed = statistics.mean(self.failed)
-        return {"median": statistics.median(self.again_s), "worst": max(self.again_s), "failed": failed}
+        return {"median": statistics.median_low(self.again_s), "worst": max(self.again_s), "failed": failed}
 
     def __str__(self) -> str:
         median, worst, failed = self.figures.values()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import math
+import signal
 import tempfile
 import time
 from collections.abc import Iterator, Sequence
@@ -18,6 +19,7 @@ from tests.support.reference_dns import nsd
 from tests.support.reference_proxies import nginx_of
 from tests.support.sandbox import until
 
+PARENT = "example.com"  # its server has the zones of all shapes, too
 NAME_SERVER = "192.0.2.53"
 LOST_4, LOST_6 = "192.0.2.80", "2001:db8:1::80"
 SECOND, THIRD, OTHER_6 = "198.51.100.80", "203.0.113.80", "2001:db8:2::80"
@@ -37,7 +39,7 @@ class Shape:
 
     @property
     def zone(self) -> str:
-        return f"shape{SHAPES.index(self)}.example.com"
+        return f"shape{SHAPES.index(self)}.{PARENT}"
 
     def zones(self, hosts: Sequence[str], addresses: Sequence[str]) -> Iterator[tuple[str, str]]:
         """Its zone with its text; for an alias also that of the target."""
@@ -86,29 +88,25 @@ class Verdict:
         return f"{self.said_s:.0f}/{measured}" + ("" if self.agrees or self.is_open else " **no**")
 
 
-def judge(plan: Plan) -> list[Verdict]:
+def judge(plan: Plan, shapes: Sequence[Shape]) -> list[Verdict]:
     """Audits each name, lets its first address go dark, changes DNS at once, and watches the clients."""
-    names = [name for shape in SHAPES for name, _ in shape.zones((), ())]
     hosts = {"dns": NAME_SERVER, HERE: LOST_4, THERE: SECOND}
-    with (
-        tempfile.TemporaryDirectory() as folder,
-        Internet(Path(folder), plan, hosts, dict.fromkeys(names, NAME_SERVER)) as internet,
-    ):
+    with tempfile.TemporaryDirectory() as name, Internet(Path(name), plan, hosts, {PARENT: NAME_SERVER}) as internet:
         _start(internet)
-        said = {shape: _audit(internet, shape) for shape in SHAPES}
-        zones = [shape.zone for shape in SHAPES]
+        said = {shape: _audit(internet, shape) for shape in shapes}
+        zones = [shape.zone for shape in shapes]
+        _name_server(internet, changed=True)  # NSD reads the new files at the signal
         lost_at = internet.start_clients(zones)
         internet.silence(HERE)
-        internet.network.stop("dns")
-        _serve_zones(internet, changed=True)
+        internet.network.running["dns"].send_signal(signal.SIGHUP)
         say("the first address of each name is dark")
-        for shape in SHAPES:  # Java prefers IPv4, so it doesn't use an IPv6 address that dies
+        for shape in shapes:  # Java prefers IPv4, so it doesn't use an IPv6 address that dies
             internet.check_served(shape.zone, lost_at, {HERE, THERE} if shape.before == (LOST_6, SECOND) else {HERE})
         time.sleep(plan.limit_s)
         internet.watch(zones, lost_at + plan.patience_s)
         return [
             Verdict(shape, kind, said[shape][kind], max(cell.again_s), plan.patience_s)
-            for shape in SHAPES
+            for shape in shapes
             for kind, cell in cells(internet.visits(shape.zone), lost_at, math.inf, THERE).items()
             if kind in said[shape]
         ]
@@ -124,16 +122,17 @@ def _start(internet: Internet) -> None:
         (internet.folder / region).mkdir()
         page = f"listen 80; listen [::]:80; add_header Cache-Control no-store; return 200 {region};"
         network.start(region, region, *nginx_of(internet.folder / region, f"server {{ {page} }}"))
-    _serve_zones(internet, changed=False)
+    network.start("dns", "dns", *_name_server(internet, changed=False))
     internet.start_resolver()
     until(lambda: internet.region_of(f"audit.{SHAPES[0].zone}") == HERE, START_S, "the first name is served")
 
 
-def _serve_zones(internet: Internet, *, changed: bool) -> None:
+def _name_server(internet: Internet, *, changed: bool) -> Sequence[str]:
+    """Writes the zones, and returns the command."""
     hosts = ["audit", *internet.plan.hosts]
     zones = dict(zone for shape in SHAPES for zone in shape.zones(hosts, shape.after if changed else shape.before))
     more = "server:\n  rrl-ratelimit: 0"  # all queries come from one resolver, which NSD would take for an attack
-    internet.network.start("dns", "dns", *nsd(internet.folder / "dns", NAME_SERVER, zones, more))
+    return nsd(internet.folder / "dns", NAME_SERVER, zones | {PARENT: zone_file(NAME_SERVER, ())}, more)
 
 
 def _audit(internet: Internet, shape: Shape) -> dict[str, float]:
@@ -148,7 +147,8 @@ def as_markdown(verdicts: Sequence[Verdict], kinds: Sequence[str]) -> str:
     """A line for each shape, and how many agree."""
     found = {(one.shape, one.kind): str(one) for one in verdicts}
     lines = [("answer", "TTL", *(TITLES.get(kind, kind) for kind in kinds))]
-    lines += [(one.title, f"{one.ttl_s} s", *(found.get((one, kind), "") for kind in kinds)) for one in SHAPES]
+    for shape in dict.fromkeys(one.shape for one in verdicts):
+        lines.append((shape.title, f"{shape.ttl_s} s", *(found.get((shape, kind), "") for kind in kinds)))
     judged = [one for one in verdicts if not one.is_open]
     rest = f"; {len(verdicts) - len(judged)} need a longer --patience" if len(judged) < len(verdicts) else ""
     return f"{table(lines)}\n\n{sum(one.agrees for one in judged)} of {len(judged)} agree within a third{rest}."

@@ -7,8 +7,7 @@ from tests.clients.internet import HERE, THERE
 
 
 def configure(site: Site) -> Sequence[str]:
-    # The timeout is whole seconds, and less than the interval: 2 s is its shortest. Two failures then take as long as
-    # three of the others.
+    # It refuses an interval below 2 s. Two failures then take about as long as three of the others.
     site.write("config", f"""
 options => {{ listen => {site.address("dns")}, run_dir => {site.folder}/run, state_dir => {site.folder}/state }}
 service_types => {{
