@@ -12,11 +12,12 @@ from pathlib import Path
 
 from tests.sessions.cluster import SUBNETS, ShopCluster
 from tests.sessions.customers import Customer, Customers
-from tests.sessions.events import EVENTS, POOLS
+from tests.sessions.events import EVENTS, HERE, POOLS
 from tests.sessions.report import SHARED, Losses, Row
 
 DOORS = ("dns", "front")
 TRIES = 5
+SPREAD_TRIES = 12
 
 
 def say(text: str) -> None:
@@ -46,10 +47,23 @@ def _log_all_in(shop: ShopCluster, customers: Customers) -> None:
         for one in customers.all:
             one.is_new = True
         customers.click(2)
+        _spread(customers)
         early = Counter(loss for one in customers.all for loss in one.losses)
         if not early:
             return
     raise AssertionError(f"log-ins are lost though nothing happens: {early}")
+
+
+def _spread(customers: Customers) -> None:
+    """New customers come until each pool has one at the server that events take away: few may all miss it."""
+    for _ in range(SPREAD_TRIES):
+        reached = {one.kind for one in customers.all if one.state == "memory" and one.server == f"{HERE}/1"}
+        if reached == set(POOLS):
+            return
+        for one in customers.all:
+            one.is_new = one.kind not in reached
+        customers.click()
+    raise AssertionError(f"only these pools have a customer at {HERE}/1: {reached}")
 
 
 def _groups(shop: ShopCluster, number: int) -> dict[str, list[Customer]]:
