@@ -82,9 +82,12 @@ def _skip_chunks(data: bytes, at: int, steps: int) -> tuple[int, int]:
 
 
 class ChunkedBody:
-    """One chunked body. `done` is true after its last byte. `is_clean`: its server has kept to the rules so far."""
+    """One chunked body. `done` is true after its last byte. `is_clean`: its server has kept to the rules so far.
 
-    __slots__ = ("_blame", "_extended", "_left", "_part", "_payload_only", "_pending", "done", "is_clean")
+    `trailers`: the lines of the allowed trailers, once it is done.
+    """
+
+    __slots__ = ("_blame", "_extended", "_left", "_part", "_payload_only", "_pending", "done", "is_clean", "trailers")
 
     def __init__(self, blame: str, payload_only: bool = False) -> None:
         """`blame`: "client" or "server", who has sent the body; an invalid one gives status 400 or 502.
@@ -97,7 +100,7 @@ class ChunkedBody:
         self._extended = 0  # small chunks with extensions
         self._left = 0  # bytes of the current chunk's payload still to come
         self._pending = b""  # the start of a line or of the trailers, kept until it is whole
-        self.done, self.is_clean = False, True
+        self.done, self.is_clean, self.trailers = False, True, b""
 
     def feed(self, data: bytes) -> tuple[list[bytes | memoryview], int]:
         """Takes received bytes; returns the pieces to forward, and how many bytes of `data` it took.
@@ -209,10 +212,10 @@ class ChunkedBody:
                 raise self._error("a trailer field is malformed")
             trailers, self.is_clean = b"", False  # clients can do without (RFC 9110 §6.5.1)
         self.done = True
+        lines = (line for line in trailers.split(b"\r\n") if line)
+        self.trailers = b"".join(line + b"\r\n" for line in lines if not _NO_TRAILER(line.partition(b":")[0]))
         if not self._payload_only:
-            lines = (line for line in trailers.split(b"\r\n") if line)
-            kept = [line + b"\r\n" for line in lines if not _NO_TRAILER(line.partition(b":")[0])]
-            pieces.append(b"0\r\n" + b"".join(kept) + b"\r\n")
+            pieces.append(b"0\r\n" + self.trailers + b"\r\n")
         return end
 
     def _error(self, message: str) -> HttpError:

@@ -39,6 +39,16 @@ class ClientSocket(SocketReader):
         here = sockname if isinstance(sockname, tuple) else ("", 0)
         return ConnectionAddresses(client, peername[1] if has_port and isinstance(peername, tuple) else 0, *here[:2])
 
+    @property
+    def is_stream(self) -> bool:
+        """Whether it is a stream of HTTP/2."""
+        return self.transport.get_extra_info("http2") is not None
+
+    def go_away(self) -> None:
+        """Over HTTP/2, tells the client to use another connection: "Connection: close" ends only one stream."""
+        if (connection := self.transport.get_extra_info("http2")) is not None:
+            connection.go_away()
+
     def linger(self) -> None:
         """Closes the sending side after all that is written, and reads on.
 

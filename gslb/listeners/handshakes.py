@@ -13,12 +13,32 @@ from collections.abc import Callable
 from functools import partial
 
 from gslb.http.client_address import NOBODY, parse_address
+from gslb.http.request import host_name
 from gslb.listeners.client_connections import ClientConnections
+from gslb.listeners.http_server import HttpConnection
 from gslb.tls.contexts import HTTP2
 
 SHUTDOWN_S = 2.0  # the longest wait for the other side's close_notify
 
 Serve = Callable[[bytes, str], asyncio.Protocol]
+
+
+def _http2(serve: Callable[[], asyncio.Protocol], serves: Callable[[str], bool] = lambda _: True) -> asyncio.Protocol:
+    from gslb.listeners.http2.connection import Http2Connection  # noqa: PLC0415 - few listeners have HTTP/2
+
+    return Http2Connection(serve, serves)
+
+
+def with_h2c(serve: Serve) -> Serve:
+    """As `serve`, but a client may begin with HTTP/2, since it knows that we speak it (RFC 9113 §3.3)."""
+
+    def either(scheme: bytes, source: str) -> asyncio.Protocol:
+        protocol = serve(scheme, source)
+        if isinstance(protocol, HttpConnection):
+            protocol.h2c = partial(_http2, partial(serve, scheme, source))
+        return protocol
+
+    return either
 
 
 class Handshakes:
@@ -32,6 +52,7 @@ class Handshakes:
         `head_s`: the most time for a handshake.
         """
         self.serve, self.clients, self.scheme = serve, clients, scheme
+        self.serves: Callable[[ssl.SSLObject, str], bool] = lambda *_: True  # see TlsTerminator
         self._context, self._head_s = context, head_s
         self._loop = asyncio.get_running_loop()
 
@@ -74,9 +95,8 @@ class _Handshake(asyncio.Protocol):
         protocol: asyncio.Protocol
         tls = transport.get_extra_info("ssl_object")
         if tls is not None and tls.selected_alpn_protocol() == HTTP2:
-            from gslb.listeners.http2.connection import Http2Connection  # noqa: PLC0415 - few listeners have HTTP/2
-
-            protocol = Http2Connection(partial(handshakes.serve, handshakes.scheme, self._source))
+            serve = partial(handshakes.serve, handshakes.scheme, self._source)
+            protocol = _http2(serve, lambda host: handshakes.serves(tls, host_name(host)))
         else:
             protocol = handshakes.serve(handshakes.scheme, self._source)
         transport.set_protocol(protocol)

@@ -92,7 +92,7 @@ class HttpConnection(asyncio.Protocol, ABC):
 
     __slots__ = (
         "_buffer", "_first_deadline", "_scanned", "_scheme", "_source", "_target_scheme", "address", "deadline",
-        "phase", "runtime", "socket", "transport", "write_paused",
+        "h2c", "phase", "runtime", "socket", "transport", "write_paused",
     )  # fmt: skip
     write_buffer_bytes = 65_536  # beyond it the client reads slowly
 
@@ -101,6 +101,7 @@ class HttpConnection(asyncio.Protocol, ABC):
         self.runtime, self._scheme, self._source = runtime, scheme, source
         self._target_scheme = scheme  # the scheme that an absolute target must have; b"" if any may
         self.phase = IDLE
+        self.h2c: Callable[[], asyncio.Protocol] | None = None  # makes the protocol for a client that speaks HTTP/2
         self.write_paused = False
         self._buffer = b""  # an incomplete head, or what came after the current request
         self._scanned = 0  # bytes of an incomplete head that were searched for its end
@@ -112,6 +113,8 @@ class HttpConnection(asyncio.Protocol, ABC):
         self.deadline = self._first_deadline = self.runtime.head_deadline
         self.address = parse_address(self._source or peer_address(transport)) or NOBODY
         self.runtime.add(self)
+        if self.runtime.draining:
+            self.socket.go_away()
 
     @property
     def waits_since(self) -> float | None:
@@ -171,11 +174,26 @@ class HttpConnection(asyncio.Protocol, ABC):
                 self._accept(data, head)
                 return
         except HttpError as error:
-            self._refuse(error, data)
+            if self.h2c is not None and data.startswith(b"PRI * HTTP/2.0\r\n"):
+                self._switch(self.h2c(), data)
+            else:
+                self._refuse(error, data)
             return
         if scanned <= 1 < len(data):  # the head begins; one byte may be half of an empty line
             self.deadline = runtime.head_deadline
         self._buffer, self._scanned, self.phase = data, len(data), PARTIAL
+
+    def _switch(self, protocol: asyncio.Protocol, data: bytes) -> None:
+        """Another protocol takes over the connection, with `data`."""
+        self.socket.resume(self.socket.paused)
+        self.connection_lost(None)
+        protocol.connection_made(self.transport)
+        protocol.data_received(data)
+
+    def refuse(self, error: HttpError, head: bytes) -> None:
+        """Answers a request without reading it, then closes the connection."""
+        self._begin()
+        self._refuse(error, head)
 
     def _wait_for_next(self) -> None:
         """The response is written, and is not the last one: starts the next request if it is there."""
@@ -233,7 +251,7 @@ class HttpConnection(asyncio.Protocol, ABC):
         """Closes the connection after all that is written. `linger`: the client may still be sending."""
         self.phase = LINGERING
         self._buffer = b""
-        if linger:
+        if linger and not self.socket.is_stream:
             self.deadline = self.runtime.clock() + LINGER_S
             self.socket.linger()
         else:

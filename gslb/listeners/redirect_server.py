@@ -62,6 +62,7 @@ class RedirectServer(HttpServer, ABC):
         idle_deadline = self.clock() + DRAIN_IDLE_S
         for connection in self._connections():
             connection.closing = True
+            connection.socket.go_away()
             if connection.phase == IDLE:
                 connection.deadline = min(connection.deadline, idle_deadline)
 

@@ -266,6 +266,7 @@ class Pool:
     discovery: Discovery | None = None
     agent: Agent | None = None
     buffer: bool = True  # whether bodies are collected before their request goes to a server
+    http2: bool = False  # whether its servers get HTTP/2
     zone_share: float = 1.0  # if this share of the zone's servers is available, only they are used
 
     @property
@@ -360,6 +361,12 @@ class Balancer:
         found = {pool.tls for pool in self.pools.values()}
         others = (*self.pools.values(), *self.stragglers.pools.values())
         found |= {pool.tls_to(server) for pool in others for server in pool.servers if server.protocol}
+        return {tls for tls in found if tls is not None}
+
+    @property
+    def http2_tls(self) -> set[ServerTls]:
+        """Those of them that are used with HTTP/2."""
+        found = {pool.tls_to(server) for pool in self.pools.values() if pool.http2 for server in pool.servers}
         return {tls for tls in found if tls is not None}
 
 

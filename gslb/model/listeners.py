@@ -102,7 +102,6 @@ class ListenTls:
         FilePath, NullIs(""),
         doc("PEM file of certificate authorities: clients must send a certificate of one of them (mTLS)"),
     ] = ""
-    http2: Annotated[bool, doc("whether clients may speak HTTP/2: see docs/tls.md")] = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,6 +113,7 @@ class Listener:
 
     address: Annotated[ListenAddress, doc("`0.0.0.0:443`, `[::]:443` or `unix:/run/gslb/http.sock`")]
     tls: Annotated[ListenTls | None, doc("HTTPS; without it HTTP")] = None
+    http2: Annotated[bool, doc("whether clients may speak HTTP/2, too; without `tls` h2c: see docs/http2.md")] = False
     proxy_networks: Annotated[
         ProxyNetworks,
         doc("whether connections begin with a PROXY protocol header: see docs/tls.md", name="proxy_protocol"),
@@ -135,6 +135,8 @@ class Listener:
             raise ValueError("a listener with TLS can't redirect to HTTPS: remove redirect_to_https, or tls")
         if self.pool and (self.tls is not None or self.redirect):
             raise ValueError("a TCP listener forwards connections unchanged: remove tls and redirect_to_https, or tcp")
+        if self.pool and self.http2:
+            raise ValueError("a TCP listener forwards connections unchanged, also those of HTTP/2: remove http2")
 
     @property
     def scheme(self) -> bytes:

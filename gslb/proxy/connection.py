@@ -289,6 +289,8 @@ class Connection(HttpConnection):
 
         If a response has already started, its head can't say so any more: the sweep calls this again later.
         """
+        if self.request.method or self.runtime.draining:
+            self.socket.go_away()
         if not self.writer.closing:
             if self.phase not in (IDLE, PARTIAL) and (self.phase != BUSY or self.request.phase == STREAMING):
                 return

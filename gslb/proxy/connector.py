@@ -8,25 +8,21 @@ from __future__ import annotations
 import asyncio
 import errno
 import logging
-import re
 import socket
 import ssl
-from collections.abc import Callable, Iterable, Sequence
-from dataclasses import replace
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import lru_cache, partial
 from typing import TYPE_CHECKING, cast
 
 from gslb.balancing.own_address import HostPort, is_reached
-from gslb.balancing.selection.load_report import FIELD
 from gslb.errors import HttpError
 from gslb.http.proxy_protocol import ConnectionAddresses, encode
-from gslb.http.response_head import ResponseHead, parse_response
 from gslb.listeners.socket_reader import closed_by_peer
-from gslb.model import Server, ServerTls
+from gslb.model import Balancer, Server, ServerTls
 from gslb.proxy.pool import ProxyPool
 from gslb.proxy.runtime import Runtime
-from gslb.proxy.upstream import CLOSED, PRIVATE, WAITING, ServerConnections, Upstream
-from gslb.tls.contexts import client_contexts
+from gslb.proxy.upstream import CLOSED, PRIVATE, ReportingUpstream, ServerConnections, Upstream
+from gslb.tls.contexts import HTTP, HTTP2, client_contexts
 from gslb.tls.material import TlsSecrets
 from gslb.units import host_port
 
@@ -35,8 +31,6 @@ if TYPE_CHECKING:
 
 CONNECTIONS_PER_SERVER_MAX = 4_096
 WARM_PAUSE_S = 1.0  # time between two tries to open spare connections to a server
-
-_REPORT_LINE = re.compile(rb"\r\n(?i:" + FIELD + rb"):([^\r\n]*)(?=\r\n)")
 
 # Errors of this host, which say nothing of the server: no descriptors, ports or memory.
 _OWN_ERRORS = frozenset({errno.EMFILE, errno.ENFILE, errno.EADDRNOTAVAIL, errno.ENOBUFS, errno.ENOMEM})
@@ -52,19 +46,26 @@ class Connector:
         self._tasks: set[asyncio.Task[None]] = set()
         self._keys = TlsSecrets()
         self._contexts: dict[ServerTls, ssl.SSLContext] = {}
+        self._http2_contexts: dict[ServerTls, ssl.SSLContext] = {}
         self.close_idle: Callable[[], None] = lambda: None  # is called if no file descriptor is free
 
     # ------------------------------------------------------------ TLS
-    def configure(self, wanted: set[ServerTls]) -> None:
+    def configure(self, balancer: Balancer) -> None:
         """Takes the TLS settings of a new Plan. Contexts for the same settings are kept, with their TLS sessions."""
-        if wanted != self._contexts.keys():
-            new = client_contexts(wanted - self._contexts.keys(), {}, self._keys, log.error)
-            self._contexts = {tls: new.get(tls) or self._contexts[tls] for tls in wanted}
+        self._contexts = self._renewed(self._contexts, balancer.server_tls, HTTP)
+        self._http2_contexts = self._renewed(self._http2_contexts, balancer.http2_tls, HTTP2)
+
+    def _renewed(
+        self, known: dict[ServerTls, ssl.SSLContext], wanted: set[ServerTls], alpn: str
+    ) -> dict[ServerTls, ssl.SSLContext]:
+        new = client_contexts(wanted - known.keys(), {}, self._keys, log.error, alpn)
+        return {tls: new.get(tls) or known[tls] for tls in wanted}
 
     def certify(self, keys: TlsSecrets) -> None:
         """Uses these certificates and authorities for new connections."""
         self._keys = keys
         self._contexts = client_contexts(self._contexts, self._contexts, keys, log.error)
+        self._http2_contexts = client_contexts(self._http2_contexts, self._http2_contexts, keys, log.error, HTTP2)
 
     def context(self, tls: ServerTls) -> ssl.SSLContext | None:
         """The TLS context for these settings."""
@@ -92,13 +93,11 @@ class Connector:
         self, connections: ServerConnections, client: UpstreamRequest | None, attempt: int, opened: Callable[[], None]
     ) -> None:
         runtime = self._runtime
-        upstream = ReportingUpstream(connections) if connections.reports else Upstream(connections)
-        # the random part keeps connections from ending all at once
-        upstream.keep_until = runtime.idle_deadline + connections.rule.lifetime_s * (1.0 - runtime.random() / 10)
+        upstream, open_it = self._prepare(connections, client)
         reason, blame, began = "", "server", runtime.clock()
         try:
             async with asyncio.timeout(runtime.balancer.timeouts.connect_s):
-                await self._open(upstream, client)
+                await open_it()
             refuse_admin(connections.host, upstream.transport, runtime.balancer.admins)
         except TimeoutError:
             reason = "connect_timeout"
@@ -128,18 +127,41 @@ class Connector:
             else:
                 client.connected(upstream)
 
-    async def _open(self, upstream: Upstream, client: UpstreamRequest | None) -> None:
-        """Raises ssl.SSLError where TLS fails, OSError where the network does. The caller bounds the time."""
-        loop, to = self._runtime.loop, upstream.connections
-        context = self._contexts.get(to.tls) if to.tls is not None else None
-        name = None if to.tls is None else to.tls.server_name or to.host
+    def _prepare(
+        self, to: ServerConnections, client: UpstreamRequest | None
+    ) -> tuple[Upstream, Callable[[], Awaitable[None]]]:
+        """A new Upstream, and what connects it. That raises ssl.SSLError if TLS fails, OSError if the network does."""
+        runtime = self._runtime
+        # the random part keeps connections from ending all at once
+        keep_until = runtime.idle_deadline + to.rule.lifetime_s * (1.0 - runtime.random() / 10)
+        extras = client.stream.extras if client is not None else None
+        if to.http2 and not (extras is not None and extras.upgrade):  # few servers take WebSockets over HTTP/2
+            from gslb.proxy.http2.connection import open_stream  # noqa: PLC0415 - few pools have HTTP/2
+            from gslb.proxy.http2.upstream import Http2Upstream  # noqa: PLC0415 - as above
+
+            stream = Http2Upstream(to)
+            stream.keep_until, connect = keep_until, partial(self._open, to, self._http2_contexts)
+            return stream, partial(open_stream, stream, runtime.idle_deadline, connect)
+        upstream = ReportingUpstream(to) if to.reports else Upstream(to)
+        upstream.keep_until = 0.0 if to.http2 else keep_until
+        if to.proxy_protocol and not to.addresses:
+            return upstream, partial(self._open_with_header, upstream, client)
+        return upstream, partial(self._open, to, self._contexts, upstream)
+
+    async def _open(
+        self, to: ServerConnections, contexts: dict[ServerTls, ssl.SSLContext], protocol: asyncio.Protocol
+    ) -> None:
+        loop, (context, name) = self._runtime.loop, _tls_of(to, contexts)
         if to.addresses:
             sock = await self._connected(to)
-            await loop.create_connection(lambda: upstream, sock=sock, ssl=context, server_hostname=name)
-            return
-        if not to.proxy_protocol:
-            await loop.create_connection(lambda: upstream, to.host, to.port, ssl=context, server_hostname=name)
-            return
+            await loop.create_connection(lambda: protocol, sock=sock, ssl=context, server_hostname=name)
+        else:
+            await loop.create_connection(lambda: protocol, to.host, to.port, ssl=context, server_hostname=name)
+
+    async def _open_with_header(self, upstream: Upstream, client: UpstreamRequest | None) -> None:
+        """Opens a connection that begins with a PROXY header."""
+        loop, to = self._runtime.loop, upstream.connections
+        context, name = _tls_of(to, self._contexts)
         header = encode(to.proxy_protocol, client.addresses() if client is not None else ConnectionAddresses())
         if context is None:
             await loop.create_connection(lambda: upstream, to.host, to.port)
@@ -197,31 +219,6 @@ class Connector:
     def close(self) -> None:
         for task in tuple(self._tasks):
             task.cancel()
-
-
-class ReportingUpstream(Upstream):
-    """A connection to a server of a pool that uses load reports: for the algorithm `resource`, or scaling by CPU.
-
-    It is a subclass, so that responses of other pools are not searched for reports (see `ServerConnections.reports`).
-    """
-
-    __slots__ = ()
-
-    def data_received(self, data: bytes) -> None:
-        """As Upstream, but a response with a report doesn't take the hot path."""
-        if self.phase == WAITING and _REPORT_LINE.search(data) is not None:
-            self._data_slow(data)
-        else:
-            super().data_received(data)
-
-    def _final(self, request: UpstreamRequest, data: bytes, head: ResponseHead) -> None:
-        """Removes the report from the head, since it is not for the client. The first of several counts."""
-        if found := _REPORT_LINE.findall(data, 0, head.end):
-            if request.pool is not None and request.server is not None:  # always so: for the type checker
-                request.pool.take_report(request.server, found[0])
-            data = _REPORT_LINE.sub(b"", data[: head.end]) + data[head.end :]
-            head = replace(parse_response(data) or head, close=head.close)  # never None: it was complete before
-        super()._final(request, data, head)
 
 
 class PrivateConnections:
@@ -302,6 +299,13 @@ def has_safe_idle(connections: ServerConnections, now: float) -> bool:
 def is_open(upstream: Upstream) -> bool:
     """Whether neither side has closed this connection."""
     return not upstream.transport.is_closing() and not closed_by_peer((upstream.transport,))
+
+
+def _tls_of(
+    to: ServerConnections, contexts: dict[ServerTls, ssl.SSLContext]
+) -> tuple[ssl.SSLContext | None, str | None]:
+    """The context for a server, and the name that its certificate must have."""
+    return (None, None) if to.tls is None else (contexts.get(to.tls), to.tls.server_name or to.host)
 
 
 def _drop(upstream: Upstream) -> None:

@@ -50,7 +50,7 @@ STALLED_S = 10.0  # connections are closed whose client has read nothing for thi
 BALANCER_IDLE_S = 10.0
 LOADS_INTERVAL_S = 1.0  # how often the running requests and the loads of servers are written for control
 
-Address = tuple[str, int, ServerTls | None, str, bool, Connections, tuple[str, ...]]  # of ServerConnections
+Address = tuple[str, int, ServerTls | None, str, bool, Connections, tuple[str, ...], bool]  # of ServerConnections
 
 
 class Proxy:
@@ -156,7 +156,7 @@ class Proxy:
         ]
         self._mirrors.configure(counters)
         self.lookups.configure(counters)
-        self.connector.configure(balancer.server_tls)
+        self.connector.configure(balancer)
         kept: dict[Address, ServerConnections] = {}
         for name in self.pools.keys() - balancer.pools.keys():
             self.pools[name].leave()
@@ -190,7 +190,7 @@ class Proxy:
         settings = pool.proxy_protocol, pool.wants_reports, pool.connections
         connections: dict[str, ServerConnections] = {}
         for server in pool.servers:
-            address = (server.host, server.port, pool.tls_to(server), *settings, server.addresses)
+            address = (server.host, server.port, pool.tls_to(server), *settings, server.addresses, pool.http2)
             if address not in kept:
                 kept[address] = self._server_connections.get(address) or ServerConnections(*address)
             connections[server.id] = kept[address]

@@ -15,7 +15,7 @@ from typing import NamedTuple
 from gslb.balancing.sessions.session import Session, lives_in, session_unit, states_for
 from gslb.balancing.sessions.stickiness import MOVES, STAYS
 from gslb.geo.locate import Locator
-from gslb.http import region_hop
+from gslb.http import grpc, region_hop
 from gslb.http.client_address import NOBODY, parse_address
 from gslb.http.forwarding import Peer, client_scheme, uses_tls
 from gslb.http.own_responses import ERRORS
@@ -166,7 +166,7 @@ class RegionFailover:
             self._count("nowhere")
             return None
         pool, server, region = found
-        if self._rule.mode == "redirect" and named and self._world is not None:
+        if self._rule.mode == "redirect" and named and self._world is not None and not grpc.is_call(request):
             self._count("redirected")
             url = self._rule.services[service].url_of(region)
             return _redirect(region, url.replace("*", self._world.plan.below(host_name(host)), 1), request)

@@ -5,18 +5,22 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from gslb.balancing.retry_policy import RetryState, Successor
+from gslb.http import grpc
 from gslb.model import Server
 from gslb.proxy.pool import ProxyPool
 from gslb.proxy.reports.outcome_reporter import COUNTED
+from gslb.proxy.upstream import ServerConnections
 
 if TYPE_CHECKING:
     from gslb.proxy.upstream_request import UpstreamRequest
+
+REFUSALS_MAX = 3  # after more, the server counts as one that can't be reached
 
 
 class RequestRetries:
     """The tries of one request after the first one. `end` returns their share of the budget."""
 
-    __slots__ = ("_pool", "_request", "_state", "lost_at", "tried_at", "unread")
+    __slots__ = ("_pool", "_refusals", "_request", "_state", "lost_at", "tried_at", "unread")
 
     def __init__(self, request: UpstreamRequest, pool: ProxyPool, first: Server, successor: Successor) -> None:
         """`first` has failed; `successor`: see Stream."""
@@ -25,6 +29,7 @@ class RequestRetries:
         self._state = RetryState(pool.state.pool.retries, deadline, first, successor)
         self.lost_at: frozenset[str] = frozenset()  # the servers that the request was sent to, and lost
         self.tried_at = request.started  # the start of the last try
+        self._refusals = 0
         self.unread = False  # the last server has ended without reading the request
 
     @property
@@ -51,7 +56,9 @@ class RequestRetries:
             request.enqueue(pool)
             return True
         usable = pool.state.usable
-        if not self._state.may_retry(kind, request.repeatable, pool.budget, pool.active, now, usable):
+        # All calls of gRPC are POSTs: the pool's statuses say after which ones it is safe.
+        repeatable = request.repeatable or (kind == "status" and grpc.is_call(request.message))
+        if not self._state.may_retry(kind, repeatable, pool.budget, pool.active, now, usable):
             if kind != "status":
                 request.release_server(reason)
             return False
@@ -59,6 +66,18 @@ class RequestRetries:
         request.pause(self._state.deadline)
         runtime.loop.call_later(self._state.delay_s(kind, runtime.random()), self._try_again, request.attempt, reason)
         return True
+
+    def after_refusal(self, connections: ServerConnections) -> None:
+        """The server has said that it did not process the request (RFC 9113 §8.7): any method may be sent again."""
+        request = self._request
+        request.upstream = None
+        self._refusals += 1
+        if request.message and self._refusals <= REFUSALS_MAX:  # most often it ends a connection that is old enough
+            request.connect(self._pool, connections)
+            return
+        kind, reason = ("connect", "connect_failed") if request.message else ("reset", "upstream_closed")
+        if not self.retry(kind, reason):
+            request.fail(reason)
 
     def leave_slow_server(self) -> None:
         """The server doesn't accept the connection yet: tries another one that no request has to avoid.

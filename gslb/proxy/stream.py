@@ -300,6 +300,7 @@ class Stream(UploadStream):
         peer, hopped = self._connection.peer, (self.extras or NO_EXTRAS).peer is not None
         if self._shared.failover.draining and self.request.private is None:
             self._writer.closing = True
+            self._connection.socket.go_away()
         decision = self._shared.failover.decide(self.host, message, peer, hopped=hopped, keeps_session=keeps_session)
         if decision is not None:
             self._leave(decision)

@@ -7,9 +7,12 @@ from __future__ import annotations
 
 import asyncio
 import math
+import re
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import TYPE_CHECKING, cast
 
+from gslb.balancing.selection.load_report import FIELD
 from gslb.errors import HttpError
 from gslb.http.chunked import ChunkedBody
 from gslb.http.request_head import CHUNKED
@@ -18,6 +21,7 @@ from gslb.listeners.socket_reader import LONG_READ_BYTES, SocketReader
 from gslb.model import Connections, ServerTls
 
 if TYPE_CHECKING:
+    from gslb.proxy.http2.connection import ServerConnection
     from gslb.proxy.upstream_request import UpstreamRequest
 
 INTERIM_RESPONSES_MAX = 16
@@ -28,6 +32,7 @@ STATUS_ENDS = len("HTTP/1.1 200")
 WRITE_BUFFER_HIGH_BYTES = 262_144
 CODED_BYTES_MAX = 16_384  # compressed at once: gzip needs 1 to 2 ms for them
 PRIVATE = -math.inf  # a value of `keep_until`: the connection is kept for one client, see `PrivateConnections`
+_REPORT_LINE = re.compile(rb"\r\n(?i:" + FIELD + rb"):([^\r\n]*)(?=\r\n)")
 
 # Phases of a connection to a server: IDLE -> WAITING -> (HEAD ->) (BODY ->) IDLE; from each of them CLOSED.
 IDLE, WAITING, HEAD, BODY, CLOSED = range(5)
@@ -37,21 +42,23 @@ class ServerConnections:
     """The connections of one worker to the address of one server. They stay as long as a Plan has this server."""
 
     __slots__ = (
-        "addresses", "host", "idle", "idle_max", "open", "patience_s", "port", "private", "proxy_protocol", "reports",
-        "retired", "rule", "tls", "unsafe_until", "warm_from",
+        "addresses", "host", "http2", "idle", "idle_max", "open", "patience_s", "port", "private", "proxy_protocol",
+        "reports", "retired", "rule", "shared", "streams_max", "tls", "unsafe_until", "warm_from",
     )  # fmt: skip
 
     def __init__(
         self, host: str, port: int, tls: ServerTls | None, proxy_protocol: str, reports: bool, rule: Connections,
-        addresses: tuple[str, ...] = (),
+        addresses: tuple[str, ...] = (), http2: bool = False,
     ) -> None:
         """The address, and how to connect to it; `addresses`: see Server.
 
         With `proxy_protocol` a connection belongs to one client: it serves one request and is not kept. `reports`:
-        responses may have load reports (see ReportingUpstream).
+        responses may have load reports (see ReportingUpstream). With `http2`, each Upstream is a stream.
         """
         self.host, self.port, self.tls, self.proxy_protocol = host, port, tls, proxy_protocol
         self.reports, self.rule, self.addresses = reports, rule, addresses
+        self.http2, self.streams_max = http2, 0  # the streams that the server takes on a connection; 0: not known
+        self.shared: list[ServerConnection] = []  # the connections of HTTP/2 that take new requests
         self.idle_max = 0 if proxy_protocol else rule.idle
         self.warm_from = 0.0  # the earliest time to open spare connections again
         self.idle: list[Upstream] = []  # in order of use; the last one is used first, so that few stay in use
@@ -324,3 +331,28 @@ class Upstream(SocketReader, asyncio.Protocol):
         else:
             self.abort()
         request.response_done(self.status_line)
+
+
+class ReportingUpstream(Upstream):
+    """A connection to a server of a pool that uses load reports: for the algorithm `resource`, or scaling by CPU.
+
+    It is a subclass, so that responses of other pools are not searched for reports (see `ServerConnections.reports`).
+    """
+
+    __slots__ = ()
+
+    def data_received(self, data: bytes) -> None:
+        """As Upstream, but a response with a report doesn't take the hot path."""
+        if self.phase == WAITING and self.connections.reports and _REPORT_LINE.search(data) is not None:
+            self._data_slow(data)
+        else:
+            super().data_received(data)
+
+    def _final(self, request: UpstreamRequest, data: bytes, head: ResponseHead) -> None:
+        """Removes the report from the head, since it is not for the client. The first of several counts."""
+        if self.connections.reports and (found := _REPORT_LINE.findall(data, 0, head.end)):
+            if request.pool is not None and request.server is not None:  # always so: for the type checker
+                request.pool.take_report(request.server, found[0])
+            data = _REPORT_LINE.sub(b"", data[: head.end]) + data[head.end :]
+            head = replace(parse_response(data) or head, close=head.close)  # never None: it was complete before
+        super()._final(request, data, head)

@@ -77,7 +77,7 @@ class UpstreamRequest:
         if idle and (self.method in IDEMPOTENT or has_safe_idle(connections, self.started)):
             self.send(idle.pop())
         else:
-            self._connect(pool, connections)
+            self.connect(pool, connections)
 
     def send(self, upstream: Upstream) -> None:
         """Sends the request, with the first part of its body."""
@@ -146,7 +146,7 @@ class UpstreamRequest:
         if self.phase == WAITING and self.body_left:
             self._downstream.resume_body(NOT_CONNECTED)
 
-    def _connect(self, pool: ProxyPool, connections: ServerConnections) -> None:
+    def connect(self, pool: ProxyPool, connections: ServerConnections) -> None:
         """Opens a new connection. Until then the body is not read."""
         self.pause(self.runtime.first_byte_deadline)  # the Connector has a shorter timeout
         pool.cells[pool.connects] += 1
@@ -164,7 +164,7 @@ class UpstreamRequest:
     def _connect_slowly(self, attempt: int) -> None:
         if self.attempt == attempt and self.phase == CONNECTING and self.pool and self.server:
             self.pool.state.suspect(self.server.id, self.runtime.clock())
-            self._make_retries().leave_slow_server()
+            self.make_retries().leave_slow_server()
 
     def connected(self, upstream: Upstream) -> None:
         if self.pool and self.server:
@@ -251,7 +251,7 @@ class UpstreamRequest:
         reset. So does the kernel of a server that ends before it has read the request, which then can't be the reason.
         """
         upstream, self.upstream = self.upstream, None
-        retries = self._make_retries()
+        retries = self.make_retries()
         retries.unread = unread and self.repeatable and len(self.message) <= SMALL_BYTES_MAX
         if stale and self.repeatable and self.pool and upstream:
             if not retries.unread:
@@ -259,7 +259,7 @@ class UpstreamRequest:
             if self.server is not None and not self.is_check:
                 self.pool.lost(self.server.id)
                 self.count_failure("upstream_closed")
-            self._connect(self.pool, upstream.connections)
+            self.connect(self.pool, upstream.connections)
         elif self._downstream.waits_for_client() and self.idle_s > LATE_BODY_S:
             self.time_out_client()
         else:
@@ -286,7 +286,7 @@ class UpstreamRequest:
             self.release_server()
             self.fail("no_healthy_server")
             return True
-        if not self._make_retries().retry("status", "refused_status"):
+        if not self.make_retries().retry("status", "refused_status"):
             return False
         self._drop_upstream()
         return True
@@ -303,7 +303,7 @@ class UpstreamRequest:
         self.stream.release("truncated", server, upstream)
         self._downstream.abort(truncated=True)
 
-    def _make_retries(self) -> RequestRetries:
+    def make_retries(self) -> RequestRetries:
         if self.retries is None:
             assert self.pool is not None
             assert self.server is not None
@@ -311,7 +311,7 @@ class UpstreamRequest:
         return self.retries
 
     def _retry_or_fail(self, kind: str, reason: str) -> None:
-        if not self._make_retries().retry(kind, reason):
+        if not self.make_retries().retry(kind, reason):
             self.fail(reason)
 
     # ------------------------------------------------------------ the end

@@ -27,6 +27,7 @@ from gslb.tls.material import CertifiedKey, TlsSecrets
 CONTEXTS_MAX = 1_000  # contexts of one listener in one worker
 _VERSIONS = {"1.2": ssl.TLSVersion.TLSv1_2, "1.3": ssl.TLSVersion.TLSv1_3}
 HTTP, HTTP2 = "http/1.1", "h2"
+_NAME = "gslb_server_name"  # an attribute of a connection: Python keeps the name of SNI only for clients
 T = TypeVar("T")
 
 log = logging.getLogger("gslb.worker")
@@ -43,18 +44,18 @@ class TlsTerminator:
         self._context_of: Callable[[CertifiedKey], ssl.SSLContext | None] = lambda _: None
         self._made_of: object = None
 
-    def update(self, tls: ListenTls, keys: TlsSecrets) -> None:
+    def update(self, tls: ListenTls, keys: TlsSecrets, *, http2: bool = False) -> None:
         """Uses these settings from the next handshake on. Certificates that are not in `keys` are left out.
 
         Raises TlsError if OpenSSL refuses something; then nothing has changed.
         """
-        made_of = tls, [keys.pairs.get(pair) for pair in tls.pairs], keys.authorities.get(tls.client_ca)
+        made_of = tls, http2, [keys.pairs.get(pair) for pair in tls.pairs], keys.authorities.get(tls.client_ca)
         if made_of == self._made_of:
             return
         found = [keys.pairs[pair] for pair in tls.pairs if pair in keys.pairs]
-        self._configure(self.context, tls, keys)
+        self._configure(self.context, tls, keys, http2)
         self._names = SniTable((one.facts.names, one) for one in found)
-        self._context_of = lru_cache(CONTEXTS_MAX)(partial(self._certified, tls, keys))
+        self._context_of = lru_cache(CONTEXTS_MAX)(partial(self._certified, tls, keys, http2))
         self._made_of = made_of
 
     def _switch(self, connection: ssl.SSLObject, name: str | None, context: ssl.SSLContext) -> int | None:
@@ -65,13 +66,24 @@ class TlsTerminator:
         if found is None:
             return ssl.ALERT_DESCRIPTION_INTERNAL_ERROR
         connection.context = found
+        setattr(connection, _NAME, name)
         return None
 
-    def _certified(self, tls: ListenTls, keys: TlsSecrets, material: CertifiedKey) -> ssl.SSLContext | None:
+    def serves(self, connection: ssl.SSLObject, host: str) -> bool:
+        """Whether a connection may carry requests for `host`: not if that has a certificate of its own.
+
+        Browsers send all names of a certificate over one connection of HTTP/2, also if it is a wildcard.
+        """
+        name, own = getattr(connection, _NAME, None), self._names.own(host)
+        return not name or own is None or own is self._names.find(name)
+
+    def _certified(
+        self, tls: ListenTls, keys: TlsSecrets, http2: bool, material: CertifiedKey
+    ) -> ssl.SSLContext | None:
         """A context with one certificate, and with the listener's settings: OpenSSL reads some after the switch."""
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         try:
-            self._configure(context, tls, keys)
+            self._configure(context, tls, keys, http2)
             load_pair(context, material)
         except TlsError as error:  # control has checked it
             log.error("the certificate %s %s", material.facts.label, error, extra={"remedy": error.remedy})
@@ -79,8 +91,8 @@ class TlsTerminator:
         return context
 
     @staticmethod
-    def _configure(context: ssl.SSLContext, tls: ListenTls, keys: TlsSecrets) -> None:
-        context.set_alpn_protocols([HTTP2, HTTP] if tls.http2 else [HTTP])
+    def _configure(context: ssl.SSLContext, tls: ListenTls, keys: TlsSecrets, http2: bool) -> None:
+        context.set_alpn_protocols([HTTP2, HTTP] if http2 else [HTTP])
         context.minimum_version = _VERSIONS[tls.min_version]
         set_ciphers(context, tls.ciphers)
         context.verify_mode = ssl.CERT_REQUIRED if tls.client_ca else ssl.CERT_NONE
@@ -187,14 +199,12 @@ class SniTable(Generic[T]):
                 self._by_name.setdefault(name.lower().rstrip("."), certificate)
 
     def find(self, name: str | None) -> T | None:
-        """The certificate for `name`; the default if none matches or there is no name; None without certificates.
+        """The certificate for `name`; the default if none matches or there is no name; None without certificates."""
+        found = self.own(name) if name else None
+        return self.default if found is None else found
 
-        A wildcard matches exactly one label, the first one (RFC 6125 §6.4.3).
-        """
-        if not name or not self._by_name:
-            return self.default
+    def own(self, name: str) -> T | None:
+        """The certificate that has `name`. A wildcard matches exactly one label, the first one (RFC 6125 §6.4.3)."""
         name = name.lower().rstrip(".")
         found = self._by_name.get(name)
-        if found is None:
-            found = self._by_name.get("*." + name.partition(".")[2], self.default)
-        return found
+        return self._by_name.get("*." + name.partition(".")[2]) if found is None else found

@@ -72,7 +72,7 @@ def secure(tmp_path_factory):
         f'listen: ["127.0.0.1:{ports["plain"]}"]',
         f"""listen:
     - "127.0.0.1:{ports['plain']}"
-    - {{address: "127.0.0.1:{ports['tls']}", tls: {{certificates: [{default.listen}, {wildcard.listen}], http2: true}}}}
+    - {{address: "127.0.0.1:{ports['tls']}", tls: {{certificates: [{default.listen}, {wildcard.listen}]}}, http2: true}}
     - {{address: "127.0.0.1:{ports['redirect']}", redirect_to_https: true}}
     - {{address: "127.0.0.1:{ports['base']}", redirect_to_https: "https://www.example.com:{ports['tls']}"}}
     - address: "127.0.0.1:{ports['mtls']}"
@@ -83,7 +83,7 @@ def secure(tmp_path_factory):
         "gslb.yaml",
         f'listen: ["127.0.0.1:{box.ports["8080"]}"]',
         f"""listen: ["127.0.0.1:{box.ports['8080']}",
-      {{address: "127.0.0.1:{ports['front']}", tls: {{certificates: [{default.listen}], http2: true}}}},
+      {{address: "127.0.0.1:{ports['front']}", tls: {{certificates: [{default.listen}]}}, http2: true}},
       {{address: "127.0.0.1:{ports['frontredirect']}", redirect_to_https: true}}]""",
     )
     box.edit(

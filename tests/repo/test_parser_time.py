@@ -43,6 +43,7 @@ from gslb.health.probe_options import ProbeOptions
 from gslb.health.region_view import RegionHealth
 from gslb.health.targets import Targets
 from gslb.history import entries, sums
+from gslb.http import grpc
 from gslb.http.chunked import ChunkedBody, ChunkedEncoder
 from gslb.http.client_address import NOBODY, client_end, parse_networks
 from gslb.http.compression import Compression, coded_head, not_modified_head
@@ -54,6 +55,10 @@ from gslb.http.request import Request
 from gslb.http.request_head import CHUNKED, HEAD_BYTES_MAX, PLAIN_REQUEST, parse_request
 from gslb.http.response_head import PLAIN_RESPONSE, parse_response
 from gslb.http.websocket import frames_end
+from gslb.listeners.http2 import messages
+from gslb.listeners.http2.codec import Http2Codec
+from gslb.listeners.http2.frames import PREFACE
+from gslb.listeners.http2.multiplexer import READ_BYTES_MAX
 from gslb.model import CompressionRule, HeadEdits, RegionAddresses, Rewrite
 from gslb.patterns import PatternSet
 from gslb.requestlogs.line_format import escaped
@@ -85,7 +90,7 @@ NOT_DRIVEN = {
     "gslb.dns.transfers.static_view.static_sets": "it reads our own zones",
     "gslb.dns.updates.tsig.AnswerSigner.sign": "it signs our own answers",
     "gslb.dns.updates.tsig.sign_request": "it signs our own messages",
-    "gslb.listeners.http2.responses.read_head": "it reads the heads that we write",
+    "gslb.listeners.http2.codec.Http2Codec.send_data": "it queues what it is given",
     "gslb.dns.updates.request.RequestVerifier.query": "it reads by parse_query and read_signature, which are driven",
     "gslb.dns.updates.request.RequestVerifier.update": "it reads by update_signature, which is driven",
     "gslb.dns.updates.request.SignedRequest.response": "it signs our own answers",
@@ -140,6 +145,8 @@ def read_request(data: bytes) -> None:
     REWRITE.apply(without_cookie(sent, b"session"), head.target)
     escaped(data)
     FailureTable().add("pool", "server", "500", "host", sent, b"192.0.2.1")
+    grpc.is_call(sent)
+    messages.write_head(b"", messages.write_lines(messages.read_request(sent, b"http").fields))
 
 
 def read_response(data: bytes) -> None:
@@ -156,12 +163,20 @@ def read_response(data: bytes) -> None:
     COMPRESSION.applies(sent, head, 10_000)
     coded_head(sent, "gzip")
     not_modified_head(sent, "gzip", b'"a"')
+    fields = messages.read_response(sent).fields
+    messages.status_line(fields[0][1])
+    grpc.is_type(fields[-1][1])
+    grpc.outcome(fields)
+    grpc.error_fields(head.status, fields)
 
 
 def read_chunks(data: bytes, blame: str = "client") -> None:
     pieces, _ = ChunkedBody(blame).feed(data)
     ChunkedEncoder(COMPRESSION.coder("gzip")).encode(pieces)
     ChunkedEncoder(COMPRESSION.coder("zstd")).encode(pieces)
+
+
+HTTP2_POST = b"\0\0\6\1\4\0\0\0\1\x83\x87\x84\x01\x01a"  # HEADERS of stream 1
 
 
 def read_frames(data: bytes) -> None:
@@ -353,6 +368,15 @@ READERS = {
     "chunks": Reader(read_chunks, 65_536, (b"5;a=b\r\nhello\r\n1\r\nx\r\n0\r\nA: b\r\nC: d\r\n\r\n",)),
     "a server's chunks": Reader(partial(read_chunks, blame="server"), 65_536, (b"5 ;\nhello\n0\nA : b\n C\n\n",)),
     "WebSocket": Reader(read_frames, 65_536, (b"\x81\0\x81\5hello\x82\x7e\0\1a",)),
+    "HTTP/2": Reader(
+        lambda data: Http2Codec().receive(PREFACE + b"\0\0\0\4\0\0\0\0\0" + data),
+        READ_BYTES_MAX,
+        (HTTP2_POST + b"\0\0\1\0\0\0\0\0\1x" + b"\0\0\4\x08\0\0\0\0\1\0\0\0\1",),  # DATA, WINDOW_UPDATE
+        tuple(
+            lambda size, frame=frame: HTTP2_POST + frame * (size // len(frame))
+            for frame in (b"\0\0\1\0\0\0\0\0\1x", b"\0\0\4\x08\0\0\0\0\1\0\0\0\1")
+        ),
+    ),
     "PROXY protocol": Reader(
         lambda data: ProxyHeader().take(data),
         16 + V2_BODY_BYTES_MAX,

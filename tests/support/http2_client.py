@@ -17,9 +17,15 @@ from h2.events import (
     ResponseReceived,
     StreamEnded,
     StreamReset,
+    TrailersReceived,
 )
 
 from tests.support.proxy_harness import until
+
+
+def frame(kind: int, stream: int = 0, payload: bytes = b"", flags: int = 0) -> bytes:
+    """A frame, which need not be valid."""
+    return len(payload).to_bytes(3) + bytes((kind, flags)) + stream.to_bytes(4) + payload
 
 
 @dataclass
@@ -30,6 +36,7 @@ class Reply:
     fields: dict[str, str] = field(default_factory=dict)
     body: bytes = b""
     interim: list[int] = field(default_factory=list)
+    trailers: dict[str, str] = field(default_factory=dict)
     ended: bool = False
     reset: int | None = None
 
@@ -62,12 +69,18 @@ class Http2Client:
     def flush(self) -> None:
         self._writer.write(self.h2.data_to_send())
 
+    def write(self, frames: bytes) -> None:
+        """Sends frames that the library would not make."""
+        self._writer.write(frames)
+
     async def _read(self) -> None:
         try:
             while data := await self._reader.read(65_536):
                 for event in self.h2.receive_data(data):
                     self._take(event)
                 self.flush()
+        except ConnectionError:
+            pass
         finally:
             self.closed = True
 
@@ -85,6 +98,8 @@ class Http2Client:
             reply.body += event.data
             if self._reads:
                 self.h2.acknowledge_received_data(event.flow_controlled_length, event.stream_id)
+        elif isinstance(event, TrailersReceived):
+            reply.trailers = {name.decode(): value.decode() for name, value in event.headers}
         elif isinstance(event, StreamEnded):
             reply.ended = True
         elif isinstance(event, StreamReset):

@@ -19,6 +19,7 @@ BODY_BYTES_MAX = 262_144  # collected bytes of one request
 CLIENT_BYTES_MAX = 8_388_608  # collected bytes of all requests of one client
 WORKER_BYTES_MAX = 67_108_864  # collected bytes of all requests of a worker
 STREAM_S = 1.0
+CALL_S = 0.01  # the same for gRPC: a unary call is complete by then, so it can be sent again
 HELD_SHARE = 0.5  # one client's share of a pool whose servers have `max_connections`
 HELD_MAX = 32  # one client's unfinished requests in other pools; tunnels have no limit there
 
@@ -45,16 +46,20 @@ class Upload:
     """One request, from its head to its end. `end` returns all that it has taken."""
 
     __slots__ = (
-        "_at_once", "_body", "_client", "_holds", "_is_tunnel", "_size", "_uploads", "began", "moved", "pool",
+        "_body", "_client", "_holds", "_is_call", "_is_tunnel", "_size", "_uploads", "at_once", "began", "moved",
+        "pool",
     )  # fmt: skip
 
     def __init__(
         self, uploads: Uploads, address: bytes, pool: str, size: int, now: float, *,
-        at_once: bool = False, is_tunnel: bool = False,
+        at_once: bool = False, is_tunnel: bool = False, is_call: bool = False,
     ) -> None:  # fmt: skip
-        """`size`: of what has come. `at_once`: no more is collected. `is_tunnel`: it asks for another protocol."""
+        """`size`: of what has come. `at_once`: no more is collected. `is_tunnel`: it asks for another protocol.
+
+        `is_call`: it is a call of gRPC, which may go on for as long as a tunnel.
+        """
         self._uploads, self._client, self.pool = uploads, client_of(ipaddress.ip_address(address.decode())), pool
-        self._at_once, self._is_tunnel = at_once or is_tunnel, is_tunnel
+        self.at_once, self._is_tunnel, self._is_call = at_once or is_tunnel, is_tunnel, is_call
         self._holds = False  # a place at a server
         self._body = bytearray()
         self._size = 0  # bytes that count for the client
@@ -86,7 +91,7 @@ class Upload:
         """Whether no more is collected."""
         uploads = self._uploads
         return (
-            self._at_once
+            self.at_once
             or self._size >= BODY_BYTES_MAX
             or uploads.bytes >= WORKER_BYTES_MAX
             or uploads.bytes_of.get(self._client, 0) >= CLIENT_BYTES_MAX
@@ -99,7 +104,7 @@ class Upload:
         if not self.is_full and (left != CHUNKED or now < self.began + STREAM_S):
             return False
         held, key = self._uploads.held, (self._client, self.pool)
-        self._holds = held.get(key, 0) < self._uploads.most(places, is_tunnel=self._is_tunnel)
+        self._holds = held.get(key, 0) < self._uploads.most(places, is_tunnel=self._is_tunnel or self._is_call)
         if self._holds:
             held[key] = held.get(key, 0) + 1
         return self._holds

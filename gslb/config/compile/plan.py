@@ -62,9 +62,10 @@ class NodeSettings:
     def fixed(self) -> dict[str, object]:
         """The settings that only a restart can change. Of listeners, that is what the opening of a socket fixes."""
         sockets = [
-            (one.address, one.tls is None, not one.proxy_networks, not one.redirect, one.mode, not one.pool)
+            (one.address, one.tls is None, not one.proxy_networks, not one.redirect, one.mode, not one.pool,
+             one.http2 and one.tls is None)
             for one in self.listeners
-        ]
+        ]  # fmt: skip
         return {"workers": self.workers, "dns_listen": self.dns_listen, "listen": sockets, "admin": self.admin}
 
 

@@ -153,6 +153,9 @@ class PoolSection(Section):
         (), description="names of limits for its requests"
     )
     tls: ServerTls | None = Field(None, description="HTTPS to the servers, also for health checks; default: HTTP")
+    http2: bool = Field(
+        False, description="HTTP/2 to the servers, as gRPC needs it; without `tls` it is h2c: see docs/http2.md"
+    )
     proxy_protocol: Literal["v1", "v2"] | None = Field(
         None, description="begin each connection to a server with this PROXY protocol header: see docs/tls.md"
     )
@@ -192,6 +195,13 @@ class PoolSection(Section):
     scaling: Scaling | None = Field(
         None, description="start and stop servers by load: see docs/scaling.md; default: off"
     )
+
+    @model_validator(mode="after")
+    def _has_one_client(self) -> PoolSection:
+        if self.http2 and self.proxy_protocol:
+            message = "a PROXY header names one client, but a connection of HTTP/2 carries the requests of many"
+            raise refusal(message, "remove proxy_protocol: X-Forwarded-For names the client")
+        return self
 
     @model_validator(mode="after")
     def _has_servers(self) -> PoolSection:

@@ -32,6 +32,9 @@ def check_routes(
         if mirrored is not None and mirrored.proxy_protocol:
             message = "a mirrored request has no client connection that this pool's PROXY header could describe"
             document.add_at((*_ROUTES, index, "mirror", "pool"), message, "mirror to a pool without proxy_protocol")
+        if mirrored is not None and mirrored.http2:
+            message = "mirrored requests are sent by HTTP/1.1, but this pool has http2"
+            document.add_at((*_ROUTES, index, "mirror", "pool"), message, "mirror to a pool without http2")
     for index, covering in _unreachable(document, balancer, aliases):
         line = document.line(*_ROUTES, covering)
         message = f"no request reaches this route: the one on line {line} takes them all"

@@ -1,1 +1,1 @@
-"""HTTP/2 for clients: each stream is a request on a connection of HTTP/1.1, of which there are as many as needed."""
+"""HTTP/2: each stream looks like a connection of HTTP/1.1 to the rest of gslb. `proxy/http2/` has the servers' side."""

@@ -1,7 +1,7 @@
 """The frames of HTTP/2, by nghttp2. Nothing else imports its binding `ngh2`, which is young: another one fits here.
 
-nghttp2 checks what clients send by RFC 9113, and closes the connection of one that floods it with resets, settings,
-pings or continuations.
+nghttp2 checks what the peer sends by RFC 9113, and closes the connection of one that floods it with resets, settings,
+pings or continuations. `tests/contract/test_http2_codec.py` says what gslb needs of it.
 """
 
 from __future__ import annotations
@@ -13,64 +13,103 @@ from ngh2 import (
     Configuration,
     Connection,
     DataReceived,
+    GoAwayReceived,
+    InformationalResponseReceived,
     NGH2Error,
     RequestReceived,
+    ResponseReceived,
     Role,
     Setting,
+    SettingsReceived,
     StreamClosed,
     TrailersReceived,
 )
 
+from gslb.listeners.http2.frames import ENHANCE_YOUR_CALM, NO_ERROR, NUMBER_MAX, ClientFrames, Finding, reset_frame
+from gslb.listeners.http2.messages import Fields
+
 STREAMS_MAX = 128  # requests of one connection at a time
 STREAM_WINDOW_BYTES = 262_144  # of a body that is not read yet
-CONNECTION_WINDOW_BYTES = 4 * STREAM_WINDOW_BYTES
-NO_ERROR, INTERNAL_ERROR, CANCEL = 0, 2, 8
+# nghttp2 opens a window when half of it is read. So 16 bodies of a client may wait, and its other streams go on.
+CLIENT_WINDOW_BYTES = 32 * STREAM_WINDOW_BYTES
+SERVER_WINDOW_BYTES = 4 * STREAMS_MAX * STREAM_WINDOW_BYTES  # clients that read slowly never delay others
+STREAM_ERRORS_MAX = 100  # of `ClientFrames`, on one connection: a client can't have us reset its streams for it
 
 _CONFIGURATION = Configuration(
     auto_window_update=False, max_inbound_header_list_size=65_536, max_inbound_header_count=256,
     stream_reset_rate_limit=(200, 33), max_outbound_ack=100, glitch_rate_limit=(1_000, 33),
+    max_send_header_block_length=262_144,  # more than any head that the proxy forwards
 )  # fmt: skip
-_SETTINGS = {
+_SETTINGS = {Setting.INITIAL_WINDOW_SIZE: STREAM_WINDOW_BYTES, Setting.MAX_HEADER_LIST_SIZE: 65_536}
+_TO_CLIENTS = _SETTINGS | {
     Setting.MAX_CONCURRENT_STREAMS: STREAMS_MAX,
-    Setting.INITIAL_WINDOW_SIZE: STREAM_WINDOW_BYTES,
-    Setting.MAX_HEADER_LIST_SIZE: 65_536,
     Setting.ENABLE_CONNECT_PROTOCOL: 1,  # RFC 8441, for WebSockets
     Setting.NO_RFC7540_PRIORITIES: 1,
 }
+_TO_SERVERS = _SETTINGS | {Setting.ENABLE_PUSH: 0}
 
-Fields = Sequence[tuple[bytes, bytes]]
-Event = RequestReceived | DataReceived | TrailersReceived | StreamClosed | object
-
-__all__ = ["DataReceived", "Http2Codec", "RequestReceived", "StreamClosed", "TrailersReceived"]
+__all__ = [
+    "DataReceived", "GoAwayReceived", "Http2Codec", "InformationalResponseReceived", "RequestReceived",
+    "ResponseReceived", "SettingsReceived", "StreamClosed", "TrailersReceived",
+]  # fmt: skip
 
 
 class Http2Codec:
-    """One connection of a client. What it writes has to be taken by `take`.
+    """One connection. What it writes has to be taken by `take`; `receive` and `take` both make `events`.
 
-    Writing to a stream or a connection that the client has ended does nothing: `receive` tells it with the next data.
+    Writing to a stream or a connection that the peer has ended does nothing. Each byte of a body has to be
+    acknowledged, also if its stream is closed.
     """
 
-    __slots__ = ("_connection", "queued_bytes")
+    __slots__ = ("_connection", "_errors", "_frames", "_resets", "events", "queued_bytes")
 
-    def __init__(self) -> None:
-        connection = self._connection = Connection(Role.SERVER, _CONFIGURATION)
-        connection.initiate_connection(_SETTINGS)
-        connection.set_local_window_size(CONNECTION_WINDOW_BYTES)
-        self.queued_bytes = connection.queued_body_size
+    def __init__(self, *, is_server: bool = True) -> None:
+        connection = self._connection = Connection(Role.SERVER if is_server else Role.CLIENT, _CONFIGURATION)
+        connection.initiate_connection(_TO_CLIENTS if is_server else _TO_SERVERS)
+        connection.set_local_window_size(CLIENT_WINDOW_BYTES if is_server else SERVER_WINDOW_BYTES)
+        self.events, self.queued_bytes = connection.events, connection.queued_body_size
+        self._frames = ClientFrames() if is_server else None
+        self._errors, self._resets = 0, b""  # frames for streams that nghttp2 has forgotten
 
-    def receive(self, data: bytes) -> Sequence[Event]:
-        """The events in `data`. If the client has broken the protocol, `is_over` is true afterwards."""
-        with suppress(NGH2Error):
-            self._connection.receive_data(data)
-        return self._connection.events()
+    # ------------------------------------------------------------ bytes
+    def receive(self, data: bytes) -> Sequence[object]:
+        """The events in `data`. If the peer has broken the protocol, `is_over` is true after the next `take`."""
+        found: Sequence[Finding] = ()
+        if self._frames is not None:
+            data, found = self._frames.read(data)
+        try:
+            at = 0
+            for finding in found:
+                self._connection.receive_data(data[at : finding.start])
+                at = finding.end if self._answer(finding) else finding.start
+            self._connection.receive_data(data[at:])
+        except NGH2Error:
+            pass  # see `is_over`
+        return self.events()
+
+    def _answer(self, finding: Finding) -> bool:
+        """Sends the error for a frame, if it is one. Returns whether nghttp2 must not get the frame."""
+        stream = finding.stream
+        if finding.increment and self._window_bytes(stream) + finding.increment <= NUMBER_MAX:
+            return False
+        self._errors += 1
+        if not stream or self._errors > STREAM_ERRORS_MAX:
+            self._connection.terminate_connection(ENHANCE_YOUR_CALM if stream else finding.error)
+        elif finding.increment:  # nghttp2 would end the whole connection
+            self.reset(stream, finding.error)
+        else:
+            self._resets += reset_frame(stream, finding.error)
+        return bool(finding.increment)
 
     def take(self) -> bytes:
         """What is to be sent."""
+        resets, self._resets = self._resets, b""
         try:
-            return self._connection.data_to_send()
+            return self._connection.data_to_send() + resets
         except NGH2Error:
             return b""
 
+    # ------------------------------------------------------------ state
     @property
     def is_over(self) -> bool:
         """Whether nothing is to be read or written any more."""
@@ -79,20 +118,57 @@ class Http2Codec:
         except NGH2Error:
             return True
 
+    @property
+    def streams_max(self) -> int:
+        """How many requests at a time a server gets: what it has said, but from 1 to STREAMS_MAX."""
+        try:
+            return max(1, min(self._connection.remote_settings[Setting.MAX_CONCURRENT_STREAMS], STREAMS_MAX))
+        except NGH2Error:
+            return 1
+
+    def _window_bytes(self, stream: int) -> int:
+        """How much may be sent on a stream; 0 if it is closed."""
+        try:
+            return self._connection.stream_remote_window_size(stream)
+        except NGH2Error:
+            return 0
+
+    def is_flushed(self, stream: int) -> bool:
+        """After `take`: whether it had all of this stream. Without a window, nghttp2 doesn't even send its end."""
+        has_window = self._window_bytes(stream) > 0 and self._connection.remote_window_size > 0
+        return has_window and not self.queued_bytes(stream)
+
+    # ------------------------------------------------------------ streams
+    def send_request(self, fields: Fields, *, end: bool) -> int:
+        """Opens a stream to a server, and returns it; 0 if the connection takes no more."""
+        try:
+            return self._connection.send_request(fields, end_stream=end)
+        except NGH2Error:
+            return 0
+
     def send_head(self, stream: int, fields: Fields, *, end: bool) -> None:
-        with suppress(NGH2Error):
+        try:  # noqa: SIM105 - `suppress` costs 0.4 µs for each response
             self._connection.send_response(stream, fields, end_stream=end)
+        except NGH2Error:
+            pass
 
     def send_interim(self, stream: int, fields: Fields) -> None:
         with suppress(NGH2Error):
             self._connection.send_informational_response(stream, fields)
 
     def send_data(self, stream: int, data: bytes, *, end: bool) -> None:
-        with suppress(NGH2Error):
+        try:  # noqa: SIM105 - as above
             self._connection.send_data(stream, data, end_stream=end)
+        except NGH2Error:
+            pass
+
+    def send_trailers(self, stream: int, fields: Fields) -> None:
+        """Ends a stream, after its data."""
+        with suppress(NGH2Error):
+            self._connection.send_trailers(stream, fields)
 
     def acknowledge(self, size: int, stream: int) -> None:
-        """The client may send as much again."""
+        """The peer may send as much again."""
         with suppress(NGH2Error):
             self._connection.acknowledge_received_data(size, stream)
 
@@ -100,6 +176,7 @@ class Http2Codec:
         with suppress(NGH2Error):
             self._connection.reset_stream(stream, error)
 
+    # ------------------------------------------------------------ the end
     def announce_end(self) -> None:
         """Tells the client to open no more streams; those that are under way are still served (RFC 9113 §6.8)."""
         with suppress(NGH2Error):

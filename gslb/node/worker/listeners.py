@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 
 from gslb.errors import TlsError
 from gslb.listeners.acceptor import ListeningSocket
-from gslb.listeners.handshakes import Handshakes, Serve
+from gslb.listeners.handshakes import Handshakes, Serve, with_h2c
 from gslb.listeners.https_redirect import HttpsRedirect, hosts_of
 from gslb.listeners.proxy_protocol_acceptor import ProxyProtocolAcceptor
 from gslb.model import Listener, Plan
@@ -75,7 +75,11 @@ class Listeners:
     async def _open(self, listener: Listener, sock: socket.socket, serve: Serve, head_s: float) -> None:
         side = self._context.tls.get(listener.address)
         context = None if side is None else side.context
+        if side is None and listener.http2:
+            serve = with_h2c(serve)
         handshakes = Handshakes(serve, self.clients, scheme=listener.scheme, context=context, head_s=head_s)
+        if side is not None:
+            handshakes.serves = side.serves
         if listener.proxy_networks:
             acceptor = ProxyProtocolAcceptor(sock, handshakes.begin, self.clients, head_s=head_s)
             acceptor.allow(listener.proxy_networks)
@@ -109,7 +113,7 @@ class Listeners:
             side = self._context.tls.get(address)
             if side is not None and listener.tls is not None:
                 try:
-                    side.update(listener.tls, self._keys)
+                    side.update(listener.tls, self._keys, http2=listener.http2)
                 except TlsError as error:  # control has tested these certificates before
                     log.error("worker %d: %s keeps its old TLS settings: %s", self._index + 1, address, error)
             if address in self._acceptors and listener.proxy_networks:

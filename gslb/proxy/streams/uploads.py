@@ -11,10 +11,12 @@ from abc import abstractmethod
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from gslb.balancing.limits.uploads import STREAM_S, Upload, Uploads
+from gslb.balancing.limits.uploads import CALL_S, STREAM_S, Upload, Uploads
+from gslb.http import grpc
 from gslb.http.chunked import ChunkedBody
 from gslb.http.request import Request
 from gslb.http.request_head import CHUNKED, Field, RequestHead, is_connection_login
+from gslb.listeners.http_server import BUSY
 from gslb.proxy.connector import PrivateConnections
 from gslb.proxy.response_writer import ResponseWriter
 from gslb.proxy.rules import Rules
@@ -89,13 +91,23 @@ class UploadStream(LoggedStream):
             return
         self._begin_log(target, specials)
         at_once = at_once or not pool.state.pool.buffer
+        is_call = pool.state.pool.http2 and grpc.is_call(head)
         request.pool, request.started, request.phase = pool, self._runtime.clock(), COLLECTING
         extras.upload = Upload(
             self._uploads, address, pool.name, len(request.message), self._runtime.now,
-            at_once=at_once, is_tunnel=bool(extras.upgrade),
+            at_once=at_once, is_tunnel=bool(extras.upgrade), is_call=is_call,
         )  # fmt: skip
         extras.begun = target, head, end, specials
+        if is_call:
+            self._runtime.loop.call_later(CALL_S, self._begin_stream, extras.upload)
         self.collect(())
+
+    def _begin_stream(self, upload: Upload) -> None:
+        """If this call of gRPC is still incomplete, it is a stream: its client may wait for the server."""
+        upload.at_once = True
+        is_current = self._connection.phase == BUSY and (self.extras or NO_EXTRAS).upload is upload
+        if is_current and self.request.phase == COLLECTING:
+            self.collect(())
 
     @property
     def _total_s(self) -> float:

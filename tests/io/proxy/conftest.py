@@ -7,14 +7,16 @@ import socket
 import ssl
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from functools import partial
 
 import pytest
 import uvloop
 
-from gslb.model import Plan, Status, World
+from gslb.listeners.http2.connection import Http2Connection
+from gslb.model import Plan, Pool, Status, World
 from gslb.proxy.proxy import Proxy
 from tests.support.counters import local_counters
-from tests.support.proxy_harness import OK, Backend, Handler, RunningProxy, answer_ok
+from tests.support.proxy_harness import OK, Backend, Handler, RunningProxy, answer_ok, plan_of, pool_of
 
 
 def pytest_asyncio_loop_factories(config, item):
@@ -41,6 +43,24 @@ async def start() -> AsyncIterator[Callable[..., Awaitable[RunningProxy]]]:
     while any(running.proxy.active for running in started):
         await asyncio.sleep(0.01)
     await asyncio.sleep(0.01)  # uvloop closes handles one turn later
+
+
+@pytest.fixture
+async def http2(start) -> AsyncIterator[Callable[..., Awaitable[RunningProxy]]]:
+    """Starts a proxy whose listener speaks HTTP/2, as after a TLS handshake; for these servers, or for one Pool."""
+    listeners = []
+
+    async def run(*servers, **balancer) -> RunningProxy:
+        running = await start(plan_of(servers[0] if isinstance(servers[0], Pool) else pool_of(servers), **balancer))
+        serve = partial(running.proxy.protocol, b"https", "")
+        listener = await asyncio.get_running_loop().create_server(lambda: Http2Connection(serve), "127.0.0.1", 0)
+        listeners.append(listener)
+        running.port = listener.sockets[0].getsockname()[1]
+        return running
+
+    yield run
+    for listener in listeners:
+        listener.close()
 
 
 @pytest.fixture

@@ -3,36 +3,20 @@
 from __future__ import annotations
 
 import asyncio
-from functools import partial
+import contextlib
 
 import pytest
+from h2.errors import ErrorCodes
 from h2.settings import SettingCodes
 
-from gslb.listeners.http2 import connection
-from gslb.listeners.http2.connection import Http2Connection
+from gslb.listeners.http2 import multiplexer
+from gslb.listeners.http2.frames import PREFACE
+from gslb.model import Timeouts
 from tests.io.proxy.test_proxy_tunnels import websocket_server  # noqa: F401 - a fixture
-from tests.support.http2_client import Http2Client
-from tests.support.proxy_harness import FAST, OK, fields_of, plan_of, pool_of, read_head, until
+from tests.support.http2_client import Http2Client, frame
+from tests.support.proxy_harness import FAST, OK, fields_of, read_head, until
 
 CHUNKED = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n1;a=b\r\n!\r\n0\r\nX: y\r\n\r\n"
-
-
-@pytest.fixture
-async def http2(start):
-    """Starts a proxy whose listener speaks HTTP/2, as after a TLS handshake; gives its port."""
-    listeners = []
-
-    async def run(*servers, **balancer):
-        running = await start(plan_of(pool_of(servers), **balancer))
-        serve = partial(running.proxy.protocol, b"https", "")
-        listener = await asyncio.get_running_loop().create_server(lambda: Http2Connection(serve), "127.0.0.1", 0)
-        listeners.append(listener)
-        running.port = listener.sockets[0].getsockname()[1]
-        return running
-
-    yield run
-    for listener in listeners:
-        listener.close()
 
 
 async def test_requests_reach_the_server_as_over_http_1(http2, backend):
@@ -194,7 +178,7 @@ async def test_a_drain_waits_for_a_client_that_reads_slowly(http2, backend):
 
 
 async def test_a_client_that_never_reads_is_closed_in_the_end(http2, backend, monkeypatch):
-    monkeypatch.setattr(connection, "UNREAD_S", 0.2)
+    monkeypatch.setattr(multiplexer, "UNREAD_S", 0.2)
     reply = b"HTTP/1.1 200 OK\r\nContent-Length: 120000\r\n\r\n" + b"x" * 120_000
     running = await http2(await backend(reply=reply), timeouts=FAST)
     async with Http2Client(running.port, reads=False) as client:
@@ -257,3 +241,129 @@ async def test_an_idle_connection_is_closed(http2, backend):
         assert (await client.get()).status == 200
         await until(lambda: client.goaway and client.closed)
     assert running.proxy.active == 0
+
+
+async def test_trailers_pass_in_both_directions(http2, backend):
+    async def answer(one, reader, writer):
+        one.bodies.append(await reader.readuntil(b"x-sum: 1\r\n\r\n"))
+        writer.write(CHUNKED)
+
+    server = await backend(answer)
+    running = await http2(server)
+    async with Http2Client(running.port) as client:
+        stream = client.request(method="POST", end=False)
+        await client.send(stream, b"abc", end=False)
+        client.h2.send_headers(stream, [("authorization", "not allowed here"), ("x-sum", "1")], end_stream=True)
+        client.flush()
+        reply = await client.reply(stream)
+    assert (reply.body, reply.trailers) == (b"hello!", {"x": "y"})
+    assert server.bodies[0].endswith(b"\r\n\r\n3\r\nabc\r\n0\r\nx-sum: 1\r\n\r\n")
+
+
+async def test_a_drain_says_goaway_at_once_while_a_response_goes_on(http2, backend):
+    gate = asyncio.Event()
+
+    async def answer(_, reader, writer):
+        await read_head(reader)
+        writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\no")
+        await gate.wait()
+        writer.write(b"k")
+
+    running = await http2(await backend(answer))
+    async with Http2Client(running.port) as client:
+        stream = client.request()
+        await until(lambda: client.replies[stream].body == b"o")
+        running.proxy.drain(30.0)
+        await until(lambda: client.goaway)
+        gate.set()
+        assert (await client.reply(stream)).body == b"ok"
+        await until(lambda: client.closed and not running.proxy.active)
+
+
+async def test_a_window_of_one_byte(http2, backend):
+    running = await http2(await backend(reply=b"HTTP/1.1 200 OK\r\nContent-Length: 50\r\n\r\n" + b"x" * 50))
+    async with Http2Client(running.port, reads=False) as client:
+        client.h2.update_settings({SettingCodes.INITIAL_WINDOW_SIZE: 1})
+        stream = client.request()
+        for size in range(1, 50):
+            await until(lambda size=size: len(client.replies[stream].body) == size)
+            client.h2.increment_flow_control_window(1, stream)
+            client.flush()
+        assert (await client.reply(stream)).body == b"x" * 50
+
+
+async def test_responses_that_wait_for_their_client_count_as_its_connections(http2, backend):
+    """Else one connection could have 128 of them in our memory, and a client thousands of connections."""
+    running = await http2(await backend())
+    running.proxy.runtime.clients.most = 4
+    async with Http2Client(running.port, reads=False) as client:
+        client.h2.update_settings({SettingCodes.INITIAL_WINDOW_SIZE: 0})
+        for _ in range(20):
+            reply = client.replies[client.request()]
+            await until(lambda reply=reply: bool(reply.status) or reply.reset is not None)
+        await until(lambda: sum(one.reset is not None for one in client.replies.values()) == 16)
+
+
+async def test_a_stream_beyond_the_bound_of_connections_is_refused(http2, backend):
+    server = await backend(lambda _, reader, __: reader.read())
+    running = await http2(server)
+    running.proxy.runtime.clients.most = 1
+    async with Http2Client(running.port) as client:
+        first = client.request()
+        await until(lambda: server.connections == 1)
+        assert (await client.get()).reset == ErrorCodes.REFUSED_STREAM
+        async with Http2Client(running.port) as second:
+            await until(lambda: second.closed)
+        assert client.replies[first].reset is None
+
+
+async def test_data_before_the_switch_to_a_websocket_is_no_request(http2, backend):
+    server = await backend()
+    running = await http2(server)
+    async with Http2Client(running.port) as client:
+        await until(lambda: client.h2.remote_settings.get(SettingCodes.ENABLE_CONNECT_PROTOCOL) == 1)
+        stream = client.request("/ws", method="CONNECT", headers=[(":protocol", "websocket")], end=False)
+        await client.send(stream, b"GET /hidden HTTP/1.1\r\nHost: a\r\n\r\n", end=False)
+        await client.reply(stream)
+        assert (await client.get("/after")).body == b"ok"
+    assert [head.split()[1] for head in server.heads] == [b"/ws", b"/after"]
+
+
+async def test_a_log_in_of_the_connection_needs_http_1(http2, backend):
+    running = await http2(await backend())
+    async with Http2Client(running.port) as client:
+        assert (await client.get(headers=[("authorization", "NTLM abc")])).reset == ErrorCodes.HTTP_1_1_REQUIRED
+        assert (await client.get(headers=[("authorization", "Bearer abc")])).status == 200
+
+
+FLOODS = {
+    "settings": frame(4) * 3000,
+    "pings": frame(6, payload=bytes(8)) * 3000,
+    "continuations": frame(1, 1, b"\x82") + frame(9, 1) * 3000,
+    "empty data": frame(1, 1, b"\x83\x87\x84\1\1a", flags=4) + frame(0, 1) * 3000,
+    "a priority tree": b"".join(frame(2, n + 2, n.to_bytes(4) + b"\1") for n in range(1, 6000, 2)),
+    "resets that we are made to send": b"".join(
+        frame(1, n, b"\x82\x87\x84\1\1a", flags=5) + frame(8, n, b"\x7f\xff\xff\xff") for n in range(1, 6000, 2)
+    ),
+}
+
+
+@pytest.mark.parametrize("flood", FLOODS)
+async def test_a_flood_closes_the_connection(http2, backend, flood):
+    server = await backend()
+    running = await http2(server, timeouts=Timeouts(head_s=600, keepalive_s=600, idle_s=600))
+    reader, writer = await asyncio.open_connection("127.0.0.1", running.port)
+    writer.write(PREFACE + frame(4) + FLOODS[flood])
+    with contextlib.suppress(ConnectionError):
+        await asyncio.wait_for(reader.read(), 60)
+    writer.close()
+    async with Http2Client(running.port) as client:
+        assert (await client.get()).status == 200
+    assert len(server.heads) <= 101
+
+
+async def test_a_priority_tree_of_a_thousand_levels_is_ignored(http2, backend):
+    running = await http2(await backend())
+    async with Http2Client(running.port) as client:
+        client.write(b"".join(frame(2, n + 2, n.to_bytes(4) + b"\1") for n in range(1, 2000, 2)))
+        assert (await client.get()).status == 200

@@ -1,0 +1,89 @@
+"""Finds the frames of a client that break RFC 9113, and that nghttp2 would ignore. Pure.
+
+It reads only the heads of the frames: about 1 µs for each.
+"""
+
+from __future__ import annotations
+
+import struct
+from typing import NamedTuple
+
+NO_ERROR, PROTOCOL_ERROR, INTERNAL_ERROR, FLOW_CONTROL_ERROR = 0, 1, 2, 3
+STREAM_CLOSED, REFUSED_STREAM, CANCEL, ENHANCE_YOUR_CALM, HTTP_1_1_REQUIRED = 5, 7, 8, 11, 13
+PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
+OPEN_MAX = 1_024  # streams that are remembered as open; a client doesn't end those that we have reset
+NUMBER_MAX = 2**31 - 1  # of a stream, and of a window
+
+_DATA, _HEADERS, _PRIORITY, _RST_STREAM, _WINDOW_UPDATE = 0, 1, 2, 3, 8
+_END_STREAM = 1
+_HEAD = struct.Struct("!IBI")  # 3 bytes of length with 1 of type; flags; stream
+_HEAD_BYTES = _HEAD.size
+_READ = frozenset({5 << 8 | _PRIORITY, 4 << 8 | _WINDOW_UPDATE})  # by length and type: their payload is read, too
+
+
+class Finding(NamedTuple):
+    """The frame from `start` to `end`. `stream` 0: the error ends the connection.
+
+    `increment`: it is a WINDOW_UPDATE, and an error only if the window becomes too large.
+    """
+
+    start: int
+    end: int
+    stream: int
+    error: int
+    increment: int = 0
+
+
+def reset_frame(stream: int, error: int) -> bytes:
+    """A RST_STREAM frame."""
+    return _HEAD.pack(4 << 8 | _RST_STREAM, 0, stream) + error.to_bytes(4)
+
+
+class ClientFrames:
+    """The frames of one connection."""
+
+    __slots__ = ("_forgotten", "_last", "_open", "_rest", "_skip")
+
+    def __init__(self) -> None:
+        self._rest = b""  # the start of a frame
+        self._skip = len(PREFACE)  # bytes until the next frame
+        self._open: dict[int, None] = {}  # streams on which the client may send, oldest first
+        self._last = self._forgotten = 0  # the newest stream; up to `_forgotten`, any may be open
+
+    def read(self, data: bytes) -> tuple[bytes, list[Finding]]:
+        """The bytes that it has looked at, and what it has found in them. It keeps the start of a last frame."""
+        data, at, found = self._rest + data, self._skip, []
+        size = len(data)
+        while at + _HEAD_BYTES <= size:
+            first, flags, stream = _HEAD.unpack_from(data, at)
+            kind, end, stream = first & 255, at + _HEAD_BYTES + (first >> 8), stream & NUMBER_MAX
+            if kind == _HEADERS and stream > self._last:
+                self._last = stream
+                if not flags & _END_STREAM:
+                    self._remember(stream)
+            elif kind <= _HEADERS:
+                if stream not in self._open and self._forgotten < stream <= self._last:  # §5.1, §5.1.1
+                    is_idle = kind == _HEADERS and stream != self._last  # or closed: we don't know which
+                    error = PROTOCOL_ERROR if is_idle else STREAM_CLOSED
+                    found.append(Finding(at, end, stream if kind == _DATA else 0, error))
+                elif flags & _END_STREAM:
+                    self._open.pop(stream, None)
+            elif kind == _RST_STREAM:
+                self._open.pop(stream, None)
+            elif first in _READ:
+                if end > size:
+                    break
+                number = int.from_bytes(data[at + _HEAD_BYTES : at + _HEAD_BYTES + 4]) & NUMBER_MAX
+                if kind == _PRIORITY and stream in (0, number):  # §6.3; RFC 7540 §5.3.1
+                    found.append(Finding(at, end, 0, PROTOCOL_ERROR))
+                elif kind == _WINDOW_UPDATE and stream and number:  # §6.9.1
+                    found.append(Finding(at, end, stream, FLOW_CONTROL_ERROR, number))
+            at = end
+        self._rest, self._skip = data[at:], max(0, at - size)
+        return data[:at], found
+
+    def _remember(self, stream: int) -> None:
+        self._open[stream] = None
+        if len(self._open) > OPEN_MAX:
+            self._forgotten = next(iter(self._open))
+            del self._open[self._forgotten]

@@ -1,0 +1,127 @@
+"""A connection of HTTP/2, to a client or a server: gives its streams what comes, and writes once in each turn."""
+
+from __future__ import annotations
+
+import asyncio
+from abc import ABC, abstractmethod
+from collections.abc import Sequence
+from typing import Any, cast
+
+from gslb.listeners.http2.codec import DataReceived, Http2Codec, StreamClosed, TrailersReceived
+from gslb.listeners.http2.stream import StreamTransport
+from gslb.listeners.socket_reader import SocketReader
+
+READ_BYTES_MAX = 32_768  # read in one turn: 3,600 empty frames take 6 ms
+DELIVERED_BYTES_MAX = 262_144  # given to streams in one turn: HPACK can make a head of 64 KiB from 30 bytes
+WRITE_BUFFER_BYTES = 65_536
+UNREAD_S = 60.0  # how long a closed connection waits for a peer that doesn't read its last frames
+
+
+class Multiplexer(asyncio.Protocol, ABC):
+    """See the module."""
+
+    def __init__(self, codec: Http2Codec) -> None:
+        self.codec, self.loop = codec, asyncio.get_running_loop()
+        self.streams: dict[int, StreamTransport] = {}  # by the number of their current stream
+        self.transports: set[StreamTransport] = set()  # also those without one
+        self.ready: dict[StreamTransport, None] = {}  # they have something for their protocol
+        self.watched: set[StreamTransport] = set()  # they wait until their data is sent
+        self.is_closed = self._is_scheduled = self._write_paused = False
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self.transport = cast("asyncio.Transport", transport)
+        self.transport.set_write_buffer_limits(high=WRITE_BUFFER_BYTES)
+        self._reader = SocketReader(self.transport)
+        self._reader.attach(self)
+        self.flush_soon()
+
+    @abstractmethod
+    def _take_other(self, event: object) -> None:
+        """Takes an event that only a client, or only a server gets."""
+
+    @abstractmethod
+    def remove(self, transport: StreamTransport) -> None:
+        """This transport is closed."""
+
+    # ------------------------------------------------------------ what comes
+    def data_received(self, data: bytes) -> None:
+        if self.is_closed:
+            return
+        if len(data) > READ_BYTES_MAX:
+            data, rest = data[:READ_BYTES_MAX], data[READ_BYTES_MAX:]
+            self._reader.end_turn(lambda: self.data_received(rest))
+        elif len(data) == READ_BYTES_MAX:
+            self._reader.end_turn()
+        self._take(self.codec.receive(data))
+        self._flush()
+
+    def _take(self, events: Sequence[Any]) -> None:
+        for event in events:
+            kind = type(event)
+            if kind is StreamClosed:
+                if (stream := self.streams.pop(event.stream_id, None)) is not None:
+                    stream.stream_closed(event.error_code)
+            elif kind is DataReceived:
+                if (stream := self.streams.get(event.stream_id)) is not None:
+                    stream.receive(event.data, end=event.end_stream)
+                else:
+                    self.codec.acknowledge(len(event.data), event.stream_id)
+            elif kind is not TrailersReceived:
+                self._take_other(event)
+            elif (stream := self.streams.get(event.stream_id)) is not None:
+                stream.receive_trailers(event.headers)
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self.is_closed = True
+        for one in tuple(self.transports):
+            one.connection_lost(exc)
+
+    # ------------------------------------------------------------ what goes
+    def flush_soon(self) -> None:
+        """Delivers and writes at the end of this turn of the loop."""
+        if not self._is_scheduled:
+            self._is_scheduled = True
+            self.loop.call_soon(self._flush)
+
+    def _flush(self) -> None:
+        self._is_scheduled = True  # what the protocols write now is sent below
+        ready, size = self.ready, 0
+        try:
+            while ready and size < DELIVERED_BYTES_MAX:
+                stream = next(iter(ready))
+                del ready[stream]
+                size += stream.deliver()
+        finally:
+            self._is_scheduled = False
+            if ready:
+                self.flush_soon()
+        if self._write_paused or self.is_closed or self.transport.is_closing():
+            return
+        codec = self.codec
+        if data := codec.take():
+            self.transport.write(data)
+        self._take(codec.events())
+        if self.watched:
+            for stream in tuple(self.watched):
+                stream.check_queue()
+        if codec.is_over:
+            self.close()
+
+    def pause_writing(self) -> None:
+        self._write_paused = True
+
+    def resume_writing(self) -> None:
+        self._write_paused = False
+        self.flush_soon()
+
+    def close(self) -> None:
+        """Ends the connection, with a GOAWAY that names the last stream that was taken."""
+        if self.is_closed:
+            return
+        if not self.transport.is_closing():
+            self.codec.end()
+            self.transport.write(self.codec.take())
+            if self.transport.get_write_buffer_size():
+                self.loop.call_later(UNREAD_S, self.transport.abort)
+            self._reader.close()
+        self.connection_lost(None)

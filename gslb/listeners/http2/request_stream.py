@@ -1,0 +1,169 @@
+"""The streams of a client: their requests become HTTP/1.1 for a protocol, and its responses become frames."""
+
+from __future__ import annotations
+
+import base64
+import os
+from typing import TYPE_CHECKING, cast
+
+from gslb.http import grpc
+from gslb.http.request_head import CHUNKED, bad_request, is_connection_login, parse_length
+from gslb.http.response_head import UNTIL_CLOSE
+from gslb.listeners.http2.frames import HTTP_1_1_REQUIRED, NO_ERROR, PROTOCOL_ERROR
+from gslb.listeners.http2.messages import CHUNKED_LINE, Fields, write_head
+from gslb.listeners.http2.stream import StreamTransport
+from gslb.listeners.http_server import HttpConnection
+
+if TYPE_CHECKING:
+    from gslb.listeners.http2.connection import Http2Connection
+
+_SPECIAL = frozenset({b"cookie", b"host", b"content-length", b"content-type", b"authorization"})
+
+
+class RequestStream(StreamTransport):
+    """See the module. It belongs to its stream until the client has the whole response, so that bounds count it."""
+
+    __slots__ = ("_is_grpc", "_is_last", "_is_tunnel", "_to_head")
+    connection: Http2Connection
+
+    # ------------------------------------------------------------ requests
+    def begin(self, stream: int, headers: Fields, *, end: bool) -> None:
+        """Takes the head of a request."""
+        self.stream, self._is_ended = stream, end
+        self._is_read = self._is_sent = self._is_grpc = self._is_last = self._is_tunnel = False
+        first: dict[bytes, bytes] = {}
+        lines: list[bytes] = []
+        cookies: list[bytes] = []
+        for name, value in headers:
+            if name[0] == 58:  # a colon
+                first[name] = value
+            elif name not in _SPECIAL:
+                lines.append(b"%b: %b\r\n" % (name, value))
+            elif name == b"cookie":  # RFC 9113 §8.2.3
+                cookies.append(value)
+            elif name == b"host":
+                first.setdefault(b":authority", value)
+            else:
+                first[name] = value
+                lines.append(b"%b: %b\r\n" % (name, value))
+        if cookies:
+            lines.append(b"cookie: %b\r\n" % b"; ".join(cookies))
+        method, target, host = first[b":method"], first.get(b":path", b""), first.get(b":authority", b"")
+        self._to_head, self._expected = method == b"HEAD", 0
+        if not end or method == b"CONNECT":
+            method, target = self._expect_body(first, lines, method), target or host
+        self._head = write_head(b"%b %b HTTP/1.1" % (method, target), [b"Host: %b\r\n" % host, *lines])
+        if not self._head:
+            self._lose(PROTOCOL_ERROR)
+        elif b"authorization" in first and is_connection_login(self._head):
+            self._lose(HTTP_1_1_REQUIRED)  # NTLM logs a connection in; browsers then use HTTP/1.1, as with IIS
+        elif self.connection.is_misdirected(host):
+            self._is_last = True
+            error = bad_request("misdirected", "this host has another certificate: use a new connection", 421)
+            cast("HttpConnection", self._protocol).refuse(error, self._head)
+        else:
+            self.connection.ready[self] = None
+
+    def _expect_body(self, first: dict[bytes, bytes], lines: list[bytes], method: bytes) -> bytes:
+        """Adds the lines by which HTTP/1.1 says what follows the head. Returns its method."""
+        if method == b"CONNECT":
+            self._expected, self._is_last, self._is_tunnel = UNTIL_CLOSE, True, True
+            if b":protocol" not in first:  # it is refused, as over HTTP/1.1
+                return method
+            key = base64.b64encode(os.urandom(16))
+            lines += (b"connection: upgrade\r\n", b"upgrade: %b\r\n" % first[b":protocol"])  # RFC 8441
+            lines.append(b"sec-websocket-key: %b\r\n" % key)
+            return b"GET"
+        self._is_grpc = grpc.is_type(first.get(b"content-type", b""))
+        if b"content-length" in first:
+            self._expected = parse_length(first[b"content-length"]) or 0
+        else:
+            self._expected = CHUNKED
+            lines.append(CHUNKED_LINE)
+        return method
+
+    def deliver(self) -> int:
+        return self._deliver_tunnel() if self.stream and self._is_tunnel else super().deliver()
+
+    def _deliver_tunnel(self) -> int:
+        """Until the server has switched protocols, the client's data would look like another request."""
+        if self._left != UNTIL_CLOSE and not self._closing:
+            head, self._head = self._head, b""
+            if head:
+                self._protocol.data_received(head)
+            return len(head)
+        was_read, size = self._is_read, super().deliver()
+        if self._is_read and not was_read and not self._closing and not self._protocol.eof_received():
+            self.close()
+        return size
+
+    # ------------------------------------------------------------ responses
+    def _write_head(self, data: bytes) -> bytes:
+        connection, stream = self.connection, self.stream
+        if not stream or self._is_sent:
+            return b""
+        head = connection.known_head(data)
+        while head.status < 200 and head.status != 101:
+            connection.codec.send_interim(stream, head.fields)
+            data = data[head.end :]
+            if not data:
+                return b""
+            head = connection.known_head(data)
+        fields, length = head.fields, 0 if self._to_head or head.status in (204, 304) else head.length
+        if head.status == 101:  # of a WebSocket
+            fields = [(b":status", b"200"), *(one for one in fields[1:] if one[0] != b"sec-websocket-accept")]
+            length, connection.ready[self] = UNTIL_CLOSE, None
+        elif self._is_grpc and head.status != 200 and (error := grpc.error_fields(head.status, fields)):
+            fields, length, self._is_last = error, 0, True
+        connection.codec.send_head(stream, fields, end=not length)
+        self._begin_body(length)
+        return data[head.end :]
+
+    def _end_writing(self) -> None:
+        self._left, self._body, self._is_sent = 0, None, True
+        if not self._is_ended:
+            self.connection.watched.add(self)
+
+    def check_queue(self) -> None:
+        if not self._is_sent:
+            super().check_queue()
+        elif not self._is_ended and self.connection.codec.is_flushed(self.stream):
+            self._lose(NO_ERROR)  # the rest of the request isn't wanted (RFC 9113 §8.1)
+
+    # ------------------------------------------------------------ the end
+    def stream_closed(self, error: int) -> None:
+        if self._closing or self._is_last or not (self._is_sent and self._is_read):
+            self._lose()
+            return
+        self.stream = 0
+        self.connection.free.append(self)
+        if self._write_paused:
+            self.connection.watched.discard(self)
+            self._resume_writing()
+
+    def close(self) -> None:
+        """Ends after all that is written. So ends a response without a length, and a tunnel."""
+        if self.stream and self._left == UNTIL_CLOSE:
+            self.connection.codec.send_data(self.stream, b"", end=True)
+            self.connection.flush_soon()
+            self._end_writing()
+        if self.stream and self._is_sent:
+            self._closing = True
+        else:
+            self._lose(soon=True)
+
+    def abort(self) -> None:
+        """After a reset, a gRPC client would say that the call was cancelled, and not try it again."""
+        if self.stream and self._is_grpc and self._left == CHUNKED and not self.get_write_buffer_size():
+            self.connection.codec.send_trailers(self.stream, grpc.BROKEN_OFF)
+            self.connection.flush_soon()
+            self._end_writing()
+            self._closing = True
+        else:
+            self._lose(soon=True)
+
+    def write_eof(self) -> None:
+        self.close()
+
+    def can_write_eof(self) -> bool:
+        return True

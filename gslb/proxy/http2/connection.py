@@ -1,0 +1,170 @@
+"""A connection of HTTP/2 to a server. It has a ResponseStream for each request that it can carry at a time.
+
+Their Upstreams are kept idle, retried and closed like connections of HTTP/1.1. The connection ends with the last one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import logging
+import socket
+from collections.abc import Awaitable, Callable
+from functools import lru_cache
+
+from gslb.listeners.http2.codec import (
+    STREAMS_MAX,
+    GoAwayReceived,
+    Http2Codec,
+    InformationalResponseReceived,
+    ResponseReceived,
+    SettingsReceived,
+)
+from gslb.listeners.http2.multiplexer import Multiplexer
+from gslb.listeners.http2.stream import StreamTransport
+from gslb.proxy.http2.upstream import Http2Upstream, ResponseStream
+from gslb.proxy.upstream import ServerConnections
+from gslb.tls.contexts import HTTP2
+from gslb.units import host_port
+
+# Clients decide how many streams we reset. Servers close a connection with a few hundred (CVE-2023-44487), and with it
+# the streams of other clients. So after this many, new requests use another connection.
+RESETS_MAX = 50
+UNACKNOWLEDGED_MS = 10_000  # then the kernel ends a connection whose path is lost; else all new streams would wait
+
+log = logging.getLogger("gslb.worker")
+
+
+class ServerConnection(Multiplexer):
+    """See the module."""
+
+    def __init__(self, to: ServerConnections, keep_until: float) -> None:
+        """`keep_until`: see Upstream."""
+        super().__init__(Http2Codec(is_server=False))
+        self._to, self.keep_until = to, keep_until
+        self.scheme = b"http" if to.tls is None else b"https"
+        self.opened: asyncio.Future[Exception | None] = self.loop.create_future()  # with the reason if it has failed
+        self.waiting = 0  # Upstreams that wait for that
+        self.is_retired = False  # it takes no new requests
+        self._resets = 0
+        self._has_answered = False
+        to.shared.append(self)
+
+    @property
+    def has_room(self) -> bool:
+        return len(self.transports) + self.waiting < (self._to.streams_max or STREAMS_MAX)
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        super().connection_made(transport)
+        transport.get_extra_info("socket").setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, UNACKNOWLEDGED_MS)
+        tls = transport.get_extra_info("ssl_object")
+        if self.opened.done():  # too late
+            self.close()
+        elif tls is not None and tls.selected_alpn_protocol() != HTTP2:
+            self._has_answered = True
+            self.close()
+
+    def data_received(self, data: bytes) -> None:
+        self._has_answered = True
+        super().data_received(data)
+
+    def _take_other(self, event: object) -> None:
+        if type(event) is ResponseReceived or type(event) is InformationalResponseReceived:
+            stream = self.streams.get(event.stream_id)
+            if isinstance(stream, ResponseStream):
+                stream.receive_head(event.headers, end=type(event) is ResponseReceived and event.end_stream)
+        elif type(event) is SettingsReceived:
+            self._to.streams_max = self.codec.streams_max
+            if not self.opened.done():
+                self.opened.set_result(None)
+        elif type(event) is GoAwayReceived:
+            self.retire()
+
+    def count_reset(self) -> None:
+        self._resets += 1
+        if self._resets == RESETS_MAX:
+            self.loop.call_soon(self.retire)
+
+    # ------------------------------------------------------------ the end
+    def retire(self) -> None:
+        """Takes no new requests, and ends after those that it has."""
+        self._leave_list()
+        for one in [one for one in self.transports if not one.stream]:
+            one.connection_lost(None)
+
+    def _leave_list(self) -> None:
+        if not self.is_retired:
+            self.is_retired = True
+            self._to.shared.remove(self)
+
+    def remove(self, transport: StreamTransport) -> None:
+        self.transports.discard(transport)
+        self.close_if_unused()
+
+    def close_if_unused(self) -> None:
+        if not self.transports and not self.waiting:
+            self.give_up(ConnectionAbortedError())
+
+    def give_up(self, error: Exception) -> None:
+        """Closes the connection, which may not be open yet; those that wait for it get `error`."""
+        self._leave_list()
+        if not self.opened.done():
+            self.opened.set_result(error)
+        if hasattr(self, "transport"):
+            self.close()
+            self.transport.abort()  # as with HTTP/1.1, nobody waits for the server's side
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._leave_list()
+        if not self.opened.done():
+            if self._has_answered:
+                _report_version(host_port(self._to.host, self._to.port))
+            self.opened.set_result(ConnectionResetError(errno.ECONNRESET, "the server sent no settings"))
+        super().connection_lost(exc)
+
+
+async def open_stream(
+    upstream: Http2Upstream, fresh_until: float, connect: Callable[[asyncio.Protocol], Awaitable[object]]
+) -> None:
+    """Gives `upstream` a transport, on a new connection if no other has room. Raises what `connect` raises.
+
+    `fresh_until`: a connection whose `keep_until` is earlier is too old. The caller bounds the time.
+    """
+    to = upstream.connections
+    while True:
+        found = next((one for one in to.shared if one.has_room and one.keep_until >= fresh_until), None)
+        connection = found or ServerConnection(to, upstream.keep_until)
+        connection.waiting += 1
+        try:
+            try:
+                if found is None:
+                    await _connect(connection, connect)
+                error = await asyncio.shield(connection.opened)
+            finally:
+                connection.waiting -= 1
+            if error is not None:
+                raise error
+            if not connection.is_retired and len(connection.transports) < to.streams_max:
+                upstream.keep_until = connection.keep_until
+                ResponseStream(connection, upstream)
+                return
+            if found is None and connection.is_retired:
+                raise ConnectionRefusedError(errno.ECONNREFUSED, "the server takes no requests")
+        finally:
+            connection.close_if_unused()
+
+
+async def _connect(connection: ServerConnection, connect: Callable[[asyncio.Protocol], Awaitable[object]]) -> None:
+    """Those that wait for the same connection fail for the same reason."""
+    try:
+        await connect(connection)
+    except OSError as error:
+        connection.give_up(error)
+    except asyncio.CancelledError:
+        connection.give_up(TimeoutError())
+        raise
+
+
+@lru_cache(maxsize=64)  # once for each address
+def _report_version(address: str) -> None:
+    log.error("the server %s doesn't speak HTTP/2", address, extra={"remedy": "remove http2 from its pool"})
