@@ -15,7 +15,6 @@ import dns.flags
 import dns.message
 import dns.name
 import dns.rcode
-import dns.rdatatype
 import dns.resolver
 
 from gslb.audit.observations import Reply, Zone
@@ -26,6 +25,7 @@ from gslb.delegation.queries import (
     Place,
     ask_zone,
     find_addresses,
+    glue_of,
     name_text,
     parent_servers,
     query_failure,
@@ -179,12 +179,12 @@ def _refusal(message: dns.message.Message, name: str, zone: str) -> str:
         return f"it answers {dns.rcode.to_text(message.rcode())}"
     if message.flags & dns.flags.AA:
         return ""
-    whole, origin = dns.name.from_text(name), dns.name.from_text(zone)
-    for rrset in message.authority:
-        if rrset.rdtype == dns.rdatatype.NS and whole.is_subdomain(rrset.name) and len(rrset.name) > len(origin):
-            glue = {one.name: one for one in message.additional if one.rdtype == dns.rdatatype.A}
-            servers = {name_text(one.target): tuple(it.address for it in glue.get(one.target, ())) for one in rrset}
-            raise _Referred(name_text(rrset.name), servers)
+    below, origin = dns.name.from_text(name), dns.name.from_text(zone)
+    while len(below) > len(origin):
+        if found := record_set(message, below, "NS"):
+            hosts, glue = [name_text(one.target) for one in found], glue_of(message)
+            raise _Referred(name_text(below), {host: tuple(sorted(glue.get(host, ()))) for host in hosts})
+        below = below.parent()
     return "it isn't authoritative"
 
 

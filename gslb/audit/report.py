@@ -79,7 +79,10 @@ def _table(found: Sequence[Forecast]) -> list[str]:
         mine = [one for one in found if one.client == client]
         times = "".join(f"{rough_duration(one.wait_s):>8}" for one in mine)
         lines.append(f"  {behaviour.title:<8}{times}  {max(mine, key=lambda one: one.wait_s).why}")
-    if waiting := {one.client for one in found if one.needs_change}:
-        star = "all" if len(waiting) == len(CLIENTS) else ", ".join(CLIENTS[one].title for one in sorted(waiting))
-        lines.append(f"For {star}, add the time until DNS is changed. Requests give up after {LIMIT_S} s.")
+    waiting = {CLIENTS[one.client].title for one in found if one.needs_change}
+    add = "Add" if len(waiting) == len(CLIENTS) else f"For {', '.join(sorted(waiting))}, add"
+    lines.append(f"{add} the time until DNS is changed. Requests give up after {LIMIT_S} s.")
+    if len(waiting) == len(CLIENTS):
+        longest_s = max(one.next_s or 0 for one in CLIENTS.values())
+        lines.append(f"With a second address in another network, all but Java would wait up to {longest_s} s.")
     return lines

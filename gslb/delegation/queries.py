@@ -18,6 +18,7 @@ import dns.flags
 import dns.message
 import dns.name
 import dns.rcode
+import dns.rdataclass
 import dns.rdatatype
 import dns.resolver
 import dns.rrset
@@ -166,17 +167,13 @@ async def ask_zone(zone: str, place: Place, kinds: tuple[str, ...], *, tcp: bool
     origin = dns.name.from_text(zone)
     found = record_set(first, origin, "NS")
     soa = next((one for reply in others if (one := record_set(reply, origin, "SOA"))), None)
-    glue: dict[str, set[str]] = {}
-    for rrset in first.additional:
-        if rrset.rdtype in {dns.rdatatype.A, dns.rdatatype.AAAA}:
-            glue.setdefault(name_text(rrset.name), set()).update(one.address for one in rrset)
     return Answers(
         rcode=dns.rcode.to_text(first.rcode()),
         authoritative=bool(first.flags & dns.flags.AA),
         truncated=bool(first.flags & dns.flags.TC),
         nameservers=frozenset(name_text(one.target) for one in found or ()),
         ttl_s=found.ttl if found else 0,
-        glue={host: frozenset(addresses) for host, addresses in glue.items()},
+        glue=glue_of(first),
         serial=soa[0].serial if soa else 0,
         signed=any(record_set(reply, origin, kind) for reply in others for kind in ("DS", "DNSKEY")),
     )
@@ -217,8 +214,18 @@ async def query_server(
 
 def record_set(reply: dns.message.Message, owner: dns.name.Name, kind: str) -> dns.rrset.RRset | None:
     """The records of the question's name, in the answer or in a referral."""
-    wanted = dns.rdatatype.from_text(kind)
-    return next((one for one in (*reply.answer, *reply.authority) if (one.name, one.rdtype) == (owner, wanted)), None)
+    wanted = owner, dns.rdataclass.IN, dns.rdatatype.from_text(kind)  # other classes have other fields
+    sets = (*reply.answer, *reply.authority)
+    return next((one for one in sets if (one.name, one.rdclass, one.rdtype) == wanted), None)
+
+
+def glue_of(reply: dns.message.Message) -> dict[str, frozenset[str]]:
+    """The addresses that come with an answer or a referral, by host."""
+    glue: dict[str, set[str]] = {}
+    for rrset in reply.additional:
+        if rrset.rdclass == dns.rdataclass.IN and rrset.rdtype in {dns.rdatatype.A, dns.rdatatype.AAAA}:
+            glue.setdefault(name_text(rrset.name), set()).update(one.address for one in rrset)
+    return {host: frozenset(addresses) for host, addresses in glue.items()}
 
 
 def name_text(name: dns.name.Name) -> str:

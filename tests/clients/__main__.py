@@ -25,7 +25,7 @@ from tests.support.network import PATH
 from tests.support.sandbox import ROOT
 
 USUAL = "curl,python,go,java,chromium"
-DOCUMENT = ROOT / "docs/failover-times.md"
+START, END = "<!-- measured -->", "<!-- end -->"
 
 
 def arguments() -> argparse.Namespace:
@@ -49,7 +49,7 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--patience", type=float, help="seconds after the loss for which clients are watched")
     parser.add_argument("--save", type=Path, metavar="FILE", help="write every figure to this file, as JSON")
     parser.add_argument("--compare", type=Path, metavar="FILE", help="say which figures differ from those saved here")
-    parser.add_argument("--docs", action="store_true", help="write the table into docs/failover-times.md")
+    parser.add_argument("--docs", action="store_true", help="write the table into its page in docs/")
     parser.add_argument("--audit", action="store_true", help="instead, judge `gslb audit` by what the clients do")
     choice("--shapes", [str(line) for line, _ in enumerate(shapes.SHAPES, 1)], "lines of the audit's table")
     return parser.parse_args()
@@ -73,14 +73,13 @@ def versions(commands: Iterable[Sequence[str]]) -> str:
     return ", ".join(found)
 
 
-def publish(table: str, facts: str, section: str, *, docs: bool) -> None:
-    """Prints it, and perhaps writes it between the marks of this section in the document."""
+def publish(table: str, facts: str, document: Path | None) -> None:
+    """Prints both, and writes them between the marks in the document."""
     text = f"{table}\n\n" + textwrap.fill(f"Measured on {time.strftime('%Y-%m-%d')}: {facts}", 120)
     sys.stdout.write(text + "\n")
-    if docs:
-        start, end = f"<!-- {section} -->\n", f"\n<!-- end of {section} -->"
-        before, _, rest = DOCUMENT.read_text().partition(start)
-        DOCUMENT.write_text(before + start + text + end + rest.partition(end)[2])
+    if document:
+        before, _, rest = document.read_text().partition(START)
+        document.write_text(f"{before}{START}\n{text}\n{END}{rest.partition(END)[2]}")
 
 
 def compare_products(asked: argparse.Namespace, kinds: Sequence[str]) -> int:
@@ -93,7 +92,7 @@ def compare_products(asked: argparse.Namespace, kinds: Sequence[str]) -> int:
         asked.save.write_text(report.as_json(rows))
     programs = [*(commands[name] for name in chosen), ("nginx", "-v"), ("unbound", "-V"), *map(KINDS.get, kinds)]
     facts = f"{plan.clients} clients for each cell, a TTL of {asked.ttl} s. {versions(programs)}."
-    publish(report.as_markdown(rows, kinds), facts, "products", docs=asked.docs)
+    publish(report.as_markdown(rows, kinds), facts, ROOT / "docs/failover-times.md" if asked.docs else None)
     if earlier:
         sys.stdout.write(report.comparison(earlier, rows) + "\n")
     return 0
@@ -103,7 +102,7 @@ def judge_audit(asked: argparse.Namespace, kinds: Sequence[str]) -> int:
     plan = Plan(kinds, asked.clients, asked.limit, patience_s=asked.patience or 480.0)
     verdicts = shapes.judge(plan, [shapes.SHAPES[int(line) - 1] for line in asked.shapes])
     facts = f"{plan.clients} clients for each cell, watched for at most {plan.patience_s:.0f} s."
-    publish(shapes.as_markdown(verdicts, kinds), facts, "audit", docs=asked.docs)
+    publish(shapes.as_markdown(verdicts, kinds), facts, ROOT / "docs/audit.md" if asked.docs else None)
     return 0 if all(one.agrees or one.is_open for one in verdicts) else 1
 
 

@@ -166,7 +166,12 @@ class Internet:
         if kind != "others":
             self._read[kind, self.folder / f"{name}.log"] = 0
         opened: list[int] = []
-        until(lambda: not opened.append(os.open(file, os.O_WRONLY | os.O_NONBLOCK)), START_S, f"{name} is ready")
+
+        def is_ready() -> bool:
+            opened.append(os.open(file, os.O_WRONLY | os.O_NONBLOCK))  # fails while nobody reads
+            return True
+
+        until(is_ready, START_S, f"{name} is ready")
         os.set_blocking(opened[0], True)
         return os.fdopen(opened[0], "w")
 

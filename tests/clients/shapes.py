@@ -147,8 +147,8 @@ def as_markdown(verdicts: Sequence[Verdict], kinds: Sequence[str]) -> str:
     """A line for each shape, and how many agree."""
     found = {(one.shape, one.kind): str(one) for one in verdicts}
     lines = [("answer", "TTL", *(TITLES.get(kind, kind) for kind in kinds))]
-    for shape in dict.fromkeys(one.shape for one in verdicts):
-        lines.append((shape.title, f"{shape.ttl_s} s", *(found.get((shape, kind), "") for kind in kinds)))
+    shapes = dict.fromkeys(one.shape for one in verdicts)
+    lines += [(one.title, f"{one.ttl_s} s", *(found.get((one, kind), "") for kind in kinds)) for one in shapes]
     judged = [one for one in verdicts if not one.is_open]
     rest = f"; {len(verdicts) - len(judged)} need a longer --patience" if len(judged) < len(verdicts) else ""
     return f"{table(lines)}\n\n{sum(one.agrees for one in judged)} of {len(judged)} agree within a third{rest}."

@@ -124,7 +124,7 @@ def test_it_says_why_there_is_nothing_to_audit(audit, name, said):
 
 @contextlib.contextmanager
 def old_balancer(network: Network) -> Iterator[list[str]]:
-    """Answers A alone, over UDP alone, and adds an address in another zone. Yields what the operator has asked it."""
+    """Answers A alone, over UDP alone, with records of another zone and class. Yields the operator's questions."""
     with inside(network.namespace("balancer")):
         sock = socket.socket(type=socket.SOCK_DGRAM)
     asked: list[str] = []
@@ -141,6 +141,7 @@ def old_balancer(network: Network) -> Iterator[list[str]]:
             else:
                 reply.answer.append(dns.rrset.from_text(question.name, 30, "IN", "CNAME", "www.good.example.com."))
                 reply.answer.append(dns.rrset.from_text("www.good.example.com.", 30, "IN", "A", "10.6.6.6"))
+                reply.answer.insert(0, dns.rrset.from_text(question.name, 30, "CH", "CNAME", "other.class."))
             sock.sendto(reply.to_wire(), packet[1])
 
     with sock:
