@@ -48,8 +48,9 @@ Servers = Mapping[str, tuple[str, ...]]  # the addresses of each name server
 
 def use_resolver(address: str, port: int) -> None:
     """This one finds name servers from now on, instead of those in /etc/resolv.conf."""
-    resolver = dns.asyncresolver.default_resolver = dns.asyncresolver.Resolver(configure=False)
+    resolver = dns.asyncresolver.Resolver(configure=False)
     resolver.nameservers, resolver.port = [address], port
+    dns.asyncresolver.default_resolver = resolver  # type: ignore[assignment]  # it is declared as None
 
 
 async def look_up(text: str) -> list[Zone]:

@@ -44,7 +44,7 @@ def arguments() -> argparse.Namespace:
     choice("--products", products(), "products")
     choice("--losses", report.LOSSES, "losses")
     parser.add_argument("--ttl", type=int, default=10, help="of all answers, in seconds (%(default)s)")
-    parser.add_argument("--clients", type=int, default=15, help="for each cell (%(default)s)")
+    parser.add_argument("--clients", type=int, default=12, help="for each cell (%(default)s)")
     parser.add_argument("--limit", type=float, default=5.0, help="seconds after which a client gives up a request")
     parser.add_argument("--patience", type=float, help="seconds after the loss for which clients are watched")
     parser.add_argument("--save", type=Path, metavar="FILE", help="write every figure to this file, as JSON")
@@ -87,9 +87,11 @@ def compare_products(asked: argparse.Namespace, kinds: Sequence[str]) -> int:
     commands = {name: product.version for name, product in products().items()}
     chosen = {name: products()[name] for name in installed(asked.products, commands)}
     plan = Plan(kinds, asked.clients, asked.limit, patience_s=asked.patience or asked.ttl + 150.0)
-    rows = [row for loss in asked.losses for row in measure(plan, chosen, loss, asked.ttl)]
-    if asked.save:
-        asked.save.write_text(report.as_json(rows))
+    rows: list[report.Row] = []
+    for loss in asked.losses:
+        rows += measure(plan, chosen, loss, asked.ttl)
+        if asked.save:
+            asked.save.write_text(report.as_json(rows))
     programs = [*(commands[name] for name in chosen), ("nginx", "-v"), ("unbound", "-V"), *map(KINDS.get, kinds)]
     facts = f"{plan.clients} clients for each cell, a TTL of {asked.ttl} s. {versions(programs)}."
     publish(report.as_markdown(rows, kinds), facts, ROOT / "docs/failover-times.md" if asked.docs else None)

@@ -46,6 +46,10 @@ _SILENCE = """table inet dark {
 }"""  # neighbour discovery goes on: else clients would learn at once what no router tells them
 
 
+class Disturbed(Exception):
+    """Not all was well before the loss."""
+
+
 def say(text: str) -> None:
     """Prints a line of progress."""
     sys.stderr.write(f"{time.strftime('%H:%M:%S')} {text}\n")
@@ -202,9 +206,9 @@ class Internet:
     def check_served(self, zone: str, lost_at: float, regions: Collection[str] = (HERE,)) -> None:
         """Without this, the figures would mean nothing: each client used the region that was then lost."""
         last = {(one.kind, one.client): one.region for one in self.visits(zone) if one.at < lost_at}
-        others = [client for client, region in last.items() if region not in regions]
-        assert not others, f"{HERE} did not serve {others[:5]} before the loss: is the machine too busy?"
-        assert len(last) == len(self.plan.kinds) * self.plan.clients, f"some clients of {zone} have not started"
+        clients = [(kind, f"{host}.{zone}") for kind in self.plan.kinds for host in self.plan.hosts]
+        if others := [client for client in clients if last.get(client) not in regions]:
+            raise Disturbed(f"{HERE} did not serve {others[:3]} before the loss: is the machine too busy?")
 
     def watch(self, zones: Sequence[str], until_at: float) -> list[str]:
         """Waits until all clients are served again, or until this time. Returns the zones whose clients still wait."""

@@ -9,16 +9,26 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from tests.clients.driver import APPLICATION_PORT, Product, Site
-from tests.clients.internet import HERE, START_S, THERE, Internet, Plan, say
+from tests.clients.internet import HERE, START_S, THERE, Disturbed, Internet, Plan, say
 from tests.clients.report import LOSSES, Row, cells
 from tests.support.reference_proxies import nginx_of
 from tests.support.sandbox import until
 
+TRIES = 3
 OPERATOR_S = 90.0  # for what an operator did to have its effect, beside the TTL
 
 
 def measure(plan: Plan, products: Mapping[str, Product], loss: str, ttl_s: int) -> list[Row]:
     """A row for each product. Where clients still wait after the plan's patience, an operator steps in."""
+    for _ in range(TRIES - 1):
+        try:
+            return _measure(plan, products, loss, ttl_s)
+        except Disturbed as error:
+            say(f"{error} Once more.")
+    return _measure(plan, products, loss, ttl_s)
+
+
+def _measure(plan: Plan, products: Mapping[str, Product], loss: str, ttl_s: int) -> list[Row]:
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
         sites = [Site(name, number, plan.hosts, ttl_s, folder / name) for number, name in enumerate(products, 1)]
@@ -33,6 +43,7 @@ def measure(plan: Plan, products: Mapping[str, Product], loss: str, ttl_s: int) 
             lost_at = internet.start_clients(zones)
             list(threads.map(lambda site: _lose(internet, site, loss), sites))
             say(LOSSES[loss])
+            time.sleep(plan.limit_s)  # until all requests from before the loss are in the logs
             for zone in zones:
                 internet.check_served(zone, lost_at)
             waiting = internet.watch(list(zones), lost_at + plan.patience_s)

@@ -100,9 +100,9 @@ def judge(plan: Plan, shapes: Sequence[Shape]) -> list[Verdict]:
         internet.silence(HERE)
         internet.network.running["dns"].send_signal(signal.SIGHUP)
         say("the first address of each name is dark")
+        time.sleep(plan.limit_s)  # until all requests from before the loss are in the logs
         for shape in shapes:  # Java prefers IPv4, so it doesn't use an IPv6 address that dies
             internet.check_served(shape.zone, lost_at, {HERE, THERE} if shape.before == (LOST_6, SECOND) else {HERE})
-        time.sleep(plan.limit_s)
         internet.watch(zones, lost_at + plan.patience_s)
         return [
             Verdict(shape, kind, said[shape][kind], max(cell.again_s), plan.patience_s)

@@ -26,7 +26,7 @@ public class Client {
         HttpRequest request = HttpRequest.newBuilder(URI.create("http://" + name + "/")).timeout(limit).build();
         try {
             Thread.sleep(Math.max(0, start - System.currentTimeMillis()));
-            while (true) {
+            for (int left = Integer.MAX_VALUE; left > 0; ) {
                 String region = "";
                 try {
                     HttpResponse<String> reply = http.send(request, HttpResponse.BodyHandlers.ofString());
@@ -37,6 +37,7 @@ public class Client {
                 long now = System.currentTimeMillis();
                 String shown = region.isEmpty() ? "-" : region;
                 System.out.println(String.format(Locale.ROOT, "%s %s %.3f", name, shown, now / 1000.0));
+                left = region.equals("us-east") ? left - 1 : 5;
                 Thread.sleep(region.isEmpty() ? 1000 : 3000 - (now - start) % 3000);
             }
         } catch (InterruptedException error) {

@@ -4,6 +4,7 @@ package main
 import (
 	"fmt"
 	"io"
+	"math"
 	"net/http"
 	"os"
 	"strconv"
@@ -28,9 +29,12 @@ func play(name string, start time.Time, limit time.Duration) {
 	// The default transport keeps 100 connections: each client has a copy of it.
 	client := &http.Client{Timeout: limit, Transport: http.DefaultTransport.(*http.Transport).Clone()}
 	time.Sleep(time.Until(start))
-	for {
+	for left := math.MaxInt; left > 0; left-- {
 		region := get(client, name)
 		pause := 3*time.Second - time.Since(start)%(3*time.Second)
+		if region != "us-east" {
+			left = 5 + 1
+		}
 		if region == "" {
 			region, pause = "-", time.Second
 		}
@@ -53,5 +57,5 @@ func main() {
 		}
 		go play(name, time.UnixMilli(int64(1000*start)), time.Duration(limit*float64(time.Second)))
 	}
-	select {}
+	time.Sleep(math.MaxInt64)
 }

@@ -2,7 +2,8 @@
 
 python -m tests.clients.programs.python KIND LIMIT_S FILE, whose lines are "NAME UNIX_TIME". A client starts at this
 time, and requests http://NAME/ every 3 s, or 1 s after a failure. For each request a line "NAME REGION UNIX_TIME" is
-printed, with "-" for the region if it has failed.
+printed, with "-" for the region if it has failed. A client that has moved to us-east ends after five responses in a
+row from there, which saves CPU time.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
+import math
 import socket
 import subprocess
 import sys
@@ -26,6 +28,7 @@ from tests.support.browser import Browser
 
 PAUSE_S, RETRY_S = 3.0, 1.0
 LOOK_S = 0.5
+THERE, ENOUGH = "us-east", 5
 CURL = ("curl", "--silent", "--fail", "--location")
 BROWSER_FLAGS = (
     "--disable-web-security",  # one page plays the users of many sites, and reads their responses
@@ -39,7 +42,7 @@ window.seen = [];
 const wait = (seconds) => new Promise((done) => setTimeout(done, 1000 * seconds));
 async function play(name, start) {
   await wait(start - Date.now() / 1000);
-  for (;;) {
+  for (let left = Infinity; left > 0; ) {
     let region = "";
     try {
       const reply = await fetch(`http://${name}/`, {signal: AbortSignal.timeout(1000 * LIMIT)});
@@ -47,6 +50,7 @@ async function play(name, start) {
       region = reply.ok ? text.trim() : "";
     } catch {}
     seen.push(`${name} ${region || "-"} ${Date.now() / 1000}`);
+    left = region == "us-east" ? left - 1 : 5;
     await wait(region ? PAUSE - (Date.now() / 1000 - start) % PAUSE : RETRY);
   }
 }
@@ -64,12 +68,14 @@ def say(name: str, region: str) -> None:
 
 
 async def play(fetch: Fetch, clients: Clients) -> None:
-    """Runs all clients, until this process is killed."""
+    """Runs all clients, until they have moved."""
 
     async def client(name: str, start: float) -> None:
         await asyncio.sleep(start - time.time())
-        while True:
+        left = math.inf
+        while left > 0:
             region = await fetch(name)
+            left = left - 1 if region == THERE else ENOUGH
             say(name, region)
             await asyncio.sleep(PAUSE_S - (time.time() - start) % PAUSE_S if region else RETRY_S)
 
