@@ -1,7 +1,7 @@
 """Says how long each kind of client waits when an address dies with its network. Pure.
 
-The figures are those of docs/failover-times.md: a client sends a request every 3 s, gives it up after 5 s, and tries
-again 1 s later. They are the worst case: the client uses the dead address, and has just cached the answer.
+The figures are those of docs/failover-times.md: a client sends a request every 3 s, and gives it up after 5 s. They
+are the worst case: the client uses the dead address, and has just cached the answer.
 `make clients CLIENTS=--audit` compares them with real clients.
 """
 

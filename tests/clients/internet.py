@@ -39,7 +39,7 @@ KINDS = {  # by name, the command that prints its version
 }  # fmt: skip
 # Names for one program. A Chromium has 256 sockets, 6 for each name: with more names, it gives up connections that one
 # user's browser would wait for. The program that starts curl would fall behind.
-NAMES_MAX = {"chromium": 40, "curl": 40}
+NAMES_MAX = {"chromium": 40, "curl": 20}
 _SILENCE = """table inet dark {
   chain in { type filter hook input priority 0; iifname eth0 meta l4proto { tcp, udp } drop; }
   chain out { type filter hook output priority 0; oifname eth0 meta l4proto { tcp, udp } drop; }

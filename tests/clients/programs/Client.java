@@ -38,7 +38,7 @@ public class Client {
                 String shown = region.isEmpty() ? "-" : region;
                 System.out.println(String.format(Locale.ROOT, "%s %s %.3f", name, shown, now / 1000.0));
                 left = region.equals("us-east") ? left - 1 : 5;
-                Thread.sleep(region.isEmpty() ? 1000 : 3000 - (now - start) % 3000);
+                Thread.sleep(3000 - (now - start) % 3000);
             }
         } catch (InterruptedException error) {
             // the end

@@ -36,7 +36,7 @@ func play(name string, start time.Time, limit time.Duration) {
 			left = 5 + 1
 		}
 		if region == "" {
-			region, pause = "-", time.Second
+			region = "-"
 		}
 		fmt.Printf("%s %s %.3f\n", name, region, float64(time.Now().UnixMilli())/1000)
 		time.Sleep(pause)

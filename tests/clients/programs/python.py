@@ -1,7 +1,7 @@
 """Clients in Python, and those that Python starts: curl and Chromium.
 
 python -m tests.clients.programs.python KIND LIMIT_S FILE, whose lines are "NAME UNIX_TIME". A client starts at this
-time, and requests http://NAME/ every 3 s, or 1 s after a failure. For each request a line "NAME REGION UNIX_TIME" is
+time, and requests http://NAME/ every 3 s, unless one still runs. For each request a line "NAME REGION UNIX_TIME" is
 printed, with "-" for the region if it has failed. A client that has moved to us-east ends after five responses in a
 row from there, which saves CPU time.
 """
@@ -26,7 +26,7 @@ import dns.message
 
 from tests.support.browser import Browser
 
-PAUSE_S, RETRY_S = 3.0, 1.0
+PAUSE_S = 3.0
 LOOK_S = 0.5
 THERE, ENOUGH = "us-east", 5
 CURL = ("curl", "--silent", "--fail", "--location")
@@ -51,7 +51,7 @@ async function play(name, start) {
     } catch {}
     seen.push(`${name} ${region || "-"} ${Date.now() / 1000}`);
     left = region == "us-east" ? left - 1 : 5;
-    await wait(region ? PAUSE - (Date.now() / 1000 - start) % PAUSE : RETRY);
+    await wait(PAUSE - (Date.now() / 1000 - start) % PAUSE);
   }
 }
 for (const [name, start] of CLIENTS) void play(name, start);  // `look` would wait for the promise
@@ -77,7 +77,7 @@ async def play(fetch: Fetch, clients: Clients) -> None:
             region = await fetch(name)
             left = left - 1 if region == THERE else ENOUGH
             say(name, region)
-            await asyncio.sleep(PAUSE_S - (time.time() - start) % PAUSE_S if region else RETRY_S)
+            await asyncio.sleep(PAUSE_S - (time.time() - start) % PAUSE_S)
 
     await asyncio.gather(*(client(name, start) for name, start in clients.items()))
 
@@ -95,13 +95,14 @@ async def others(clients: Clients, _: float) -> None:
 
 
 async def curl(clients: Clients, limit_s: float) -> None:
-    """A new process for each request."""
+    """A new process for each request. A shell for each client starts them: here, one start would wait for another."""
+    loop = "sh", "-c", 'while read -r line; do echo "$("$@")"; done', "sh", *CURL, "--max-time", str(limit_s)
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+    shells = {name: await asyncio.create_subprocess_exec(*loop, f"http://{name}/", **pipes) for name in clients}
 
     async def fetch(name: str) -> str:
-        words = (*CURL, "--max-time", str(limit_s), f"http://{name}/")
-        process = await asyncio.create_subprocess_exec(*words, stdout=subprocess.PIPE)
-        output, _ = await process.communicate()
-        return output.decode()
+        shells[name].stdin.write(b"\n")
+        return (await shells[name].stdout.readline()).decode().strip()
 
     await play(fetch, clients)
 
@@ -151,7 +152,7 @@ async def aiohttp_session(clients: Clients, limit_s: float) -> None:
 async def chromium(limit_s: float) -> None:
     """One browser, whose page sends the requests."""
     resolver = Path("/etc/resolv.conf").read_text().split()[1]
-    script = _PAGE.replace("LIMIT", str(limit_s)).replace("PAUSE", str(PAUSE_S)).replace("RETRY", str(RETRY_S))
+    script = _PAGE.replace("LIMIT", str(limit_s)).replace("PAUSE", str(PAUSE_S))
     async with Browser(Path(sys.argv[3]).with_suffix(".browser"), resolver, BROWSER_FLAGS) as browser:
         await browser.call("Log.disable")  # it would report each failed request
         await browser.look(script.replace("CLIENTS", json.dumps(list(timetable().items()))))
