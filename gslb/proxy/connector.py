@@ -111,8 +111,9 @@ class Connector:
             _drop(upstream)
             raise
         else:
-            # a server may be far away
-            connections.patience_s = max(connections.rule.slow_s, 2 * (runtime.clock() - began))
+            # A server may be far away. Another stream of an open connection takes no time, and doesn't show it.
+            least_s = connections.patience_s if connections.http2 else connections.rule.slow_s
+            connections.patience_s = max(least_s, 2 * (runtime.clock() - began))
         wanted = client is not None and client.attempt == attempt
         if reason:
             _drop(upstream)
@@ -137,7 +138,7 @@ class Connector:
         extras = client.stream.extras if client is not None else None
         if to.http2 and not (extras is not None and extras.upgrade):  # few servers take WebSockets over HTTP/2
             from gslb.proxy.http2.connection import open_stream  # noqa: PLC0415 - few pools have HTTP/2
-            from gslb.proxy.http2.upstream import Http2Upstream  # noqa: PLC0415 - as above
+            from gslb.proxy.http2.upstream import Http2Upstream  # noqa: PLC0415 - as the line above says
 
             stream = Http2Upstream(to)
             stream.keep_until, connect = keep_until, partial(self._open, to, self._http2_contexts)

@@ -134,7 +134,7 @@ GUARDS = [
           "if newest is None:", "tests/io/test_link.py"),
     Guard(10, "gslb/balancing/limits/uploads.py", "uploads.bytes >= WORKER_BYTES_MAX", "False",
           "tests/unit/balancing/limits/test_uploads.py"),
-    Guard(10, "gslb/balancing/limits/uploads.py", "< self._uploads.most(places, is_tunnel=self._is_tunnel)", "< 1e9",
+    Guard(10, "gslb/balancing/limits/uploads.py", "< self._uploads.most(places, is_tunnel=self._is_long)", "< 1e9",
           "tests/unit/balancing/limits/test_uploads.py"),
     Guard(10, "gslb/http/chunked.py", "while steps > 0 and at < end", "while at < end",
           "tests/unit/http/test_chunked.py -k little_work"),

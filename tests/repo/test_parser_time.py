@@ -90,7 +90,6 @@ NOT_DRIVEN = {
     "gslb.dns.transfers.static_view.static_sets": "it reads our own zones",
     "gslb.dns.updates.tsig.AnswerSigner.sign": "it signs our own answers",
     "gslb.dns.updates.tsig.sign_request": "it signs our own messages",
-    "gslb.listeners.http2.codec.Http2Codec.send_data": "it queues what it is given",
     "gslb.dns.updates.request.RequestVerifier.query": "it reads by parse_query and read_signature, which are driven",
     "gslb.dns.updates.request.RequestVerifier.update": "it reads by update_signature, which is driven",
     "gslb.dns.updates.request.SignedRequest.response": "it signs our own answers",

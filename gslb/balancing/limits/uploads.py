@@ -46,7 +46,7 @@ class Upload:
     """One request, from its head to its end. `end` returns all that it has taken."""
 
     __slots__ = (
-        "_body", "_client", "_holds", "_is_call", "_is_tunnel", "_size", "_uploads", "at_once", "began", "moved",
+        "_body", "_client", "_holds", "_is_long", "_is_tunnel", "_size", "_uploads", "at_once", "began", "moved",
         "pool",
     )  # fmt: skip
 
@@ -59,7 +59,7 @@ class Upload:
         `is_call`: it is a call of gRPC, which may go on for as long as a tunnel.
         """
         self._uploads, self._client, self.pool = uploads, client_of(ipaddress.ip_address(address.decode())), pool
-        self.at_once, self._is_tunnel, self._is_call = at_once or is_tunnel, is_tunnel, is_call
+        self.at_once, self._is_tunnel, self._is_long = at_once or is_tunnel, is_tunnel, is_tunnel or is_call
         self._holds = False  # a place at a server
         self._body = bytearray()
         self._size = 0  # bytes that count for the client
@@ -104,7 +104,7 @@ class Upload:
         if not self.is_full and (left != CHUNKED or now < self.began + STREAM_S):
             return False
         held, key = self._uploads.held, (self._client, self.pool)
-        self._holds = held.get(key, 0) < self._uploads.most(places, is_tunnel=self._is_tunnel or self._is_call)
+        self._holds = held.get(key, 0) < self._uploads.most(places, is_tunnel=self._is_long)
         if self._holds:
             held[key] = held.get(key, 0) + 1
         return self._holds

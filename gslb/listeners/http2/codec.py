@@ -25,7 +25,7 @@ from ngh2 import (
     TrailersReceived,
 )
 
-from gslb.listeners.http2.frames import ENHANCE_YOUR_CALM, NO_ERROR, NUMBER_MAX, ClientFrames, Finding, reset_frame
+from gslb.listeners.http2.frames import ENHANCE_YOUR_CALM, NO_ERROR, NUMBER_MAX, BadFrame, ClientFrames, reset_frame
 from gslb.listeners.http2.messages import Fields
 
 STREAMS_MAX = 128  # requests of one connection at a time
@@ -74,32 +74,32 @@ class Http2Codec:
     # ------------------------------------------------------------ bytes
     def receive(self, data: bytes) -> Sequence[object]:
         """The events in `data`. If the peer has broken the protocol, `is_over` is true after the next `take`."""
-        found: Sequence[Finding] = ()
+        found: Sequence[BadFrame] = ()
         if self._frames is not None:
             data, found = self._frames.read(data)
         try:
             at = 0
-            for finding in found:
-                self._connection.receive_data(data[at : finding.start])
-                at = finding.end if self._answer(finding) else finding.start
+            for frame in found:
+                self._connection.receive_data(data[at : frame.start])
+                at = frame.end if self._answer(frame) else frame.start
             self._connection.receive_data(data[at:])
         except NGH2Error:
             pass  # see `is_over`
         return self.events()
 
-    def _answer(self, finding: Finding) -> bool:
+    def _answer(self, frame: BadFrame) -> bool:
         """Sends the error for a frame, if it is one. Returns whether nghttp2 must not get the frame."""
-        stream = finding.stream
-        if finding.increment and self._window_bytes(stream) + finding.increment <= NUMBER_MAX:
+        stream = frame.stream
+        if frame.increment and self._window_bytes(stream) + frame.increment <= NUMBER_MAX:
             return False
         self._errors += 1
         if not stream or self._errors > STREAM_ERRORS_MAX:
-            self._connection.terminate_connection(ENHANCE_YOUR_CALM if stream else finding.error)
-        elif finding.increment:  # nghttp2 would end the whole connection
-            self.reset(stream, finding.error)
+            self._connection.terminate_connection(ENHANCE_YOUR_CALM if stream else frame.error)
+        elif frame.increment:  # nghttp2 would end the whole connection
+            self.reset(stream, frame.error)
         else:
-            self._resets += reset_frame(stream, finding.error)
-        return bool(finding.increment)
+            self._resets += reset_frame(stream, frame.error)
+        return bool(frame.increment)
 
     def take(self) -> bytes:
         """What is to be sent."""
@@ -147,7 +147,7 @@ class Http2Codec:
             return 0
 
     def send_head(self, stream: int, fields: Fields, *, end: bool) -> None:
-        try:  # noqa: SIM105 - `suppress` costs 0.4 µs for each response
+        try:  # noqa: SIM105 - the hot path: `suppress` makes an object
             self._connection.send_response(stream, fields, end_stream=end)
         except NGH2Error:
             pass
@@ -157,7 +157,7 @@ class Http2Codec:
             self._connection.send_informational_response(stream, fields)
 
     def send_data(self, stream: int, data: bytes, *, end: bool) -> None:
-        try:  # noqa: SIM105 - as above
+        try:  # noqa: SIM105 - the hot path, too
             self._connection.send_data(stream, data, end_stream=end)
         except NGH2Error:
             pass

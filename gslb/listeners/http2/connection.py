@@ -8,7 +8,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-from gslb.listeners.http2.codec import Http2Codec, RequestReceived
+from gslb.http.request_head import bad_request
+from gslb.listeners.http2.codec import GoAwayReceived, Http2Codec, RequestReceived
 from gslb.listeners.http2.frames import REFUSED_STREAM
 from gslb.listeners.http2.messages import Head, read_response
 from gslb.listeners.http2.multiplexer import Multiplexer
@@ -49,6 +50,7 @@ class Http2Connection(Multiplexer):
 
     def _take_other(self, event: object) -> None:
         if type(event) is not RequestReceived or self.is_closed:
+            self._is_leaving = self._is_leaving or type(event) is GoAwayReceived
             return
         stream = self.free.pop() if self.free else self._add()
         if stream is None:
@@ -81,6 +83,14 @@ class Http2Connection(Multiplexer):
             self.close()
         else:
             self._keep_one()
+
+    def close(self) -> None:
+        """If the client has broken the protocol, or has flooded us, the log and the metrics get a 400."""
+        if self.codec.is_over and not (self._is_leaving or self.is_closed):
+            self._is_leaving = True
+            if (stream := self.free.pop() if self.free else self._add()) is not None:
+                stream.refuse(bad_request("bad_http2", "the frames are invalid, or too many"))
+        super().close()
 
     def go_away(self) -> None:
         """The client should open its next streams on another connection, since this node drains."""

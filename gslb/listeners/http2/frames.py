@@ -21,7 +21,7 @@ _HEAD_BYTES = _HEAD.size
 _READ = frozenset({5 << 8 | _PRIORITY, 4 << 8 | _WINDOW_UPDATE})  # by length and type: their payload is read, too
 
 
-class Finding(NamedTuple):
+class BadFrame(NamedTuple):
     """The frame from `start` to `end`. `stream` 0: the error ends the connection.
 
     `increment`: it is a WINDOW_UPDATE, and an error only if the window becomes too large.
@@ -50,7 +50,7 @@ class ClientFrames:
         self._open: dict[int, None] = {}  # streams on which the client may send, oldest first
         self._last = self._forgotten = 0  # the newest stream; up to `_forgotten`, any may be open
 
-    def read(self, data: bytes) -> tuple[bytes, list[Finding]]:
+    def read(self, data: bytes) -> tuple[bytes, list[BadFrame]]:
         """The bytes that it has looked at, and what it has found in them. It keeps the start of a last frame."""
         data, at, found = self._rest + data, self._skip, []
         size = len(data)
@@ -65,7 +65,7 @@ class ClientFrames:
                 if stream not in self._open and self._forgotten < stream <= self._last:  # §5.1, §5.1.1
                     is_idle = kind == _HEADERS and stream != self._last  # or closed: we don't know which
                     error = PROTOCOL_ERROR if is_idle else STREAM_CLOSED
-                    found.append(Finding(at, end, stream if kind == _DATA else 0, error))
+                    found.append(BadFrame(at, end, stream if kind == _DATA else 0, error))
                 elif flags & _END_STREAM:
                     self._open.pop(stream, None)
             elif kind == _RST_STREAM:
@@ -75,9 +75,9 @@ class ClientFrames:
                     break
                 number = int.from_bytes(data[at + _HEAD_BYTES : at + _HEAD_BYTES + 4]) & NUMBER_MAX
                 if kind == _PRIORITY and stream in (0, number):  # §6.3; RFC 7540 §5.3.1
-                    found.append(Finding(at, end, 0, PROTOCOL_ERROR))
+                    found.append(BadFrame(at, end, 0, PROTOCOL_ERROR))
                 elif kind == _WINDOW_UPDATE and stream and number:  # §6.9.1
-                    found.append(Finding(at, end, stream, FLOW_CONTROL_ERROR, number))
+                    found.append(BadFrame(at, end, stream, FLOW_CONTROL_ERROR, number))
             at = end
         self._rest, self._skip = data[at:], max(0, at - size)
         return data[:at], found

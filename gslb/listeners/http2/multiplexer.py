@@ -103,7 +103,8 @@ class Multiplexer(asyncio.Protocol, ABC):
         self._take(codec.events())
         if self.watched:
             for stream in tuple(self.watched):
-                stream.check_queue()
+                if stream.stream:
+                    stream.check_queue()
         if codec.is_over:
             self.close()
 

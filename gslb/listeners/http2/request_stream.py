@@ -6,6 +6,7 @@ import base64
 import os
 from typing import TYPE_CHECKING, cast
 
+from gslb.errors import HttpError
 from gslb.http import grpc
 from gslb.http.request_head import CHUNKED, bad_request, is_connection_login, parse_length
 from gslb.http.response_head import UNTIL_CLOSE
@@ -58,11 +59,14 @@ class RequestStream(StreamTransport):
         elif b"authorization" in first and is_connection_login(self._head):
             self._lose(HTTP_1_1_REQUIRED)  # NTLM logs a connection in; browsers then use HTTP/1.1, as with IIS
         elif self.connection.is_misdirected(host):
-            self._is_last = True
-            error = bad_request("misdirected", "this host has another certificate: use a new connection", 421)
-            cast("HttpConnection", self._protocol).refuse(error, self._head)
+            self.refuse(bad_request("misdirected", "this host has another certificate: use a new connection", 421))
         else:
             self.connection.ready[self] = None
+
+    def refuse(self, error: HttpError) -> None:
+        """Has the protocol count and log an error, and answer with it if there is a request."""
+        self._is_last = True
+        cast("HttpConnection", self._protocol).refuse(error, self._head or b"HTTP/2")
 
     def _expect_body(self, first: dict[bytes, bytes], lines: list[bytes], method: bytes) -> bytes:
         """Adds the lines by which HTTP/1.1 says what follows the head. Returns its method."""

@@ -240,7 +240,7 @@ async def test_an_idle_connection_is_closed(http2, backend):
     async with Http2Client(running.port) as client:
         assert (await client.get()).status == 200
         await until(lambda: client.goaway and client.closed)
-    assert running.proxy.active == 0
+    assert running.proxy.active == running.count("gslb_http_refused_total", code="400") == 0
 
 
 async def test_trailers_pass_in_both_directions(http2, backend):
@@ -360,6 +360,7 @@ async def test_a_flood_closes_the_connection(http2, backend, flood):
     async with Http2Client(running.port) as client:
         assert (await client.get()).status == 200
     assert len(server.heads) <= 101
+    assert running.count("gslb_http_refused_total", code="400") == 1
 
 
 async def test_a_priority_tree_of_a_thousand_levels_is_ignored(http2, backend):

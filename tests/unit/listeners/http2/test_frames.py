@@ -1,0 +1,29 @@
+"""The frames of a client. tests/contract/test_http2_codec.py has those that break the protocol."""
+
+from itertools import pairwise
+
+from hypothesis import given
+from hypothesis import strategies as st
+
+from gslb.listeners.http2.frames import PREFACE, STREAM_CLOSED, BadFrame, ClientFrames
+from tests.support.http2_client import frame
+
+# Two requests at a time, one with trailers; the body of the other looks like frames on a closed stream.
+VALID = b"".join((
+    PREFACE, frame(4), frame(1, 1, b"head"), frame(1, 3, b"head"), frame(0, 3, frame(0, 1) * 3), frame(0, 1, b"body"),
+    frame(2, 3, b"\0\0\0\1\1"), frame(1, 1, b"trailers", flags=5), frame(8, 0, b"\0\0\0\1"), frame(0, 3, flags=1),
+    frame(3, 3, bytes(4)),
+))  # fmt: skip
+
+
+@given(st.lists(st.integers(0, len(VALID)), max_size=20))
+def test_valid_frames_pass_unchanged_however_they_are_split(cuts):
+    frames, edges = ClientFrames(), [0, *sorted(cuts), len(VALID)]
+    read = [frames.read(VALID[start:end]) for start, end in pairwise(edges)]
+    assert b"".join(data for data, _ in read) == VALID
+    assert not any(found for _, found in read)
+
+
+def test_data_after_the_end_of_its_stream_is_found():
+    _, found = ClientFrames().read(VALID + frame(0, 1, b"x"))
+    assert found == [BadFrame(len(VALID), len(VALID) + 10, 1, STREAM_CLOSED)]
