@@ -113,7 +113,6 @@ class Listener:
 
     address: Annotated[ListenAddress, doc("`0.0.0.0:443`, `[::]:443` or `unix:/run/gslb/http.sock`")]
     tls: Annotated[ListenTls | None, doc("HTTPS; without it HTTP")] = None
-    http2: Annotated[bool, doc("whether clients may speak HTTP/2, too; without `tls` h2c: see docs/http2.md")] = False
     proxy_networks: Annotated[
         ProxyNetworks,
         doc("whether connections begin with a PROXY protocol header: see docs/tls.md", name="proxy_protocol"),
@@ -128,6 +127,7 @@ class Listener:
         Name, NullIs(""),
         doc("TCP: forward connections unchanged to this pool (only in a region's file)", name="tcp"),
     ] = ""
+    http2: Annotated[bool, doc("whether clients may speak HTTP/2, too; without `tls` h2c: see docs/http2.md")] = False
 
     def __post_init__(self) -> None:
         """Raises ValueError for settings that exclude each other."""

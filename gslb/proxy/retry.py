@@ -14,7 +14,7 @@ from gslb.proxy.upstream import ServerConnections
 if TYPE_CHECKING:
     from gslb.proxy.upstream_request import UpstreamRequest
 
-REFUSALS_MAX = 3  # after more, the server counts as one that can't be reached
+REFUSALS_MAX = 10  # after more, the server counts as one that can't be reached
 
 
 class RequestRetries:

@@ -76,12 +76,14 @@ def test_what_a_reload_can_change(tmp_path):
     assert fixed(one) != fixed(other)
     assert fixed(other) == fixed(Listener("127.0.0.1:1", ListenTls((KeyPair("a", "b"),), "1.3")))
     assert fixed(one) != fixed(Listener("127.0.0.1:1", proxy_networks=("10.0.0.0/8",)))
+    assert fixed(one) != fixed(replace(one, http2=True))
+    assert fixed(other) == fixed(replace(other, http2=True))
 
 
 @pytest.mark.parametrize(
     ("listen", "message", "remedy"),
     [
-        ("8101", "8101 is not a mapping", "known keys: address, mode"),
+        ("8101", "8101 is not a mapping", "known keys: address, http2, mode"),
         ('{mode: "600"}', "'address' is missing", "0.0.0.0:443"),
         ('{address: "127.0.0.1:1", tsl: {}}', "unknown key 'tsl'", "did you mean 'tls'?"),
         ('{address: "127.0.0.1:1", tls: {certificates: []}}', "is empty", "at least one"),
@@ -95,6 +97,7 @@ def test_what_a_reload_can_change(tmp_path):
         ('{address: "127.0.0.1:1", redirect_to_https: "http://a.example.com"}', "not an HTTPS URL", "write true"),
         ('{address: "127.0.0.1:1", proxy_protocol: []}', "doesn't say who", "write true"),
         ('{address: "127.0.0.1:1", proxy_protocol: [10.0.0.1/8]}', "is not a network", "10.0.0.0/8"),
+        ('{address: "127.0.0.1:1", tcp: web, http2: true}', "forwards connections unchanged", "remove http2"),
         ('"unix:"', "is not a Unix socket", "unix:/run/gslb/http.sock"),
         (f'"unix:/{"x" * 120}"', "is not a Unix socket", "107 bytes"),
         ('{address: "unix:/run/a", mode: "999"}', "is not a file mode", '"660"'),
@@ -117,3 +120,13 @@ def test_a_certificate_without_its_key(tmp_path):
     words = "retries: {attempts: 3}\n      tls: {certificate: a.pem}"
     [problem] = problems(tmp_path, {"west.yaml": changed("west.yaml", "retries: {attempts: 3}", words)})
     assert "belong together" in problem.message
+
+
+@pytest.mark.parametrize(
+    ("words", "route", "remedy"),
+    [("\n      proxy_protocol: v2", "", "remove proxy_protocol"), ("", ", mirror: {pool: web}", "without http2")],
+)
+def test_what_a_pool_with_http_2_cant_do(tmp_path, words, route, remedy):
+    text = changed("west.yaml", "retries: {attempts: 3}", f"http2: true{words}")
+    [problem] = problems(tmp_path, {"west.yaml": text.replace("pool: api", f"pool: api{route}")})
+    assert remedy in problem.remedy
