@@ -10,7 +10,7 @@ from gslb.model import Record
 
 
 @dataclass(frozen=True, slots=True)
-class Reply:
+class ServerAnswer:
     """What one address of a name server says about a name: its CNAMEs and addresses, or in `error` why it doesn't.
 
     `tcp`: its answer about the zone over TCP. `asked` is false if this machine has no route to it, as with IPv6.
@@ -29,7 +29,7 @@ class Reply:
 
 
 @dataclass(frozen=True, slots=True)
-class Zone:
+class AskedZone:
     """A zone on the way from a name to its addresses.
 
     `servers`: the addresses of its name servers; `referral`: what the parent zone says, if that is known.
@@ -37,7 +37,7 @@ class Zone:
 
     name: str
     servers: Mapping[str, tuple[str, ...]]
-    replies: Sequence[Reply]
+    replies: Sequence[ServerAnswer]
     referral: Answers | None = None
 
     @property

@@ -17,7 +17,7 @@ import dns.name
 import dns.rcode
 import dns.resolver
 
-from gslb.audit.observations import Reply, Zone
+from gslb.audit.observations import AskedZone, ServerAnswer
 from gslb.delegation.findings import Answers
 from gslb.delegation.queries import (
     QUERY_ERRORS,
@@ -53,9 +53,9 @@ def use_resolver(address: str, port: int) -> None:
     dns.asyncresolver.default_resolver = resolver  # type: ignore[assignment]  # it is declared as None
 
 
-async def look_up(text: str) -> list[Zone]:
+async def look_up(text: str) -> list[AskedZone]:
     """The zones from a name, or from the host of a URL, to its addresses. Raises GslbError if there are none."""
-    name, zones = _host_name(text), list[Zone]()
+    name, zones = _host_name(text), list[AskedZone]()
     while len(zones) < ZONES_MAX:
         zone = await _ask_all(name, *await _find_zone(name))
         zones.append(zone)
@@ -129,29 +129,29 @@ class _Referred(Exception):
         self.zone, self.glue = zone, glue
 
 
-async def _ask_all(name: str, zone: str, servers: Servers, *, may_descend: bool = True) -> Zone:
+async def _ask_all(name: str, zone: str, servers: Servers, *, may_descend: bool = True) -> AskedZone:
     """Asks each address. Many load balancers answer no NS records: only a referral leads to them."""
     places = [(host, address, 53) for host, addresses in servers.items() for address in addresses][:SERVERS_MAX]
     referrals: list[_Referred] = []
 
-    async def ask(place: Place) -> Reply:
+    async def ask(place: Place) -> ServerAnswer:
         try:
             return await _ask(name, zone, place)
         except NoRoute:
-            return Reply(place[0], place[1], asked=False)
+            return ServerAnswer(place[0], place[1], asked=False)
         except _Referred as referral:
             referrals.append(referral)
-            return Reply(place[0], place[1], error=f"it refers to {referral.zone}")
+            return ServerAnswer(place[0], place[1], error=f"it refers to {referral.zone}")
 
     replies = await asyncio.gather(*map(ask, places))
     if referrals and may_descend and not any(one.answers for one in replies):
         return await _ask_all(name, referrals[0].zone, await _with_addresses(referrals[0].glue), may_descend=False)
-    return Zone(zone, servers, replies, await _referral(zone))
+    return AskedZone(zone, servers, replies, await _referral(zone))
 
 
-async def _ask(name: str, zone: str, place: Place) -> Reply:
+async def _ask(name: str, zone: str, place: Place) -> ServerAnswer:
     """A and AAAA over UDP, then NS over TCP. Raises NoRoute and _Referred."""
-    reply, records = Reply(place[0], place[1]), list[Record]()
+    reply, records = ServerAnswer(place[0], place[1]), list[Record]()
     for kind in ("A", "AAAA"):
         try:
             message = await query_server(name, kind, place)

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from gslb.audit.forecast import CLIENTS, LIMIT_S, Forecast, forecasts
-from gslb.audit.observations import Zone
+from gslb.audit.observations import AskedZone
 from gslb.audit.risks import Locate, find_risks
 from gslb.delegation.findings import Finding
 from gslb.model import Record
@@ -30,7 +30,7 @@ class Audit:
     no_route: Sequence[str]
 
 
-def audit_of(zones: Sequence[Zone], locate: Locate) -> Audit:
+def audit_of(zones: Sequence[AskedZone], locate: Locate) -> Audit:
     """What follows from the answers in these zones, the last of which has the addresses."""
     records = [one for zone in zones for one in zone.records]
     replies = [one for zone in zones for one in zone.replies]

@@ -8,7 +8,7 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Callable, Iterable, Iterator, Sequence
 
-from gslb.audit.observations import Zone
+from gslb.audit.observations import AskedZone
 from gslb.delegation.findings import Finding
 from gslb.model import Location, Record
 from gslb.steering.distance import distance_km
@@ -26,7 +26,7 @@ ORDER = (
 Locate = Callable[[str], Location | None]
 
 
-def find_risks(zones: Sequence[Zone], locate: Locate) -> list[Finding]:
+def find_risks(zones: Sequence[AskedZone], locate: Locate) -> list[Finding]:
     """All of them. `zones`: from the name to its addresses."""
     records = [one for zone in zones for one in zone.records]
     found = [*_ttls(records), *_addresses(records, locate)]
@@ -74,7 +74,7 @@ def _addresses(records: Sequence[Record], locate: Locate) -> Iterator[Finding]:
 
 
 # ---------------------------------------------------------------- the name servers
-def _servers(zone: Zone) -> Iterator[Finding]:
+def _servers(zone: AskedZone) -> Iterator[Finding]:
     failed: dict[tuple[str, str], list[str]] = {}
     for one in zone.replies:
         if one.error or one.tcp.error:
@@ -92,7 +92,7 @@ def _servers(zone: Zone) -> Iterator[Finding]:
         yield Finding("one_network", message, "add one in another network: without any, the name is gone")
 
 
-def _delegation(zone: Zone) -> Iterator[Finding]:
+def _delegation(zone: AskedZone) -> Iterator[Finding]:
     parent = zone.referral
     if parent is None:
         return
@@ -110,7 +110,7 @@ def _delegation(zone: Zone) -> Iterator[Finding]:
             yield Finding("glue", message, "add its address, there or at your registrar", (host,))
 
 
-def _unequal(zone: Zone) -> Iterator[Finding]:
+def _unequal(zone: AskedZone) -> Iterator[Finding]:
     answers: dict[frozenset[str], str] = {}  # a server that gives each
     for reply in zone.replies:
         if reply.answers:

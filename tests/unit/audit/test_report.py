@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from gslb.audit.observations import Reply, Zone
+from gslb.audit.observations import AskedZone, ServerAnswer
 from gslb.audit.report import LINES_MAX, WIDTH, audit_of, screen
 from gslb.delegation.findings import Finding
 from gslb.model import Record
@@ -15,10 +15,10 @@ ANSWER = (
 )  # fmt: skip
 SERVERS = {"ns1": ("192.0.2.53", "2001:db8::53"), "ns2": ("198.51.100.53",)}
 REPLIES = [
-    Reply("ns1", "192.0.2.53", ANSWER), Reply("ns1", "2001:db8::53", asked=False),
-    Reply("ns2", "198.51.100.53", ANSWER),
+    ServerAnswer("ns1", "192.0.2.53", ANSWER), ServerAnswer("ns1", "2001:db8::53", asked=False),
+    ServerAnswer("ns2", "198.51.100.53", ANSWER),
 ]  # fmt: skip
-AUDIT = audit_of([Zone("example.com", SERVERS, REPLIES)], lambda _: None)
+AUDIT = audit_of([AskedZone("example.com", SERVERS, REPLIES)], lambda _: None)
 
 
 def test_it_says_what_was_found_and_what_was_not_asked():

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from gslb.audit.observations import Reply, Zone
+from gslb.audit.observations import AskedZone, ServerAnswer
 from gslb.audit.risks import ORDER, find_risks, some
 from gslb.delegation.findings import Answers
 from gslb.model import Location, Record
@@ -22,9 +22,9 @@ def records(*addresses: str, ttl_s: int = 60) -> tuple[Record, ...]:
 GOOD = records("192.0.2.1", "203.0.113.1", "2001:db8::1")
 
 
-def zone(answer=GOOD, servers=SERVERS, referral=NS, **second) -> Zone:
-    replies = [Reply(NS1, "192.0.2.53", answer, tcp=NS), Reply(NS2, "198.51.100.53", answer, tcp=NS)]
-    return Zone("example.com", servers, [replies[0], replace(replies[1], **second)], referral)
+def zone(answer=GOOD, servers=SERVERS, referral=NS, **second) -> AskedZone:
+    replies = [ServerAnswer(NS1, "192.0.2.53", answer, tcp=NS), ServerAnswer(NS2, "198.51.100.53", answer, tcp=NS)]
+    return AskedZone("example.com", servers, [replies[0], replace(replies[1], **second)], referral)
 
 
 RISKS = [
