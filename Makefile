@@ -8,7 +8,7 @@ unexport PYTHONDONTWRITEBYTECODE  # without cached bytecode the tests need a fif
 
 # Both environment targets write to .venv.
 .NOTPARALLEL:
-.PHONY: help .venv demo check test lint guards image screenshots bench judge sessions clients drill-report soak attack fuzz lock newest clean
+.PHONY: help .venv demo check test lint guards image screenshots bench judge sessions clients drill-report soak attack fuzz fuzz-codec lock newest clean
 
 help:  ## list the targets
 	@grep -hE '^[a-z.-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## */\t/' | expand -t 10
@@ -68,7 +68,8 @@ screenshots: .venv/.tools  ## make pictures of the page in light, dark and phone
 	$(BIN)/python -m tests.support.screenshots $(or $(TO),screenshots)
 
 bench: .venv/.tools  ## compare CPU time with gdnsd, nginx and HAProxy; BENCH="--only dns" runs a part
-	.ci/apt gdnsd:gdnsd nginx:nginx haproxy:haproxy dnsperf:dnsperf wrk:wrk taskset:util-linux
+	.ci/apt gdnsd:gdnsd nginx:nginx haproxy:haproxy dnsperf:dnsperf wrk:wrk taskset:util-linux \
+		h2load:nghttp2-client openssl:openssl
 	$(BIN)/python tests/bench/run.py $(BENCH)
 
 judge: .venv/.tools  ## count what clients notice when servers fail, with gslb, nginx and HAProxy; PAIRWISE=1 tries gslb in more ways
@@ -95,6 +96,10 @@ attack: .venv/.tools  ## attack a cluster from every position while it loses a r
 
 fuzz: .venv/.tools  ## look for inputs that take time, for MINUTES
 	$(BIN)/python -m tests.attack.fuzz --minutes $(MINUTES)
+
+fuzz-codec: .venv/.tools  ## fuzz the codec of HTTP/2 under AddressSanitizer, for MINUTES; FUZZ=--planted tests the fuzzer
+	.ci/apt clang:clang llvm-cov:llvm /usr/share/doc/libclang-rt-dev:libclang-rt-dev cmake:cmake
+	$(BIN)/python -m tests.codec --minutes $(MINUTES) $(FUZZ)
 
 MINUTES ?= 30
 soak: .venv/.tools  ## run a cluster under load for MINUTES, with a random fault every 20 s; SEED=7 repeats one

@@ -116,15 +116,15 @@ class Cluster:
         tcp = self._tcp if name == next(iter(REGIONS)) else 0
         return Node(name, process, first, proxy, tcp=tcp, others=tuple(others))
 
-    def other_region(self, **balancer: Any) -> Node:
-        """A region of its own that differs in these keys of its balancer; with more workers, on both cores."""
-        name = "other-" + "-".join(balancer)
+    def other_region(self, name: str, *, core: int | str = SERVER_CORE, more: Any = None, **balancer: Any) -> Node:
+        """A region of its own that differs in these keys of its balancer. `more`: a second listener."""
         self._ports[name] = (free_port(), free_port())
         pool = [{"id": f"web-{port}", "host": "127.0.0.1", "port": port} for port in self._backends]
         content = self._region(name, ((1.0, 1.0), "192.0.2.8", "2001:db8::8"), pool)
         content["balancer"] |= balancer
+        content["balancer"]["listen"] += [more] if more else []
         self._write(name, content)
-        return self.region(name, core=f"{SERVER_CORE},{LOAD_CORE}" if "workers" in balancer else SERVER_CORE)
+        return self.region(name, core=core)
 
     def regions(self) -> Node:
         """Starts all three, and returns the first: the one that is measured, alone on the server's core."""

@@ -38,18 +38,20 @@ class Sample:
     busy: float
 
 
-def _drive(command: Sequence[str]) -> str:
+def _drive(command: Sequence[str], core: int | str) -> str:
     done = subprocess.run(
-        ["taskset", "-c", str(LOAD_CORE), *command], capture_output=True, text=True, check=False, timeout=120
+        ["taskset", "-c", str(core), *command], capture_output=True, text=True, check=False, timeout=120
     )
     if done.returncode != 0:
         raise NotMeasuredError(f"{Path(command[0]).name} failed: {(done.stderr or done.stdout).strip()[-200:]}")
     return done.stdout
 
 
-def _measured(pids: Sequence[int], command: Sequence[str], seconds: float) -> tuple[str, float, float]:
+def _measured(
+    pids: Sequence[int], command: Sequence[str], seconds: float, core: int | str = LOAD_CORE
+) -> tuple[str, float, float]:
     before = cpu_seconds(pids)
-    output = _drive(command)
+    output = _drive(command, core)
     spent = cpu_seconds(pids) - before
     return output, spent, seconds
 
@@ -82,15 +84,28 @@ def resolvers(pids: Sequence[int], port: int, packets: Path, seconds: int) -> Sa
 
 
 def wrk(
-    pids: Sequence[int], url: str, host: str, seconds: int, *, connections: int = 64, head: Sequence[str] = ()
-) -> Sample:
+    pids: Sequence[int], url: str, host: str, seconds: int, *, connections: int = 64, head: Sequence[str] = (),
+    core: int | str = LOAD_CORE, threads: int = 1,
+) -> Sample:  # fmt: skip
     """wrk over keep-alive connections; every answer must be 2xx or 3xx."""
-    command = ["wrk", "-t1", f"-c{connections}", f"-d{seconds}s", "-H", f"Host: {host}"]
+    command = ["wrk", f"-t{threads}", f"-c{connections}", f"-d{seconds}s", "-H", f"Host: {host}"]
     for field in head:
         command += ["-H", field]
-    output, spent, _ = _measured(pids, [*command, url], seconds)
+    output, spent, _ = _measured(pids, [*command, url], seconds, core)
     done = re.search(r"(\d+) requests in ([\d.]+)s", output)
     bad = re.search(r"(Non-2xx or 3xx responses: \d+|Socket errors: .*)", output)
     if done is None or bad is not None:
         raise NotMeasuredError(f"wrk: {bad[1] if bad else output[-200:]}")
     return _sample(spent, float(done[2]), int(done[1]))
+
+
+def h2load(pids: Sequence[int], port: int, host: str, seconds: int, *, connections: int, streams: int) -> Sample:
+    """h2load over TLS 1.3 with the same cipher for all servers; every answer must be 2xx, and come by HTTP/2."""
+    command = ["h2load", f"-c{connections}", f"-m{streams}", f"-D{seconds}", f"--connect-to=127.0.0.1:{port}"]
+    command += ["--tls13-ciphers=TLS_AES_128_GCM_SHA256", f"https://{host}/"]
+    output, spent, _ = _measured(pids, command, seconds)
+    done = re.search(r"(\d+) succeeded, 0 failed, 0 errored, 0 timeout\n.* 2xx, 0 3xx, 0 4xx, 0 5xx", output)
+    if done is None or "Application protocol: h2\n" not in output:
+        said = re.findall(r"^(?:Application protocol|requests|status codes): .*", output, re.MULTILINE)
+        raise NotMeasuredError(f"h2load: {'; '.join(said) or output[-200:]}")
+    return _sample(spent, seconds, int(done[1]))

@@ -6,6 +6,8 @@ operator would do it: no access log, keep-alive on both sides, and the same answ
 
 from __future__ import annotations
 
+import subprocess
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -64,8 +66,8 @@ plugins => {{ geoip => {{
     return Peer("gdnsd", port, tuple(tree(process.pid)))
 
 
-def _nginx(processes: Processes, name: str, http: str, core: int) -> tuple[int, ...]:
-    """Starts nginx with one worker; returns that worker."""
+def _nginx(processes: Processes, name: str, http: str, core: int | str) -> tuple[int, ...]:
+    """Starts nginx with one worker for each core of a list such as "2,3"; returns the workers."""
     folder = processes.folder / name
     folder.mkdir()
     temporary = "".join(
@@ -73,7 +75,7 @@ def _nginx(processes: Processes, name: str, http: str, core: int) -> tuple[int, 
     )
     config = _write(
         folder / "nginx.conf",
-        f"daemon off; worker_processes 1; pid {folder}/pid; error_log {folder}/error.log;\n"
+        f"daemon off; worker_processes {str(core).count(',') + 1}; pid {folder}/pid; error_log {folder}/error.log;\n"
         "worker_rlimit_nofile 20000; events { worker_connections 19000; }\n"
         f"http {{ access_log off; keepalive_requests 1000000000; keepalive_timeout 600s; {temporary}\n{http} }}\n",
     )
@@ -84,7 +86,7 @@ def _nginx(processes: Processes, name: str, http: str, core: int) -> tuple[int, 
     return tuple(children(process.pid))
 
 
-def backends(processes: Processes) -> tuple[int, int, int]:
+def backends(processes: Processes, core: int | str = LOAD_CORE) -> tuple[int, int, int]:
     """Three ports of one nginx on the load's core: `/` is a small body, `/1m` one MiB, `/health` says ok."""
     ports = free_port(), free_port(), free_port()
     files = processes.folder / "files"
@@ -95,9 +97,16 @@ def backends(processes: Processes) -> tuple[int, int, int]:
     http = f"""server {{ {listens} default_type text/plain; root {files};
   location = /1m {{ try_files /1m =404; }}
   location / {{ return 200 "{body}"; }} }}"""
-    _nginx(processes, "backends", http, LOAD_CORE)
+    _nginx(processes, "backends", http, core)
     wait_for("the backends", lambda: all(accepts(port) for port in ports))
     return ports
+
+
+def _upstream(servers: Sequence[int]) -> str:
+    listed = " ".join(f"server 127.0.0.1:{port};" for port in servers)
+    return f"""upstream u {{ {listed} keepalive 256; keepalive_requests 1000000000; }}
+proxy_max_temp_file_size 0; proxy_http_version 1.1; proxy_set_header Connection ""; proxy_set_header Host $host;
+proxy_set_header X-Forwarded-For $proxy_add_x_forwarded_for;"""
 
 
 def nginx(processes: Processes, servers: tuple[int, ...]) -> tuple[Peer, Peer, Peer]:
@@ -106,10 +115,7 @@ def nginx(processes: Processes, servers: tuple[int, ...]) -> tuple[Peer, Peer, P
     It spools no large body to disk.
     """
     proxy, redirect, logged = free_port(), free_port(), free_port()
-    upstream = " ".join(f"server 127.0.0.1:{port};" for port in servers)
-    http = f"""upstream u {{ {upstream} keepalive 256; keepalive_requests 1000000000; }}
-proxy_max_temp_file_size 0; proxy_http_version 1.1; proxy_set_header Connection ""; proxy_set_header Host $host;
-proxy_set_header X-Forwarded-For $proxy_add_x_forwarded_for; {_LOG_FORMAT}
+    http = f"""{_upstream(servers)} {_LOG_FORMAT}
 server {{ listen 127.0.0.1:{proxy} backlog=4096; location / {{ proxy_pass http://u; }} }}
 server {{ listen 127.0.0.1:{logged} backlog=4096; location / {{ proxy_pass http://u; }}
   access_log {processes.folder}/nginx.log gslb buffer=64k flush=1s; }}
@@ -118,6 +124,26 @@ server {{ listen 127.0.0.1:{redirect} backlog=4096;
     pids = _nginx(processes, "nginx", http, SERVER_CORE)
     wait_for("nginx", lambda: accepts(proxy) and accepts(redirect))
     return Peer("nginx", proxy, pids), Peer("nginx", redirect, pids), Peer("nginx", logged, pids)
+
+
+def certificate(processes: Processes, name: str) -> tuple[Path, Path]:
+    """The files of a self-signed certificate and its key."""
+    made, key = processes.folder / "certificate.pem", processes.folder / "key.pem"
+    command = f"openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 90 -subj /CN={name}".split()
+    command += ["-addext", f"subjectAltName=DNS:{name}", "-out", str(made), "-keyout", str(key)]
+    subprocess.run(command, check=True, capture_output=True)
+    return made, key
+
+
+def nginx_http2(processes: Processes, servers: Sequence[int], certificate: Path, key: Path) -> Peer:
+    """A proxy in front of `servers` for clients of TLS 1.3 and HTTP/2."""
+    port = free_port()
+    http = f"""{_upstream(servers)}
+server {{ listen 127.0.0.1:{port} ssl http2 backlog=4096; ssl_protocols TLSv1.3;
+  ssl_certificate {certificate}; ssl_certificate_key {key}; location / {{ proxy_pass http://u; }} }}"""
+    pids = _nginx(processes, "nginx-http2", http, SERVER_CORE)
+    wait_for("nginx", lambda: accepts(port))
+    return Peer("nginx", port, pids)
 
 
 def haproxy(processes: Processes, servers: tuple[int, ...]) -> Peer:

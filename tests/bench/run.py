@@ -18,11 +18,12 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from http import HTTPStatus
 from pathlib import Path
 
+import cores
 import dns_load
 import health_checks
 import load
@@ -31,18 +32,17 @@ import scale
 import server_selection
 import table
 from cluster import REGIONS, SERVICE, Cluster, Node, fetch
-from load import Sample
-from machine import NotMeasuredError, Processes, interrupted, unshared_mib
+from comparison import ROUNDS, Run, attempt, beside, cpu_us, say
+from machine import LOAD_CORE, SERVER_CORE, NotMeasuredError, Processes, free_port, interrupted, unshared_mib
 from peers import Peer
 from table import Row
 
 from gslb.packaged_data import geo_database
 
-ROUNDS = 3
 MANY_SERVERS = 10_000
-GROUPS = ("dns", "http", "log", "many", "tcp", "pick", "checks", "start", "memory")
+PROGRAMS = ("taskset", "gdnsd", "nginx", "haproxy", "dnsperf", "wrk", "h2load", "openssl")
+GROUPS = ("dns", "http", "http2", "log", "many", "cores", "tcp", "pick", "checks", "start", "memory")
 
-Run = Callable[[], Sample]
 Proxies = tuple[Peer, Peer]  # nginx, HAProxy
 
 
@@ -53,54 +53,6 @@ class Options:
     groups: tuple[str, ...]
     seconds: int
     with_powerdns: bool
-
-
-def say(text: str) -> None:
-    """Prints a line of progress."""
-    sys.stderr.write(f"bench: {text}\n")
-
-
-def attempt(what: str, unit: str, measure: Callable[[], Row]) -> Row:
-    """Returns the measured row, or one with the error."""
-    say(what)
-    try:
-        return measure()
-    except (NotMeasuredError, subprocess.TimeoutExpired, OSError) as error:
-        return Row(what, unit, error=str(error))
-
-
-def by_turns(runs: dict[str, Run], rounds: int = ROUNDS) -> dict[str, list[Sample]]:
-    """So many samples of each."""
-    samples: dict[str, list[Sample]] = {name: [] for name in runs}
-    for _ in range(rounds):
-        for name, run in runs.items():
-            samples[name].append(run())
-    return samples
-
-
-def cpu_us(runs: dict[str, Run], rounds: int = ROUNDS) -> dict[str, list[float]]:
-    """The CPU time per answer of each sample."""
-    return {name: [one.cpu_us for one in samples] for name, samples in by_turns(runs, rounds).items()}
-
-
-def beside(what: str, ours: Run, theirs: dict[str, Run], bar: float | None) -> list[Row]:
-    """CPU time per answer: one row for each peer, with the limit on the first. Runs alternate between the servers."""
-    samples: dict[str, list[Sample]] = {}
-
-    def measure() -> Row:
-        samples.update(by_turns({"gslb": ours, **theirs}))
-        return row(next(iter(theirs)), bar)
-
-    def row(peer: str, bar: float | None) -> Row:
-        cpu = {name: [one.cpu_us for one in runs] for name, runs in samples.items()}
-        middle = {name: statistics.median(values) for name, values in cpu.items()}
-        details = {f"{name} cpu_us": cpu[name] for name in ("gslb", peer)}
-        details |= {f"{name} rate": [one.rate for one in samples[name]] for name in ("gslb", peer)}
-        details |= {f"{name} busy": [one.busy for one in samples[name]] for name in ("gslb", peer)}
-        return Row(what, "µs", middle["gslb"], peer, middle[peer], bar, details=details)
-
-    first = attempt(what, "µs", measure)
-    return [first] if first.error else [first, *(row(peer, None) for peer in list(theirs)[1:])]
 
 
 def small(options: Options, pids: Sequence[int], port: int, *head: str) -> Run:
@@ -153,6 +105,23 @@ def http_rows(options: Options, region: Node, edge: Node, others: Proxies, redir
         raise NotMeasuredError(f"the front door answers {status} {location!r}")
     theirs = {"nginx 302": small(options, redirect.pids, redirect.port)}
     yield from beside("front door redirect", small(options, edge.pids, edge.http), theirs, 2.5)
+
+
+def http2_rows(options: Options, processes: Processes, cluster: Cluster, servers: Sequence[int]) -> Iterator[Row]:
+    """Small bodies over TLS and HTTP/2 beside nginx. Both speak HTTP/1.1 to the backends."""
+    certificate, key = peers.certificate(processes, SERVICE)
+    nginx, port = peers.nginx_http2(processes, servers, certificate, key), free_port()
+    tls = {"certificates": [{"certificate": str(certificate), "key": str(key)}]}
+    region = cluster.other_region("http2", more={"address": f"127.0.0.1:{port}", "tls": tls, "http2": True})
+
+    def run(pids: Sequence[int], port: int, connections: int, streams: int) -> Run:
+        return lambda: load.h2load(pids, port, SERVICE, options.seconds, connections=connections, streams=streams)
+
+    # At most 200 requests at a time: nginx keeps 256 connections to the backends, and more would cost it new ones.
+    for what, connections, streams, bar in (("1 stream", 64, 1, 2.0), ("100 streams", 2, 100, 1.4)):
+        ours, theirs = run(region.pids, port, connections, streams), run(nginx.pids, nginx.port, connections, streams)
+        yield from beside(f"HTTP/2 over TLS, small body, {what} a connection", ours, {"nginx": theirs}, bar)
+    processes.stop(region.process)
 
 
 def many_rows(options: Options, cluster: Cluster, region: Node, proxies: Proxies) -> Iterator[Row]:
@@ -211,7 +180,7 @@ def worker_rows(options: Options, cluster: Cluster, region: Node) -> Iterator[Ro
     what = "HTTP proxy, small body: two workers to one"
 
     def measure() -> Row:
-        wide = cluster.other_region(workers=2)
+        wide = cluster.other_region("wide", core=f"{SERVER_CORE},{LOAD_CORE}", workers=2)
         cpu = cpu_us({"one": small(options, region.pids, region.http), "two": small(options, wide.pids, wide.http)})
         two, one = (statistics.median(cpu[name]) for name in ("two", "one"))
         return Row(what, "µs", two, "one", one, 1.15, details=cpu)
@@ -316,8 +285,14 @@ def run(options: Options, processes: Processes) -> Iterator[Row]:
         yield from guarded("pick", pick_rows())
     if "checks" in options.groups:
         yield from guarded("checks", check_rows(options))
-    if set(options.groups) <= {"pick", "checks"}:
-        return
+    if "cores" in options.groups:
+        yield from guarded("cores", cores.rows(processes.folder, options.seconds))
+    if set(options.groups) - {"pick", "checks", "cores"}:
+        yield from cluster_rows(options, processes)
+
+
+def cluster_rows(options: Options, processes: Processes) -> Iterator[Row]:
+    """The asked rows that share one cluster."""
     servers = peers.backends(processes)
     say(f"gslb: {len(REGIONS)} regions")
     cluster = Cluster(processes, processes.folder / "gslb", servers)
@@ -333,8 +308,10 @@ def run(options: Options, processes: Processes) -> Iterator[Row]:
         proxies = proxy, peers.haproxy(processes, servers)
     if "http" in options.groups:
         yield from guarded("http", http_rows(options, region, edge, proxies, redirect))
+    if "http2" in options.groups:
+        yield from guarded("http2", http2_rows(options, processes, cluster, servers))
     if "log" in options.groups:
-        logged = cluster.other_region(access_log={"file": str(processes.folder / "access.log")})
+        logged = cluster.other_region("logged", access_log={"file": str(processes.folder / "access.log")})
         yield from guarded("log", log_rows(options, region, logged, proxy, logging_proxy))
     if "many" in options.groups:
         yield from guarded("many", many_rows(options, cluster, region, proxies))
@@ -372,7 +349,7 @@ def main() -> int:
     asked = parsed()
     signal.signal(signal.SIGTERM, interrupted)
     os.environ["PATH"] += ":/usr/sbin:/sbin"
-    needed = "taskset", "gdnsd", "nginx", "haproxy", "dnsperf", "wrk", *["pdns_server"] * asked.pdns
+    needed = *PROGRAMS, *["pdns_server"] * asked.pdns
     if missing := [tool for tool in needed if shutil.which(tool) is None]:
         say(f"missing: {', '.join(missing)}; `make bench` installs all but pdns_server")
         return 2

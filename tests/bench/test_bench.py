@@ -17,6 +17,7 @@ import pytest
 HERE = Path(__file__).parent
 sys.path.insert(0, str(HERE))
 try:
+    import cores
     import dns_load
     import load
     import table
@@ -87,6 +88,33 @@ def test_wrong_http_answers_are_no_measurement(tmp_path, monkeypatch, trouble):
     monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
     with pytest.raises(NotMeasuredError, match="wrk: "):
         load.wrk([os.getpid()], "http://127.0.0.1:1/", "a", 2)
+
+
+H2LOAD = """Application protocol: {}
+requests: 90 total, 92 started, 90 done, 90 succeeded, {} failed, 0 errored, 0 timeout
+status codes: 90 2xx, {} 3xx, 0 4xx, 0 5xx"""
+
+
+@pytest.mark.parametrize("trouble", [("http/1.1", 0, 0), ("h2", 10, 0), ("h2", 0, 10)])
+def test_only_right_answers_by_http2_are_a_measurement(tmp_path, monkeypatch, trouble):
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
+    program(tmp_path, "h2load", H2LOAD.format("h2", 0, 0))
+    assert load.h2load([os.getpid()], 1, "a", 2, connections=1, streams=1).rate == 45
+    program(tmp_path, "h2load", H2LOAD.format(*trouble))
+    with pytest.raises(NotMeasuredError, match="h2load: Application protocol"):
+        load.h2load([os.getpid()], 1, "a", 2, connections=1, streams=1)
+
+
+@pytest.mark.parametrize(
+    ("count", "layouts"),
+    [
+        (1, [("0", "0")]),
+        (2, [("0", "1"), ("0,1", "0,1")]),
+        (6, [("0", "1,2,3,4,5"), ("0,1", "2,3,4,5"), ("0,1,2,3", "0,1,2,3,4,5")]),
+    ],
+)
+def test_the_load_has_cores_of_its_own_while_half_of_them_are_left(count, layouts):
+    assert [tuple(map(cores.listed, one)) for one in cores.layouts(list(range(count)))] == layouts
 
 
 def test_a_run_is_cpu_time_over_answers(tmp_path, monkeypatch):

@@ -15,11 +15,13 @@ import shutil
 import signal
 import sys
 import time
+from dataclasses import replace
 
 from gslb.balancing.selection.algorithm import ALGORITHMS
 from tests.bench.machine import LOAD_CORE, NotMeasuredError
 from tests.judge import report
-from tests.judge.balancers import START, start_gslb
+from tests.judge.balancers import START, Protocols, start_gslb
+from tests.judge.load import STREAMS
 from tests.judge.pairwise import combinations
 from tests.judge.report import Row
 from tests.judge.situation import Result, Situation, play
@@ -47,11 +49,12 @@ def say(text: str) -> None:
 
 
 @functools.cache
-def rate_of(balancers: tuple[str, ...], clients: int, latency_s: float) -> float:
+def rate_of(balancers: tuple[str, ...], clients: int, latency_s: float, protocols: Protocols) -> float:
     """Half of the requests a second that the slowest balancer can do for so many clients."""
     reached = {}
     for name in balancers:
-        result = play(START[name], Situation("capacity", clients, "", latency_s=latency_s), rate=0, seconds=0.7)
+        situation = Situation("capacity", clients, "", latency_s=latency_s, protocols=protocols)
+        result = play(START[name], situation, rate=0, seconds=0.7)
         reached[name] = (result.requests - result.failures) / 0.7
     listed = ", ".join(f"{name} {rate:,.0f}" for name, rate in reached.items())
     say(f"requests a second that {clients:,} clients can send at most: {listed}")
@@ -62,10 +65,10 @@ def compare(asked: argparse.Namespace) -> int:
     """Plays the situations before all balancers; prints the table and returns the exit code."""
     groups = []
     for key in asked.only:
-        situation, runs = SITUATIONS[key], {name: [] for name in asked.balancers}
+        situation, runs = replace(SITUATIONS[key], protocols=asked.protocols), {name: [] for name in asked.balancers}
         rate = 0.0 if situation.max_connections else asked.rate
         if rate is None:
-            rate = rate_of(tuple(asked.balancers), situation.clients, situation.latency_s)
+            rate = rate_of(tuple(asked.balancers), situation.clients, situation.latency_s, asked.protocols)
         for number in range(1, asked.runs + 1):
             speed = f"{rate:,.0f} requests a second" if rate else "as fast as it can"
             say(f"{key}, {speed}, run {number} of {asked.runs}")
@@ -85,8 +88,8 @@ def pairwise(asked: argparse.Namespace) -> int:
     total: list[Result] = []
     for number, (clients, algorithm, health, fault) in enumerate(rows, 1):
         name = f"{fault}, {clients:,} clients, {algorithm}, {'with' if health else 'without'} health"
-        situation = Situation(name, clients, fault, algorithm, post_each=10)
-        rate = asked.rate or rate_of(("gslb",), clients, situation.latency_s)
+        situation = Situation(name, clients, fault, algorithm, post_each=10, protocols=asked.protocols)
+        rate = asked.rate or rate_of(("gslb",), clients, situation.latency_s, asked.protocols)
         seconds = PAIRWISE_REQUESTS / len(rows) / rate
         result = play(functools.partial(start_gslb, health=health), situation, rate, seconds)
         total.append(result)
@@ -115,12 +118,19 @@ def parsed() -> argparse.Namespace:
     parser.add_argument("--rate", type=float, help="requests a second, if not half of what the slowest can do")
     parser.add_argument("--json", action="store_true", help="print JSON with every run")
     parser.add_argument("--pairwise", action="store_true", help="gslb only, over pairwise combinations of options")
+    parser.add_argument("--http2", action="store_true", help=f"clients speak HTTP/2, {STREAMS} on one connection")
+    parser.add_argument("--http2-servers", action="store_true", help="servers speak HTTP/2; nginx is left out")
     asked = parser.parse_args()
+    asked.protocols = Protocols(asked.http2, asked.http2_servers)
     for option, known in (("only", SITUATIONS), ("balancers", START)):
         chosen = getattr(asked, option).split(",")
         if unknown := set(chosen) - known.keys():
             parser.error(f"unknown: {', '.join(sorted(unknown))}; known: {', '.join(known)}")
         setattr(asked, option, chosen)
+    if asked.http2_servers:  # its proxy speaks only HTTP/1.1 to servers
+        asked.balancers = [name for name in asked.balancers if name != "nginx"]
+        if not asked.balancers:
+            parser.error("nginx can't do --http2-servers")
     return asked
 
 

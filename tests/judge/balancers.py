@@ -38,6 +38,14 @@ class BalancedServer:
     max_connections: int = 0  # if it has a limit, requests wait in a queue, and two workers have them
 
 
+@dataclass(frozen=True, slots=True)
+class Protocols:
+    """Who speaks HTTP/2 with the balancer, without TLS and with prior knowledge."""
+
+    http2_clients: bool = False
+    http2_servers: bool = False
+
+
 def _cores(servers: Sequence[BalancedServer]) -> tuple[int, int | str]:
     """The number of workers, and their cores."""
     return (2, f"{SERVER_CORE},{LOAD_CORE}") if servers[0].max_connections else (1, SERVER_CORE)
@@ -49,23 +57,28 @@ def _configuration(file: str, to: Path, **values: object) -> str:
     return str(to)
 
 
-def start_nginx(processes: Processes, folder: Path, servers: Sequence[BalancedServer], algorithm: str) -> int:
+def start_nginx(
+    processes: Processes, folder: Path, servers: Sequence[BalancedServer], algorithm: str, protocols: Protocols
+) -> int:
     port = free_port()
     listed = "\n    ".join(f"server 127.0.0.1:{server.port} weight={server.weight};" for server in servers)
     values = {"folder": folder, "port": port, "servers": listed, "algorithm": ALGORITHMS[algorithm][0]}
-    file = _configuration("nginx.conf", folder / "nginx.conf", **values)
+    file = _configuration("nginx.conf", folder / "nginx.conf", http2="http2" * protocols.http2_clients, **values)
     process = processes.start("nginx", ["nginx", "-p", str(folder), "-e", f"{folder}/error.log", "-c", file])
     _wait("nginx", processes, process.poll, lambda: accepts(port))
     return port
 
 
-def start_haproxy(processes: Processes, folder: Path, servers: Sequence[BalancedServer], algorithm: str) -> int:
+def start_haproxy(
+    processes: Processes, folder: Path, servers: Sequence[BalancedServer], algorithm: str, protocols: Protocols
+) -> int:
     port = free_port()
     listed = "\n  ".join(
         f"server s{one.port} 127.0.0.1:{one.port} weight {one.weight} maxconn {one.max_connections}" for one in servers
     )
     workers, cores = _cores(servers)
     values = {"port": port, "servers": listed, "algorithm": ALGORITHMS[algorithm][1], "workers": workers}
+    values |= {"clients": "proto h2" * protocols.http2_clients, "to_servers": "proto h2" * protocols.http2_servers}
     process = processes.start(
         "haproxy", ["haproxy", "-db", "-f", _configuration("haproxy.cfg", folder / "c", **values)], cores
     )
@@ -74,8 +87,9 @@ def start_haproxy(processes: Processes, folder: Path, servers: Sequence[Balanced
 
 
 def start_gslb(
-    processes: Processes, folder: Path, servers: Sequence[BalancedServer], algorithm: str, *, health: bool = True
-) -> int:
+    processes: Processes, folder: Path, servers: Sequence[BalancedServer], algorithm: str, protocols: Protocols,
+    *, health: bool = True,
+) -> int:  # fmt: skip
     """With `health: false` no server is checked."""
     port, admin = free_port(), free_port()
     listed = "\n        ".join(
@@ -85,7 +99,10 @@ def start_gslb(
     )
     workers, cores = _cores(servers)
     values = {"port": port, "admin": admin, "servers": listed, "algorithm": algorithm, "workers": workers}
+    values["http2"] = str(protocols.http2_clients).lower()
     options = [] if health else ["health: none"]
+    if protocols.http2_servers:
+        options.append("http2: true")
     if servers[0].max_connections:
         options.append("queue: {size: 1000}")
     _configuration("gslb.yaml", folder / "gslb.yaml", folder=folder)

@@ -5,7 +5,7 @@ addresses: [192.0.2.10]
 url: "http://127.0.0.1:{{port}}"
 balancer:
   workers: {{workers}}
-  listen: ["127.0.0.1:{{port}}"]
+  listen: [{address: "127.0.0.1:{{port}}", http2: {{http2}}}]
   admin: "127.0.0.1:{{admin}}"
   routes: [{match: {}, pool: web}]
   pools:

@@ -2,22 +2,25 @@
 
 Request n belongs to client n modulo their number. A client has one connection and one request at a time. If it is busy,
 its next request waits, and this time counts (else a slow balancer would get fewer requests, and look fast).
+Over HTTP/2 a client has one stream at a time, and STREAMS clients share a connection.
 """
 
 from __future__ import annotations
 
 import asyncio
 import time
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from tests.judge.servers import BODY
+from tests.support.http2_channel import Channel
 
 TICK_S = 0.001
 STALL_S = 5.0  # after such a time without any response, the rest has failed
 RECONNECT_S = 0.05
 SLOW_S = 0.1  # a request that takes longer is noticed by its client
+STREAMS = 64
 GET = b"GET /%d HTTP/1.1\r\nHost: www.example.com\r\n\r\n"
 POST = b"POST /%d HTTP/1.1\r\nHost: www.example.com\r\nContent-Length: %d\r\n\r\n%b"
 
@@ -32,6 +35,12 @@ class Outcome:
     failed: list[int] = field(default_factory=list)  # by client
     slowest_s: float = 0.0
     disturbed_at: float = 0.0  # when the last request failed, or was answered after more than SLOW_S
+    http2: Counter[str] = field(default_factory=Counter)  # connections, streams, GOAWAYs
+
+
+def _address(client: int) -> str:
+    """Each has its own, since algorithms may hash it."""
+    return f"127.0.{1 + client // 250}.{1 + client % 250}"
 
 
 class _Client(asyncio.Protocol):
@@ -46,11 +55,10 @@ class _Client(asyncio.Protocol):
         self.waiting: deque[tuple[int, float]] = deque()
 
     async def connect(self) -> None:
-        address = f"127.0.{1 + self._number // 250}.{1 + self._number % 250}"  # algorithms may hash it
         while True:
             try:
                 await asyncio.get_running_loop().create_connection(
-                    lambda: self, "127.0.0.1", self._load.port, local_addr=(address, 0)
+                    lambda: self, "127.0.0.1", self._load.port, local_addr=(_address(self._number), 0)
                 )
             except OSError as error:
                 if self.waiting:
@@ -107,19 +115,60 @@ class _Client(asyncio.Protocol):
             self._end("no answer")
 
 
+class _Http2Client:
+    """One client on a connection that it shares."""
+
+    def __init__(self, load: Load, number: int, channel: Channel) -> None:
+        self._load, self._number, self._channel = load, number, channel
+        self._waiting: deque[tuple[int, float]] = deque()  # the first one is being served
+        self._sent_at = 0.0
+        self.connect = channel.connect
+
+    def send(self, request: int, due: float) -> None:
+        self._waiting.append((request, due))
+        if len(self._waiting) == 1:
+            self._load.start(self._ask(request))
+
+    async def _ask(self, request: int) -> None:
+        self._sent_at, body = time.monotonic(), b"%d" % request * self._load.is_post(request)
+        method, fields = ("POST", [("content-length", str(len(body)))]) if body else ("GET", [])
+        try:
+            response = await self._channel.request(method, "www.example.com", f"/{request}", fields, body)
+            failure = "" if (response.status, response.body) == (200, BODY) else str(response.status)
+        except OSError as error:
+            failure = str(error)
+        if self._waiting:  # else it has given up
+            ended = self._waiting.popleft()
+            if self._waiting:
+                self._load.start(self._ask(self._waiting[0][0]))
+            self._load.ended(self._number, *ended, self._sent_at, failure)
+
+    def give_up(self) -> None:
+        while self._waiting:
+            self._load.ended(self._number, *self._waiting.popleft(), self._sent_at, "no answer")
+        self._channel.close()
+
+
 class Load:
     """`clients` send to `port` for `seconds`; every `post_each`-th request is a POST (0: none).
 
     `rate`: requests a second of all clients together; 0: each client sends as soon as it has its response.
     """
 
-    def __init__(self, port: int, clients: int, rate: float, seconds: float, post_each: int = 0) -> None:
+    def __init__(
+        self, port: int, clients: int, rate: float, seconds: float, post_each: int = 0, *, http2: bool = False
+    ) -> None:
         self.port, self._rate, self._seconds, self._post_each = port, rate, seconds, post_each
-        self._clients = [_Client(self, number) for number in range(clients)]
         self._tasks: set[asyncio.Task[None]] = set()
         self._begun = self._ended_at = 0.0
         self.over = False
         self.outcome = Outcome(served=[0] * clients, failed=[0] * clients)
+        if http2:
+            counts = self.outcome.http2
+            channels = [Channel(("127.0.0.1", port), counts, _address(first)) for first in range(0, clients, STREAMS)]
+            self._clients = [_Http2Client(self, number, channels[number // STREAMS]) for number in range(clients)]
+        else:
+            self._clients = [_Client(self, number) for number in range(clients)]
 
     def is_post(self, request: int) -> bool:
         return bool(self._post_each) and request // len(self._clients) % self._post_each == 0

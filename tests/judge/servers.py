@@ -1,6 +1,7 @@
 """Servers that count exactly, also if they are killed: requests in shared memory, the ids of POSTs in a file.
 
 Each Server is a forked process that listens on one port or more. `dead_port` is a port without a server.
+They speak HTTP/1.1, and HTTP/2 with prior knowledge.
 """
 
 from __future__ import annotations
@@ -17,6 +18,10 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 import uvloop
+from h2.config import H2Configuration
+from h2.connection import H2Connection
+from h2.events import DataReceived, RequestReceived, StreamEnded, StreamReset
+from h2.exceptions import ProtocolError
 
 from tests.bench.machine import die_with_parent
 
@@ -27,11 +32,13 @@ RESET_EVERY_S = 0.02
 
 
 class _Connection(asyncio.Protocol):
-    """One connection of a balancer: one request at a time."""
+    """One connection of a balancer: one request at a time, unless it begins as HTTP/2 does."""
 
     def __init__(self, server: Server, cell: int) -> None:
         self._server, self._cell = server, cell
         self._received = b""
+        self._h2: H2Connection | None = None
+        self._requests: dict[int, tuple[bytes, bytearray]] = {}  # the method and the body of each open stream
         self.idle = False  # it has served a request, and waits for the next one
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -42,6 +49,12 @@ class _Connection(asyncio.Protocol):
         self._server.connections.discard(self)
 
     def data_received(self, data: bytes) -> None:
+        if self._h2 is None and data.startswith(b"PRI *"):
+            self._h2 = H2Connection(H2Configuration(client_side=False))
+            self._h2.initiate_connection()
+        if self._h2 is not None:
+            self._frames_received(self._h2, data)
+            return
         self.idle = False
         self._received += data
         head, end, body = self._received.partition(b"\r\n\r\n")
@@ -59,6 +72,28 @@ class _Connection(asyncio.Protocol):
         if not self.transport.is_closing():
             self.transport.write(RESPONSE)
 
+    def _frames_received(self, h2: H2Connection, data: bytes) -> None:
+        for event in h2.receive_data(data):
+            if isinstance(event, RequestReceived):
+                self.idle, self._requests[event.stream_id] = False, (dict(event.headers)[b":method"], bytearray())
+            elif isinstance(event, DataReceived):
+                self._requests[event.stream_id][1].extend(event.data)
+                h2.acknowledge_received_data(event.flow_controlled_length, event.stream_id)
+            elif isinstance(event, StreamEnded):
+                self._server.count(self._cell, *self._requests[event.stream_id], is_stream=True)
+                asyncio.get_running_loop().call_later(self._server.latency_s, self._answer_stream, h2, event.stream_id)
+            elif isinstance(event, StreamReset):
+                self._requests.pop(event.stream_id, None)
+        self.transport.write(h2.data_to_send())
+
+    def _answer_stream(self, h2: H2Connection, stream: int) -> None:
+        if self._requests.pop(stream, None) and not self.transport.is_closing():
+            with contextlib.suppress(ProtocolError):  # the balancer has sent a GOAWAY
+                h2.send_headers(stream, [(":status", "200"), ("content-length", str(len(BODY)))])
+                h2.send_data(stream, BODY, end_stream=True)
+            self.transport.write(h2.data_to_send())
+        self.idle = not self._requests
+
 
 class Server:
     """One process with `count` ports. It adds the ids of POSTs to the file `log`."""
@@ -67,7 +102,7 @@ class Server:
         """With `resets`, it resets its idle connections every RESET_EVERY_S."""
         self.latency_s = latency_s
         self.connections: set[_Connection] = set()
-        self._cells = mmap.mmap(-1, CELL.size * count)
+        self._cells = mmap.mmap(-1, CELL.size * (count + 1))  # the last one counts streams
         self._log = os.open(log, os.O_CREAT | os.O_WRONLY | os.O_APPEND)
         listeners = [_listener(resets=resets) for _ in range(count)]  # here: it accepts before the process runs
         self.ports = [listener.getsockname()[1] for listener in listeners]
@@ -87,6 +122,11 @@ class Server:
         """The requests so far, by port."""
         return {port: CELL.unpack_from(self._cells, at * CELL.size)[0] for at, port in enumerate(self.ports)}
 
+    @property
+    def streams(self) -> int:
+        """How many of them came over HTTP/2."""
+        return CELL.unpack_from(self._cells, len(self.ports) * CELL.size)[0]
+
     def kill(self) -> None:
         """kill -9; returns when the process is gone."""
         if self.pid:
@@ -96,9 +136,10 @@ class Server:
             self.pid = 0
 
     # ------------------------------------------------------------ in the process
-    def count(self, cell: int, head: bytes, body: bytes) -> None:
-        (count,) = CELL.unpack_from(self._cells, cell * CELL.size)
-        CELL.pack_into(self._cells, cell * CELL.size, count + 1)
+    def count(self, cell: int, head: bytes, body: bytes, *, is_stream: bool = False) -> None:
+        for one in (cell, len(self.ports)) if is_stream else (cell,):
+            (count,) = CELL.unpack_from(self._cells, one * CELL.size)
+            CELL.pack_into(self._cells, one * CELL.size, count + 1)
         if head.startswith(b"POST"):
             os.write(self._log, body + b"\n")
 

@@ -6,19 +6,19 @@ import contextlib
 import functools
 import tempfile
 from collections.abc import Callable, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
 import uvloop
 
 from tests.bench.machine import Processes
-from tests.judge.balancers import BalancedServer
+from tests.judge.balancers import BalancedServer, Protocols
 from tests.judge.load import Load
 from tests.judge.servers import Server, dead_port, received_posts
 
 FAULT_AT_S = 0.4
 DIES_S = 0.05  # so long after a kill a request may still have been sent to the dead server
-Start = Callable[[Processes, Path, list[BalancedServer], str], int]
+Start = Callable[[Processes, Path, list[BalancedServer], str, Protocols], int]
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,6 +33,7 @@ class Situation:
     post_each: int = 0
     max_connections: int = 0  # of each server; then clients don't keep to a rate, and wait in a queue
     latency_s: float = 0.002  # of the servers, so that some requests are in flight at any time
+    protocols: Protocols = field(default_factory=Protocols)
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,6 +52,7 @@ class Result:
     shares: tuple[float, ...]  # of each server, in the order of the configuration
     misplaced: float  # the part of all requests that a fair balancer would have sent to other servers
     reasons: dict[str, int]
+    http2: dict[str, int] = field(default_factory=dict)  # the clients' connections and streams; the servers' streams
 
     def as_dict(self) -> dict[str, object]:
         return asdict(self)
@@ -77,8 +79,9 @@ def play(start: Start, situation: Situation, rate: float, seconds: float) -> Res
             BalancedServer(port, weight, situation.max_connections)
             for port, weight in zip(ports, situation.weights, strict=True)
         ]
-        port = start(processes, folder, servers, situation.algorithm)
-        load = Load(port, situation.clients, rate, seconds, situation.post_each)
+        port = start(processes, folder, servers, situation.algorithm, situation.protocols)
+        http2 = situation.protocols.http2_clients
+        load = Load(port, situation.clients, rate, seconds, situation.post_each, http2=http2)
         is_kill = situation.fault == "kill"
         outcome = uvloop.run(load.run(running[-1].kill if is_kill else None, FAULT_AT_S))
         fault_at = FAULT_AT_S if is_kill else 0.0
@@ -105,6 +108,7 @@ def play(start: Start, situation: Situation, rate: float, seconds: float) -> Res
             shares=shares,
             misplaced=0.0 if situation.fault else _misplaced(shares, situation.weights),
             reasons=reasons,
+            http2={**outcome.http2, "streams at servers": sum(server.streams for server in running)},
         )
 
 

@@ -13,7 +13,7 @@ from tests.support.rerun_failed import may_rerun
 ROOT = Path(__file__).resolve().parents[2]
 TARGETS = {
     "help", ".venv", "demo", "check", "test", "lint", "guards", "image", "screenshots", "bench", "judge", "sessions",
-    "clients", "drill-report", "soak", "attack", "fuzz", "lock", "newest", "clean",
+    "clients", "drill-report", "soak", "attack", "fuzz", "fuzz-codec", "lock", "newest", "clean",
 }  # fmt: skip
 SCRIPTS = [".ci/run", ".ci/apt", ".ci/venv"]
 

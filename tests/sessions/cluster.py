@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 import secrets
 import shutil
 import signal
@@ -24,12 +25,13 @@ SECOND_NODE = "127.0.0.4"
 SUBNETS = {"eu-west": "141.20.{}.0/24", "us-east": "128.112.{}.0/24"}  # of customers near each region
 SAMPLE_PORTS = {"eu-west": ("9471", "900"), "us-east": ("9472", "901")}  # of the admin API, and of the servers
 WAIT_S = 40.0
+LISTENER = re.compile(r"""((?:frontdoor: {|  )listen: )\[("[^"]+")\]""")  # of the front door, or of a region
 
 
 class ShopCluster:
     """`with ShopCluster(folder) as shop: …`; `box` has the configuration and gslb's commands."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, *, http2: bool = False) -> None:
         self.box = Sandbox(folder, ROOT / "tests/sessions/regions")
         self.stores = {name: RedisServer() for name in (*REGIONS, "shop")}
         self._has_redis = True
@@ -40,10 +42,14 @@ class ShopCluster:
         for name in REGIONS:
             file = self.box.config / f"{name}.yaml"
             file.write_text(file.read_text().replace(":8100", f":{self.port}"))
-        self.internet = Internet(self.box.dns, self.box.ports["8080"], self.port)
+        if http2:
+            for file in self.box.config.glob("*.yaml"):
+                file.write_text(LISTENER.sub(r"\1[{address: \2, http2: true}]", file.read_text()))
+        self.internet = Internet(self.box.dns, self.box.ports["8080"], self.port, http2=http2)
 
     def __enter__(self) -> Self:
         with contextlib.ExitStack() as stack:
+            stack.callback(self.internet.http.close)
             for store in self.stores.values():
                 stack.enter_context(store)
             self.nodes = self.box.cluster(*(self.stores[name].url for name in REGIONS))

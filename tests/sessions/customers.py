@@ -2,20 +2,27 @@
 
 A customer has the cookies of a browser, and a resolver that keeps an answer for its TTL. One who comes through the
 front door stays at the region to which it redirects, by its name in the address bar, and presses reload if it is lost.
+
+Over HTTP/2 all customers share one connection to each address, as behind a CDN. Like a browser, a customer asks the
+resolver again only when that connection has ended, or has got a GOAWAY.
 """
 
 from __future__ import annotations
 
+import asyncio
 import http.client
 import threading
 import time
+from collections import Counter
 from collections.abc import Sequence
+from dataclasses import dataclass
 from http.cookiejar import CookieJar
 from typing import Self
 from urllib.parse import urlsplit
 from urllib.request import Request
 
 from gslb.demo.clients import NoAnswer, ask
+from tests.support.http2_channel import Channel
 
 NAME = "www.example.com"
 TIMEOUT_S = 5.0
@@ -23,13 +30,78 @@ THREADS = 8
 CLICK_S = 2.0  # between two clicks of a customer
 REDIRECTS_MAX = 5
 
+Address = tuple[str, int]
+
+
+@dataclass(frozen=True, slots=True)
+class Page:
+    """A response."""
+
+    status: int
+    headers: http.client.HTTPMessage
+    text: str
+
+    def info(self) -> http.client.HTTPMessage:
+        """For the CookieJar."""
+        return self.headers
+
+
+class Http1:
+    """A new connection for each request."""
+
+    def get(self, address: Address, host: str, target: str, fields: dict[str, str]) -> Page:
+        connection = http.client.HTTPConnection(*address, timeout=TIMEOUT_S)
+        try:
+            connection.request("GET", target, headers={"Host": host, **fields})
+            response = connection.getresponse()
+            return Page(response.status, response.headers, response.read().decode())
+        finally:
+            connection.close()
+
+    def connection(self, address: Address) -> object:
+        """The one that is open to this address, or None."""
+
+    def close(self) -> None:
+        """Nothing is open."""
+
+
+class Http2:
+    """The same by one connection to each address. They live in a thread of their own."""
+
+    def __init__(self) -> None:
+        self.counts = Counter[str]()
+        self._channels: dict[Address, Channel] = {}
+        self._loop = asyncio.new_event_loop()
+        self._thread = threading.Thread(target=self._loop.run_forever, daemon=True)
+        self._thread.start()
+
+    def get(self, address: Address, host: str, target: str, fields: dict[str, str]) -> Page:
+        channel = self._channels.setdefault(address, Channel(address, self.counts))
+        asking = asyncio.wait_for(channel.request("GET", host, target, tuple(fields.items())), TIMEOUT_S)
+        response, headers = asyncio.run_coroutine_threadsafe(asking, self._loop).result(), http.client.HTTPMessage()
+        for name, value in response.fields:
+            headers[name] = value
+        return Page(response.status, headers, response.body.decode())
+
+    def connection(self, address: Address) -> object:
+        return self._channels[address].connection if address in self._channels else None
+
+    def close(self) -> None:
+        for channel in self._channels.values():
+            self._loop.call_soon_threadsafe(channel.close)
+        asyncio.run_coroutine_threadsafe(asyncio.sleep(0), self._loop).result()  # the sockets close in the next turn
+        self._loop.call_soon_threadsafe(self._loop.stop)
+        self._thread.join()
+        self._loop.close()
+
 
 class Internet:
     """How customers reach the shop."""
 
-    def __init__(self, dns: tuple[str, int], front: int, port: int) -> None:
+    def __init__(self, dns: tuple[str, int], front: int, port: int, *, http2: bool = False) -> None:
         """`front`: the port of the front door; `port`: that of all regions."""
         self.dns, self.front, self.port = dns, front, port
+        self.http = Http2() if http2 else Http1()
         self.second = "", ""  # the address of a region that has a second node, and the address of that node
 
 
@@ -52,6 +124,7 @@ class Customer:
         self._cookies = CookieJar()
         self._origin = ""  # what the address bar shows
         self._resolved: dict[str, tuple[str, float]] = {}
+        self._connections: dict[Address, object] = {}  # those of their last requests
 
     def click(self) -> None:
         """Looks at the account; logs in if the shop asks for it. If `is_new` is set, somebody else begins."""
@@ -83,38 +156,35 @@ class Customer:
         start = f"http://{NAME}" + (f":{self._internet.port}" if self.door == "dns" else "")
         url = f"{self._origin or start}/{self.kind}/{self.state}/{page}"
         for _ in range(REDIRECTS_MAX):
-            response, text = self._get(url)
+            response = self._get(url)
             if response.status not in {302, 307}:
                 parts = urlsplit(url)
                 self._origin = f"{parts.scheme}://{parts.netloc}"
-                return response.status, text, response.headers.get("X-Server", "")
+                return response.status, response.text, response.headers.get("X-Server", "")
             url = response.headers["Location"]
         raise NoAnswer("too many redirects")
 
-    def _get(self, url: str) -> tuple[http.client.HTTPResponse, str]:
+    def _get(self, url: str) -> Page:
         parts, request = urlsplit(url), Request(url)  # noqa: S310 - always http
-        fields = {"Host": parts.netloc, "X-Forwarded-For": self.subnet.replace(".0/24", ".9")}  # as from a CDN
+        fields = {"X-Forwarded-For": self.subnet.replace(".0/24", ".9")}  # as from a CDN
         if self.kind == "header":
             fields["X-Device"] = self.name
         else:
             self._cookies.add_cookie_header(request)
             fields.update(request.header_items())
-        connection = http.client.HTTPConnection(*self._address(parts.hostname or "", parts.port), timeout=TIMEOUT_S)
-        try:
-            connection.request("GET", parts.path + (f"?{parts.query}" if parts.query else ""), headers=fields)
-            response = connection.getresponse()
-            text = response.read().decode()
-        finally:
-            connection.close()
+        address, target = self._address(parts.hostname or "", parts.port), f"{parts.path}?{parts.query}".rstrip("?")
+        response = self._internet.http.get(address, parts.netloc, target, fields)
+        self._connections[address] = self._internet.http.connection(address)
         if self.kind != "header":
             self._cookies.extract_cookies(response, request)
-        return response, text
+        return response
 
-    def _address(self, name: str, port: int | None) -> tuple[str, int]:
+    def _address(self, name: str, port: int | None) -> Address:
         if port is None:
             return "127.0.0.1", self._internet.front
         address, until = self._resolved.get(name, ("", 0.0))
-        if until <= time.monotonic():
+        used = self._connections.get((address, port))
+        if until <= time.monotonic() and not (used and used is self._internet.http.connection((address, port))):
             addresses, ttl_s, _ = ask(self._internet.dns, name, "A", self.subnet)
             address = addresses[0]
             self._resolved[name] = address, time.monotonic() + ttl_s

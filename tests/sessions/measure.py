@@ -25,9 +25,9 @@ def say(text: str) -> None:
     sys.stderr.write(f"{time.strftime('%H:%M:%S')} {text}\n")
 
 
-def play(keys: Iterable[str], number: int, redis: Sequence[bool]) -> Iterator[Row]:
+def play(keys: Iterable[str], number: int, redis: Sequence[bool], *, http2: bool = False) -> Iterator[Row]:
     """The events with these keys, with gslb's Redis and without, as `redis` says; `number` as in `_groups`."""
-    with tempfile.TemporaryDirectory() as folder, ShopCluster(Path(folder)) as shop:
+    with tempfile.TemporaryDirectory() as folder, ShopCluster(Path(folder), http2=http2) as shop:
         groups = _groups(shop, number)
         with Customers([one for group in groups.values() for one in group]) as customers:
             for key, is_up in ((key, is_up) for is_up in redis for key in keys):
@@ -37,6 +37,9 @@ def play(keys: Iterable[str], number: int, redis: Sequence[bool]) -> Iterator[Ro
                 with contextlib.nullcontext() if is_up else shop.without_redis(), EVENTS[key].act(shop, customers):
                     losses = {column: _count(column, group) for column, group in groups.items()}
                     late = max(0, shop.late_lookups() - before)
+                if http2:
+                    counts = shop.internet.http.counts.copy()
+                    say("  HTTP/2 so far: " + ", ".join(f"{count:,} {what}" for what, count in counts.items()))
                 yield Row(key, is_up, losses, late)
 
 
