@@ -8,15 +8,17 @@ import shutil
 import subprocess
 import sys
 import tarfile
+import zlib
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
 CACHE = ROOT / ".cache/codec"
-TOOLS = CACHE / "tools"
 PINNED = ("atheris==3.0.0", "cython==3.3.2", "cython-cmake==0.3.0", "scikit-build-core==1.2.1")
+TOOLS = CACHE / f"tools-{zlib.crc32(repr((PINNED, sys.version)).encode()):x}"
+# Not all of UBSan: it objects to `NULL + 0`, which Cython writes for each call without arguments.
 FLAGS = (
-    "-O1 -g -fno-omit-frame-pointer -fsanitize=address,undefined,fuzzer-no-link -fno-sanitize-recover=undefined "
-    "-fprofile-instr-generate -fcoverage-mapping"
+    "-O1 -gline-tables-only -fno-omit-frame-pointer -fprofile-instr-generate -fcoverage-mapping "
+    "-fsanitize=address,fuzzer-no-link,signed-integer-overflow,shift,array-bounds -fno-sanitize-recover=all"
 )
 # A fault for the fuzzer to find: the binding reads one byte too many of a body that needs a second frame.
 PLANTED = (
@@ -56,7 +58,8 @@ def build(*, planted: bool) -> Path:
     print(f"building ngh2 in {folder.relative_to(ROOT)}; it takes some minutes", file=sys.stderr)
     shutil.rmtree(folder, ignore_errors=True)
     folder.mkdir(parents=True)
-    _pip("install", "--upgrade", f"--target={TOOLS}", *PINNED)
+    if not TOOLS.exists():
+        _pip("install", f"--target={TOOLS}", *PINNED)
     source = _fetch(locked, folder)
     if planted:
         name, old, new = PLANTED

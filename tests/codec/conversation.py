@@ -47,11 +47,11 @@ class Conversation:
 
     def run(self) -> None:
         steps = (
-            self._peer_opens, self._peer_opens, self._peer_sends_head, self._peer_sends_data, self._peer_controls,
-            self._peer_controls, self._peer_repeats, self._receive, self._receive, self._receive_part, self._take,
-            self._take, self._send_head, self._send_head, self._send_data, self._send_data, self._send_other,
-            self._acknowledge,
+            self._receive, self._receive, self._receive_part, self._open, self._open, self._peer_sends_head,
+            self._peer_sends_data, self._peer_sends_data, self._peer_controls, self._peer_repeats, self._take,
+            self._take, self._send_head, self._send_data, self._send_data, self._send_other, self._acknowledge,
         )  # fmt: skip
+        self._open()
         while self._choose and self._received_bytes + len(self._coming) < BYTES_MAX:
             self._choose.one_of(steps)()
         self._receive()
@@ -69,27 +69,29 @@ class Conversation:
         self._last = data
         self._coming += data
 
-    def _peer_opens(self) -> None:
-        """Requests from a client, and promises from a server: mostly one, sometimes more than are allowed."""
-        choose, first = self._choose, self._next_stream
+    def _open(self) -> None:
+        """A new stream. Rarely there are more than are allowed, or a server promises one."""
+        choose, first, count = self._choose, self._next_stream, 1
         if self._is_server:
-            data = frames.headers(choose, first, frames.REQUESTS)
-        else:
-            data = frames.headers(choose, self._stream(), frames.REQUESTS, promised=first)
-        self._comes(data)
-        count = 1
-        if self._is_server and choose.rarely() and len(data) == 9 + int.from_bytes(data[:3]) < 200:
-            count, resets = choose.one_of(REPEATS[:-1]), choose.below(2)
+            self._comes(data := frames.headers(choose, first, frames.REQUESTS))
+            if choose.rarely() and len(data) == 9 + int.from_bytes(data[:3]) < 200:
+                count, resets = choose.one_of(REPEATS[:-1]), choose.below(2)
             for stream in range(first + 2, first + 2 * count, 2):
                 reset = frame(frames.RST_STREAM, 0, stream, bytes(4)) * resets
                 self._coming += frame(data[3], data[4], stream, data[9:]) + reset
+        elif choose.rarely():
+            self._comes(frames.headers(choose, self._stream(), frames.REQUESTS, promised=first))
+        else:
+            self._send_head()
+            self._take()
+            self._comes(frames.headers(choose, self._streams[-1], frames.RESPONSES))
+            return
         self._next_stream += 2 * count
         self._streams += range(first, self._next_stream, 2)
 
     def _peer_sends_head(self) -> None:
-        heads = (*frames.RESPONSES, *frames.INTERIM, *frames.TRAILERS)
-        is_trailer = self._is_server and not self._choose.rarely()
-        self._comes(frames.headers(self._choose, self._stream(), frames.TRAILERS if is_trailer else heads))
+        heads = self._choose.one_of((frames.TRAILERS, frames.TRAILERS, frames.RESPONSES, frames.INTERIM))
+        self._comes(frames.headers(self._choose, self._stream(), heads))
 
     def _peer_sends_data(self) -> None:
         self._comes(frames.data(self._choose, self._stream()))
@@ -132,14 +134,14 @@ class Conversation:
     def _send_head(self) -> None:
         choose = self._choose
         if self._is_server:
-            self._codec.send_head(self._stream(), choose.fields(frames.RESPONSES), end=choose.rarely())
+            self._codec.send_head(self._stream(), choose.fields(frames.RESPONSES), end=choose.below(4) == 3)
         elif stream := self._codec.send_request(choose.fields(frames.REQUESTS), end=bool(choose.below(2))):
             self._streams.append(stream)
 
     def _send_data(self) -> None:
         stream, size = self._stream(), self._choose.one_of(frames.SIZES)
         at, before = self._given[stream] % 251, self._codec.queued_bytes(stream)
-        self._codec.send_data(stream, BODY[at : at + size], end=self._choose.rarely())
+        self._codec.send_data(stream, BODY[at : at + size], end=self._choose.below(4) == 3)
         self._given[stream] += self._codec.queued_bytes(stream) - before
 
     def _send_other(self) -> None:

@@ -25,6 +25,7 @@ REQUESTS = (
 RESPONSES = tuple([(b":status", status)] for status in (b"200", b"204", b"304", b"500"))
 INTERIM = tuple([(b":status", status)] for status in (b"100", b"103", b"101"))
 TRAILERS = ([(b"grpc-status", b"0")], [])
+USUAL = ((b"accept", b"*/*"), (b"cookie", b"x" * 3_000), (b"priority", b"u=1, i"), (b"content-length", b"100"))
 NAMES = (
     b"content-length", b"te", b"host", b"priority", b"cookie", b"connection", b"transfer-encoding", b"upgrade",
     b"x", b"X", b"", b":path", b":method", b":status", b":scheme", b":authority", b":protocol",
@@ -47,7 +48,7 @@ class Choices:
         return self._data[self._at - 1] % end if self._at <= len(self._data) else 0
 
     def rarely(self) -> bool:
-        return self.below(8) == 7
+        return self.below(16) == 15
 
     def one_of(self, choices: Sequence[T]) -> T:
         return choices[self.below(len(choices))]
@@ -66,7 +67,8 @@ class Choices:
         fields = list(self.one_of(heads))
         if fields and self.rarely():
             del fields[self.below(len(fields))]
-        for _ in range(self.below(4)):
+        fields += (self.one_of(USUAL) for _ in range(self.below(3)))
+        for _ in range(self.below(4) if self.rarely() else 0):
             name = self.raw() if self.rarely() else self.one_of(NAMES)
             fields.append((name, self.raw() if self.rarely() else self.one_of(VALUES)))
         return fields
@@ -103,7 +105,7 @@ def _padded(choose: Choices, payload: bytes) -> tuple[int, bytes]:
 
 def headers(choose: Choices, stream: int, heads: Sequence[Fields], promised: int = 0) -> bytes:
     """HEADERS, or the PUSH_PROMISE of a stream, with its CONTINUATIONs."""
-    flags, block = choose.below(2), _block(choose, heads)
+    flags, block = int(choose.below(4) == 3) ^ (heads is TRAILERS), _block(choose, heads)
     size = 1 + choose.below(64) if choose.rarely() else FRAME_BYTES_MAX - 300
     first, *more = [block[at : at + size] for at in range(0, min(len(block), 12 * size) or 1, size)]
     if promised:
@@ -119,8 +121,8 @@ def headers(choose: Choices, stream: int, heads: Sequence[Fields], promised: int
 
 
 def data(choose: Choices, stream: int) -> bytes:
-    padded, payload = _padded(choose, bytes(choose.one_of(SIZES[:-2])))
-    return frame(DATA, choose.rarely() | padded, stream, payload)
+    padded, payload = _padded(choose, bytes(choose.one_of(SIZES if choose.rarely() else SIZES[:-3])))
+    return frame(DATA, (choose.below(4) == 3) | padded, stream, payload)
 
 
 def control(choose: Choices, stream: int) -> bytes:
