@@ -93,8 +93,10 @@ def main() -> int:
     for role in roles:
         corpus = CACHE / "corpus" / role
         corpus.mkdir(parents=True, exist_ok=True)
+        before_s = os.times().children_user
         inputs, report = fuzz(built, role, max(1, round(60 * asked.minutes / len(roles))), corpus)
-        print(f"{report}as a {role}: {inputs:,} inputs, {'a finding' if report else 'no finding'}", flush=True)
+        cpu_s, verdict = os.times().children_user - before_s, "a finding" if report else "no finding"
+        print(f"{report}as a {role}: {inputs:,} inputs in {cpu_s:,.0f} s of CPU time, {verdict}", flush=True)
         if report:
             print(f'To see it again: make fuzz-codec FUZZ="--role {role} --again FILE"')
             return 1

@@ -65,6 +65,26 @@ def test_a_window_opens_only_for_what_is_acknowledged():
     assert pair.peer.local_flow_control_window(1) == STREAM_WINDOW_BYTES
 
 
+@pytest.mark.parametrize("is_server", [True, False])
+def test_a_stream_that_is_reset_in_the_middle_of_a_frame_takes_nothing_from_the_window(monkeypatch, is_server):
+    monkeypatch.setattr(codec, "CLIENT_WINDOW_BYTES", 100_000)
+    monkeypatch.setattr(codec, "SERVER_WINDOW_BYTES", 100_000)
+    pair = Pair(is_server=is_server)
+    for stream in range(1, 41, 2):
+        if not is_server:
+            pair.ours.send_request(REQUEST, end=True)
+            pair.back()
+        pair.peer.send_headers(stream, REQUEST if is_server else OK)
+        assert pair.peer.local_flow_control_window(stream) >= 16_384
+        pair.peer.send_data(stream, bytes(16_384))
+        data = pair.peer.data_to_send()
+        pair.ours.receive(data[:-1])
+        pair.ours.reset(stream, frames.CANCEL)
+        pair.back()
+        pair.ours.receive(data[-1:])
+        pair.back()
+
+
 def test_what_the_window_of_the_peer_holds_back_is_counted():
     pair = Pair()
     pair.peer.send_headers(1, REQUEST)

@@ -25,7 +25,15 @@ from ngh2 import (
     TrailersReceived,
 )
 
-from gslb.listeners.http2.frames import ENHANCE_YOUR_CALM, NO_ERROR, NUMBER_MAX, ClientFrames, Finding, reset_frame
+from gslb.listeners.http2.frames import (
+    ENHANCE_YOUR_CALM,
+    NO_ERROR,
+    NUMBER_MAX,
+    ClientFrames,
+    Finding,
+    ServerFrames,
+    reset_frame,
+)
 from gslb.listeners.http2.messages import Fields
 
 STREAMS_MAX = 128  # requests of one connection at a time
@@ -68,15 +76,13 @@ class Http2Codec:
         connection.initiate_connection(_TO_CLIENTS if is_server else _TO_SERVERS)
         connection.set_local_window_size(CLIENT_WINDOW_BYTES if is_server else SERVER_WINDOW_BYTES)
         self.events, self.queued_bytes = connection.events, connection.queued_body_size
-        self._frames = ClientFrames() if is_server else None
+        self._frames = ClientFrames() if is_server else ServerFrames()
         self._errors, self._resets = 0, b""  # frames for streams that nghttp2 has forgotten
 
     # ------------------------------------------------------------ bytes
     def receive(self, data: bytes) -> Sequence[object]:
         """The events in `data`. If the peer has broken the protocol, `is_over` is true after the next `take`."""
-        found: Sequence[Finding] = ()
-        if self._frames is not None:
-            data, found = self._frames.read(data)
+        data, found = self._frames.read(data)
         try:
             at = 0
             for finding in found:

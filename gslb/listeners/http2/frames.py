@@ -1,6 +1,9 @@
 """Finds the frames of a client that break RFC 9113, and that nghttp2 would ignore. Pure.
 
 It reads only the heads of the frames: about 1 µs for each.
+
+It also holds a DATA frame back until it is whole, from clients and from servers. If we reset a stream in the middle of
+one, ngh2 0.3.0 drops the part that it has, and the connection's window lacks these bytes for good.
 """
 
 from __future__ import annotations
@@ -16,6 +19,7 @@ NUMBER_MAX = 2**31 - 1  # of a stream, and of a window
 
 _DATA, _HEADERS, _PRIORITY, _RST_STREAM, _WINDOW_UPDATE = 0, 1, 2, 3, 8
 _END_STREAM = 1
+_FRAME_BYTES_MAX = 16_384  # nghttp2 refuses a larger one by its head
 _HEAD = struct.Struct("!IBI")  # 3 bytes of length with 1 of type; flags; stream
 _HEAD_BYTES = _HEAD.size
 _READ = frozenset({5 << 8 | _PRIORITY, 4 << 8 | _WINDOW_UPDATE})  # by length and type: their payload is read, too
@@ -37,6 +41,28 @@ class Finding(NamedTuple):
 def reset_frame(stream: int, error: int) -> bytes:
     """A RST_STREAM frame."""
     return _HEAD.pack(4 << 8 | _RST_STREAM, 0, stream) + error.to_bytes(4)
+
+
+class ServerFrames:
+    """The frames of one connection to a server, in which nothing is looked for."""
+
+    __slots__ = ("_rest", "_skip")
+
+    def __init__(self) -> None:
+        self._rest, self._skip = b"", 0
+
+    def read(self, data: bytes) -> tuple[bytes, list[Finding]]:
+        """As `ClientFrames.read`."""
+        data, at = self._rest + data, self._skip
+        size = len(data)
+        while at + _HEAD_BYTES <= size:
+            first = _HEAD.unpack_from(data, at)[0]
+            end = at + _HEAD_BYTES + (first >> 8)
+            if end > size and first & 255 == _DATA and first >> 8 <= _FRAME_BYTES_MAX:
+                break
+            at = end
+        self._rest, self._skip = data[at:], max(0, at - size)
+        return data[:at], []
 
 
 class ClientFrames:
@@ -62,6 +88,8 @@ class ClientFrames:
                 if not flags & _END_STREAM:
                     self._remember(stream)
             elif kind <= _HEADERS:
+                if end > size and kind == _DATA and first >> 8 <= _FRAME_BYTES_MAX:
+                    break
                 if stream not in self._open and self._forgotten < stream <= self._last:  # §5.1, §5.1.1
                     is_idle = kind == _HEADERS and stream != self._last  # or closed: we don't know which
                     error = PROTOCOL_ERROR if is_idle else STREAM_CLOSED
