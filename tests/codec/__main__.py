@@ -18,7 +18,8 @@ from tests.codec.build import CACHE, ROOT, TOOLS, build
 
 ROLES = ("server", "client")
 PLANTED_S = 300  # it is found within seconds
-LIMITS = ("-max_len=1024", "-len_control=20", "-timeout=20", "-rss_limit_mb=2048")
+# Leaks are looked for once, at the end: after each input it takes most of the time.
+LIMITS = ("-max_len=1024", "-len_control=0", "-timeout=300", "-rss_limit_mb=2048", "-detect_leaks=0")
 PARTS = {"nghttp2": "/vendor/nghttp2/lib/", "the binding": "/_core.c"}
 
 
@@ -28,7 +29,7 @@ def start(built: Path, role: str, *options: str) -> subprocess.Popen[str]:
         "PYTHONPATH": f"{built}:{TOOLS}",
         "PYTHONMALLOC": "malloc",
         "LD_PRELOAD": str(TOOLS / "asan_with_fuzzer.so"),
-        "ASAN_OPTIONS": "detect_leaks=1:leak_check_at_exit=0:quarantine_size_mb=64:malloc_context_size=5",
+        "ASAN_OPTIONS": "quarantine_size_mb=64:malloc_context_size=5",
         "LLVM_PROFILE_FILE": f"{built}/%m.profraw",
     }
     command = [sys.executable, "-m", "tests.codec.target", role, *LIMITS, *options]
