@@ -17,7 +17,7 @@ from pathlib import Path
 from tests.codec.build import CACHE, ROOT, TOOLS, build
 
 ROLES = ("server", "client")
-PLANTED_S = 300  # it is found within seconds
+PLANTED_S = 300  # at most
 # Leaks are looked for once, at the end: after each input it takes most of the time.
 LIMITS = ("-max_len=1024", "-len_control=0", "-timeout=300", "-rss_limit_mb=2048", "-detect_leaks=0")
 PARTS = {"nghttp2": "/vendor/nghttp2/lib/", "the binding": "/_core.c"}

@@ -50,6 +50,7 @@ class Conversation:
             self._receive, self._receive, self._receive_part, self._open, self._open, self._peer_sends_head,
             self._peer_sends_data, self._peer_sends_data, self._peer_controls, self._peer_repeats, self._take,
             self._take, self._send_head, self._send_data, self._send_data, self._send_other, self._acknowledge,
+            self._send_message, self._send_message,
         )  # fmt: skip
         self._open()
         while self._choose and self._received_bytes + len(self._coming) < BYTES_MAX:
@@ -131,6 +132,13 @@ class Conversation:
         self._codec.acknowledge(size, stream)
 
     # ------------------------------------------------------------ we write
+    def _send_message(self) -> None:
+        """The usual order, which chance alone rarely finds."""
+        self._receive()
+        self._send_head()
+        self._send_data()
+        self._take()
+
     def _send_head(self) -> None:
         choose = self._choose
         if self._is_server:
