@@ -141,6 +141,11 @@ class ShopCluster:
             return page.status == 401 and takes_all and self.region_near(region) == region
         return False
 
+    def visit(self, region: str) -> None:
+        """Somebody without a session comes to a region, in the same way as the customers."""
+        with contextlib.suppress(OSError):  # no customer's failure
+            self.internet.http.get((REGIONS[region], self.port), "www.example.com", "/cookie/memory/account", {})
+
     def region_near(self, region: str) -> str:
         """The region that DNS answers to customers who are near `region`."""
         addresses, _, _ = ask(self.box.dns, "www.example.com", "A", SUBNETS[region].format(0))

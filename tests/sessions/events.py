@@ -141,7 +141,9 @@ def _(shop: ShopCluster, customers: Customers) -> Iterator[None]:
     for command, region in (("drain", THERE), ("undrain", HERE)):
         shop.gslb(command, HERE, node="9470")
         until(lambda region=region: shop.region_near(HERE) == region, WAIT_S, f"new customers come to {region}")
-        customers.click(4)
+        customers.click()
+        shop.visit(HERE)  # over HTTP/2, the draining region then ends the connection that the customers share
+        customers.click(2)
     yield
 
 
