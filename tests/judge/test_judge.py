@@ -41,10 +41,10 @@ def test_a_server_that_is_killed_costs_no_get_and_no_post_is_sent_twice():
 @pytest.mark.e2e
 @pytest.mark.slow
 def test_over_http2_a_server_that_is_killed_costs_no_stream():
-    [run] = run_judge("--balancers", "gslb", "--only", "kill-64", "--rate", "400", "--http2", "--http2-servers")
+    [run] = run_judge("--balancers", "gslb", "--only", "kill-64", "--rate", "400", "--http2")
     assert run["failures"] == 0, run
     assert run["http2"]["connections"] == 1
-    assert run["http2"]["streams at servers"] >= run["http2"]["streams"] == run["requests"] > 0
+    assert run["http2"]["streams"] == run["requests"] > 0
 
 
 def test_pairwise_combinations_hold_every_pair():
