@@ -98,7 +98,7 @@ fuzz: .venv/.tools  ## look for inputs that take time, for MINUTES
 	$(BIN)/python -m tests.attack.fuzz --minutes $(MINUTES)
 
 fuzz-codec: .venv/.tools  ## fuzz the codec of HTTP/2 under AddressSanitizer, for MINUTES; FUZZ=--planted tests the fuzzer
-	.ci/apt clang:clang llvm-cov:llvm /usr/share/doc/libclang-rt-dev:libclang-rt-dev cmake:cmake
+	.ci/apt clang:clang llvm-cov:llvm cmake:cmake /usr/share/doc/libclang-rt-dev:libclang-rt-dev
 	$(BIN)/python -m tests.codec --minutes $(MINUTES) $(FUZZ)
 
 MINUTES ?= 30

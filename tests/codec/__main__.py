@@ -20,6 +20,7 @@ ROLES = ("server", "client")
 PLANTED_S = 300  # at most
 # Leaks are looked for once, at the end: after each input it takes most of the time.
 LIMITS = ("-max_len=1024", "-len_control=0", "-timeout=300", "-rss_limit_mb=2048", "-detect_leaks=0")
+PREFERS_FAST = "-entropic_scale_per_exec_time=1"  # else floods take most of the time
 PARTS = {"nghttp2": "/vendor/nghttp2/lib/", "the binding": "/_core.c"}
 
 
@@ -32,7 +33,7 @@ def start(built: Path, role: str, *options: str) -> subprocess.Popen[str]:
         "ASAN_OPTIONS": "quarantine_size_mb=64:malloc_context_size=5",
         "LLVM_PROFILE_FILE": f"{built}/%m.profraw",
     }
-    command = [sys.executable, "-m", "tests.codec.target", role, *LIMITS, *options]
+    command = [sys.executable, "-m", "tests.codec.target", role, *LIMITS, PREFERS_FAST, *options]
     return subprocess.Popen(command, cwd=ROOT, env=environment, stderr=subprocess.PIPE, text=True, errors="replace")
 
 
