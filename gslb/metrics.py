@@ -41,6 +41,17 @@ def _region(plan: Plan) -> Iterable[Labels]:
     return ((),) if plan.balancer is not None else ()
 
 
+def _proxy(plan: Plan) -> Iterable[Labels]:
+    """A region, or an edge that forwards."""
+    return ((),) if plan.balancer is not None or plan.forwarding.modes else ()
+
+
+def _pools(plan: Plan) -> Iterable[Labels]:
+    """A region's pools, and those whose servers are regions: for region failover, and at the front door."""
+    balancer = plan.balancer or plan.forwarding.balancer
+    return ((name,) for name in sorted({*balancer.pools, *balancer.stragglers.pools}))
+
+
 def _by_name(names: Callable[[Balancer], Iterable[str]]) -> Callable[[Plan], Iterable[Labels]]:
     """One series for each of these names of a region's balancer."""
     return lambda plan: ((name,) for name in names(plan.balancer)) if plan.balancer is not None else ()
@@ -56,8 +67,6 @@ def _bounded_servers(plan: Plan) -> Iterable[Labels]:
     )  # fmt: skip
 
 
-# a region's pools, and those for region failover, to other regions
-_pools = _by_name(lambda balancer: sorted({*balancer.pools, *balancer.stragglers.pools}))
 _bounded_pools = _by_name(lambda balancer: [pool.name for pool in balancer.pools.values() if pool.bounds_loads])
 _queued_pools = _by_name(lambda balancer: [pool.name for pool in balancer.pools.values() if pool.queue is not None])
 _rates = _by_name(lambda balancer: balancer.limits.rates)
@@ -82,6 +91,10 @@ def _logs(plan: Plan) -> Iterable[Labels]:
 def _answers(plan: Plan) -> Iterable[Labels]:
     services = sorted(plan.services) if plan.balancer is None else ()
     return ((service, region.name) for service in services for region in plan.services[service].regions)
+
+
+def _forwards(plan: Plan) -> Iterable[Labels]:
+    return ((service, region.name) for service in plan.forwarding.modes for region in plan.services[service].regions)
 
 
 @dataclass(frozen=True, slots=True)
@@ -158,11 +171,18 @@ _ALL = (
     Metric("gslb_dns_cache_evictions_total", "counter", "DNS answers removed from the full cache."),
     Metric("gslb_dns_tcp_connections", "gauge", "Open DNS connections over TCP."),
     # ---------------------------------------------------------------- an edge's front door
-    Metric("gslb_frontdoor_requests_total", "counter", "Requests to the front door.", ("code",), CODES),
+    Metric("gslb_frontdoor_requests_total", "counter", "Requests that the front door has answered itself.",
+           ("code",), CODES),
     Metric("gslb_frontdoor_redirects_total", "counter", "Redirects of the front door.",
            ("service", "region"), each=_answers),
-    Metric("gslb_frontdoor_active_connections", "gauge", "Open client connections of the front door."),
-    # ---------------------------------------------------------------- a region's proxy
+    Metric("gslb_frontdoor_forwarded_total", "counter", "Tries of the front door to forward a request to a region.",
+           ("service", "region"), each=_forwards),
+    Metric("gslb_frontdoor_over_limit_total", "counter",
+           "Requests beyond the limit of forwarding: redirected instead, or forwarded as a redirect would break them.",
+           ("result",), ("redirected", "forwarded")),
+    Metric("gslb_frontdoor_active_connections", "gauge",
+           "Open client connections of the front door; after a forwarded request, `gslb_http_active_connections`."),
+    # ---------------------------------------------------------------- the proxy of a region, and of the front door
     Metric("gslb_http_requests_total", "counter",
            "Requests of clients to a pool, by class of the status. The checks of services are not among them.",
            ("pool", "code"), CLASSES, _pools),
@@ -193,15 +213,15 @@ _ALL = (
            ("pool",), each=_queued_pools),
     Metric("gslb_http_queue_oldest", "gauge", "When the first request in a worker's queue came, in µs; 0 if none.",
            ("pool",), each=_queued_pools, exported=False),
-    Metric("gslb_http_connections_total", "counter", "Client connections accepted.", each=_region),
+    Metric("gslb_http_connections_total", "counter", "Client connections accepted.", each=_proxy),
     Metric("gslb_http_upstream_connections_total", "counter", "Connections made to servers.",
            ("pool",), each=_pools),
     Metric("gslb_http_active_connections", "gauge",
-           "Open client connections; in a drain, without idle ones of a balancer.", each=_region),
-    Metric("gslb_http_active_requests", "gauge", "Running requests.", each=_region),
-    Metric("gslb_http_tunnels", "gauge", "Open WebSockets and other upgraded connections.", each=_region),
-    Metric("gslb_http_received_bytes_total", "counter", "Bytes received from clients.", each=_region),
-    Metric("gslb_http_sent_bytes_total", "counter", "Bytes sent to clients.", each=_region),
+           "Open client connections; in a drain, without idle ones of a balancer.", each=_proxy),
+    Metric("gslb_http_active_requests", "gauge", "Running requests.", each=_proxy),
+    Metric("gslb_http_tunnels", "gauge", "Open WebSockets and other upgraded connections.", each=_proxy),
+    Metric("gslb_http_received_bytes_total", "counter", "Bytes received from clients.", each=_proxy),
+    Metric("gslb_http_sent_bytes_total", "counter", "Bytes sent to clients.", each=_proxy),
     Metric("gslb_http_request_seconds", "histogram", "Time from a request's head to the end of its response.",
            ("pool",), each=_pools, bounds=SECONDS),
     Metric("gslb_session_lookups_total", "counter",

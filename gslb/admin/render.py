@@ -84,7 +84,7 @@ def explained(answer: Mapping[str, Any]) -> None:
     console.print()
     for kind, one in answer["answers"].items():
         text = ", ".join(one.get("addresses") or filter(None, [one.get("url")]))
-        tail = f"TTL {one['ttl_s']} s, ECS scope /{one['scope']}" if kind != "front door" else "redirect"
+        tail = f"TTL {one['ttl_s']} s, ECS scope /{one['scope']}" if "url" not in one else one.get("does", "redirect")
         tail += f"; one of {one['alternatives']} answers in turn" if one["alternatives"] else ""
         console.print(f"{kind:<10} {escape(text) or 'nothing'}  ({one['outcome']}; {tail})")
     for text in answer.get("families", ()):  # missing in answers of the last release

@@ -248,6 +248,10 @@ class PoolState:
         """A connection to the server was made."""
         self._suspects.pop(server_id, None)
 
+    @property
+    def suspects(self) -> Collection[str]:
+        return self._suspects
+
     def suspects_to_test(self, now: float) -> list[str]:
         """The ids of servers to which the caller should open a connection; each one every SUSPECT_S."""
         due = [server_id for server_id, at in self._suspects.items() if now >= at]

@@ -1,8 +1,9 @@
 """The front door: answers HTTP requests for a service with a redirect to the region that the engine picks.
 
-Most requests are plain: one regular expression, `request_head.PLAIN_REQUEST`, validates and splits them, and the
-response is prepared. The connection keeps it as long as the World is the same. `request_head.parse_request` parses all
-others.
+Most requests are plain: one regular expression, `modes.PLAIN_NAVIGATION`, validates and splits them, and the response
+is prepared. The connection keeps it as long as the World is the same. `request_head.parse_request` parses all others.
+If one must be forwarded instead (`modes.py`), the proxy takes over its connection (`forwarding.py`): so a connection
+that only gets redirects pays nothing for the proxy.
 
 A redirect leads to the configured URL of a region with the target appended as it came. A target starts with "/", so it
 can't change the authority. A request that would be redirected to where it already is gets an error (508).
@@ -17,19 +18,16 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from gslb.errors import HttpError
-from gslb.frontdoor.redirects import PreparedRedirect, Redirects, ServiceHost, edge_self_report
+from gslb.frontdoor.forwarding import ForwardingProxy
+from gslb.frontdoor.modes import PLAIN_NAVIGATION, SAFE, is_forwarded
+from gslb.frontdoor.redirects import PreparedRedirect, Redirects, ServiceHost, checked
 from gslb.http.client_address import is_trusted, parse_networks
-from gslb.http.own_responses import WELL_KNOWN, self_report_response
+from gslb.http.own_responses import self_report_response
 from gslb.http.request import Request
-from gslb.http.request_head import (
-    HEAD_BYTES_MAX,
-    PLAIN_REQUEST,
-    TARGET_BYTES_MAX,
-    RequestHead,
-    bad_request,
-)
-from gslb.listeners.http_server import HttpConnection
-from gslb.listeners.redirect_server import SAFE, RedirectConnection, RedirectServer
+from gslb.http.request_head import HEAD_BYTES_MAX, TARGET_BYTES_MAX, RequestHead
+from gslb.listeners.client_connections import ClientConnections
+from gslb.listeners.http_server import CLOSED, HttpConnection
+from gslb.listeners.redirect_server import RedirectConnection, RedirectServer
 from gslb.model import Address, World
 from gslb.requestlogs.access_lines import AccessLines
 from gslb.requestlogs.request_log import renewed
@@ -49,6 +47,8 @@ class FrontDoor(RedirectServer):
         """Needs a running event loop. `clock`, `wall_clock`: see HttpServer."""
         super().__init__(clock, wall_clock)
         self.redirects = Redirects(world, locator, counters)
+        self.proxy = ForwardingProxy(world, self.redirects, counters, clock=clock, wall_clock=wall_clock)
+        self.share_clients(self.clients)
         self.swap(world, locator, counters)
 
     def swap(self, world: World, locator: Locator, counters: Counters) -> None:
@@ -57,6 +57,7 @@ class FrontDoor(RedirectServer):
         self.access_log = renewed(self.access_log, "access", world.plan.access_log, counters, AccessLines)
         if not self.redirects.still_valid(world, locator):
             self.redirects = Redirects(world, locator, counters)
+        self.proxy.steer(world, self.redirects, counters)
         self.trusted = parse_networks(world.plan.trusted_proxies)
         self.real_ip_header = world.plan.real_ip_header
         self.cell_302 = counters.index("gslb_frontdoor_requests_total", code=302)
@@ -66,6 +67,10 @@ class FrontDoor(RedirectServer):
     def protocol(self, scheme: bytes = b"http", source: str = "") -> FrontDoorConnection:
         return FrontDoorConnection(self, scheme, source)
 
+    @property
+    def active(self) -> int:
+        return len(self.connections) + self.proxy.active
+
     def add(self, connection: HttpConnection) -> None:
         super().add(connection)
         self.cells[self._active_cell] = len(self.connections)
@@ -74,8 +79,18 @@ class FrontDoor(RedirectServer):
         super().remove(connection)
         self.cells[self._active_cell] = len(self.connections)
 
+    def share_clients(self, clients: ClientConnections) -> None:
+        """Counts its connections among these, which are those of all listeners of the worker."""
+        self.clients = self.proxy.runtime.clients = clients
+
+    def drain(self, *, handover: bool = False, grace_s: float = 0.0) -> None:
+        """See RedirectServer, and Proxy.drain."""
+        super().drain()
+        self.proxy.drain(grace_s, handover=handover)
+
     def close(self) -> None:
         super().close()
+        self.proxy.close()
         if self.access_log is not None:
             self.access_log.close(wait=True)
 
@@ -86,8 +101,9 @@ class FrontDoor(RedirectServer):
 class FrontDoorConnection(RedirectConnection):
     """One client connection."""
 
-    __slots__ = ("host", "redirect")
+    __slots__ = ("host", "redirect", "requested")
     runtime: FrontDoor
+    requested: ServiceHost  # of `redirect`
 
     def __init__(self, runtime: FrontDoor, scheme: bytes = b"http", source: str = "") -> None:
         super().__init__(runtime, scheme, source)
@@ -96,13 +112,13 @@ class FrontDoorConnection(RedirectConnection):
 
     # ------------------------------------------------------------ the hot path
     def data_received(self, data: bytes) -> None:
-        """Answers one complete plain request without a body; all others are parsed."""
+        """Answers one complete plain GET or HEAD that is redirected; all other requests are parsed."""
         if self.phase or self.closing:
             super().data_received(data)
             return
-        match = PLAIN_REQUEST(data)
-        if match is not None and match.end() == len(data) <= HEAD_BYTES_MAX:
-            method, target, host, length = match.groups()
+        match = PLAIN_NAVIGATION(data)
+        if match is not None and len(data) <= HEAD_BYTES_MAX:
+            target, host = match.groups()
             runtime, redirect = self.runtime, self.redirect
             if (
                 host != self.host
@@ -111,22 +127,18 @@ class FrontDoorConnection(RedirectConnection):
                 or redirect.valid_until < math.inf
             ):
                 redirect = self._find_plain(host)
-            if redirect is not None and length is None and len(target) <= TARGET_BYTES_MAX:
+            if redirect is not None and len(target) <= TARGET_BYTES_MAX:
                 self.deadline = runtime.keepalive_deadline
                 if redirect.is_special:
-                    redirect = redirect.next_in_rotation()
-                    response = self._redirect(redirect, method, target, host)
+                    redirect, method = redirect.next_in_rotation(), data[:4].rstrip()
+                    response = self._redirect(redirect, method, target, self.requested)
                     self.log(self.address, method, host, target, response, redirect.region)
                     self.write(response)
                     return
                 cells = runtime.cells
                 cells[redirect.cell] += 1
-                if method in SAFE:
-                    cells[runtime.cell_302] += 1
-                    self.write(redirect.start_302 + target + runtime.head_end)
-                else:
-                    cells[runtime.cell_307] += 1
-                    self.write(redirect.start_307 + target + runtime.head_end)
+                cells[runtime.cell_302] += 1
+                self.write(redirect.start_302 + target + runtime.head_end)
                 return
         self._parse(data)
 
@@ -135,37 +147,48 @@ class FrontDoorConnection(RedirectConnection):
         redirects = self.runtime.redirects
         service_host = redirects.service_host(host)
         self.host, self.redirect = host, None
-        if service_host is not None and not redirects.has_session_cookies(service_host.service):
+        if service_host and service_host.mode != "proxy" and not redirects.has_session_cookies(service_host.service):
             with contextlib.suppress(HttpError):
-                self.redirect = self._find(service_host, self.address)
+                self.redirect, self.requested = self._find(service_host, self.address), service_host
                 self.redirect.is_special = self.redirect.is_special or self.runtime.access_log is not None
         return self.redirect
 
     # ------------------------------------------------------------ other requests
+    def _accept(self, data: bytes, head: RequestHead) -> None:
+        service_host = self.runtime.redirects.service_host(head.host)
+        if service_host is not None and is_forwarded(service_host.mode, head.method, data, head.end):
+            self._hand_over(data)
+        else:
+            super()._accept(data, head)
+
+    def _hand_over(self, data: bytes) -> None:
+        """Gives the connection to the proxy, with all that has come and isn't answered."""
+        self.socket.resume(self.socket.paused)
+        self.phase = CLOSED
+        self.runtime.remove(self)
+        successor = self.runtime.proxy.protocol(self._scheme, self._source)
+        successor.connection_made(self.transport)
+        successor.data_received(data)
+
     def respond(self, head: RequestHead, data: bytes, client: Address) -> tuple[bytes, str]:
         runtime = self.runtime
-        service_host = runtime.redirects.service_host(head.host)
+        service_host = runtime.redirects.requested(head.method, head.host, head.target)
         if service_host is None:
-            if head.target == WELL_KNOWN and head.method in SAFE:
-                runtime.count(200)
-                report, to_head = edge_self_report(runtime.world, draining=runtime.stopping), head.method == b"HEAD"
-                return self_report_response(report, runtime.date, close=self.closing, to_head=to_head), ""
-            raise bad_request("unknown_host", "no service of this name is configured here", 421)
+            runtime.count(200)
+            report, to_head = runtime.proxy.runtime.self_report, head.method == b"HEAD"
+            return self_report_response(report, runtime.date, close=self.closing, to_head=to_head), ""
         redirect = None
         if runtime.redirects.has_session_cookies(service_host.service):
             request = Request(head.method, service_host.service, head.target, data[: head.end], b"")
             redirect = runtime.redirects.find_by_session(service_host.service, request, runtime.wall_s)
         redirect = self._find(service_host, client, redirect).next_in_rotation()
-        return self._redirect(redirect, head.method, head.target, head.host), redirect.region
+        return self._redirect(redirect, head.method, head.target, service_host), redirect.region
 
-    def _redirect(self, redirect: PreparedRedirect, method: bytes, target: bytes, host: bytes) -> bytes:
+    def _redirect(self, redirect: PreparedRedirect, method: bytes, target: bytes, service_host: ServiceHost) -> bytes:
         runtime, safe = self.runtime, method in SAFE
         runtime.cells[redirect.cell] += 1
         runtime.cells[runtime.cell_302 if safe else runtime.cell_307] += 1
-        start = redirect.start_302 if safe else redirect.start_307
-        if redirect.is_pattern and (known := runtime.redirects.service_host(host)) is not None:
-            start = start.replace(b"://*", b"://" + known.below, 1)
-        return start + target + self.head_end
+        return redirect.start(service_host, safe=safe) + target + self.head_end
 
     def _find(
         self, service_host: ServiceHost, client: Address, redirect: PreparedRedirect | None = None
@@ -173,12 +196,5 @@ class FrontDoorConnection(RedirectConnection):
         """The redirect for a client: `redirect`, or that of the engine. Raises HttpError if it would lead nowhere."""
         runtime = self.runtime
         redirect = redirect or runtime.redirects.find(service_host.service, client, runtime.clock())
-        if redirect is None:
-            raise HttpError("no region of this service has a URL", blame="us", status=503, reason="no_region")
-        origins: tuple[bytes, ...] = (service_host.http if self._scheme == b"http" else service_host.https,)
-        if runtime.trusted and is_trusted(self.address, runtime.trusted):
-            origins = (service_host.http, service_host.https)  # the proxy may have terminated TLS
-        places = (one.origin.replace(b"://*", b"://" + service_host.below) for one in (redirect, *redirect.rotation))
-        if any(one in origins for one in places):
-            raise HttpError("the redirect would lead to the same URL", blame="us", status=508, reason="redirect_loop")
-        return redirect
+        may_end_tls = runtime.trusted and is_trusted(self.address, runtime.trusted)  # a proxy before us
+        return checked(redirect, service_host, (b"http", b"https") if may_end_tls else (self._scheme,))

@@ -8,14 +8,18 @@ from __future__ import annotations
 
 import json
 import math
-from collections.abc import Mapping
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import urlsplit
 
 from gslb.balancing.sessions.session import home, renamed, session_of, states_for
+from gslb.errors import HttpError
+from gslb.http.own_responses import WELL_KNOWN
 from gslb.http.request import Request, host_name
-from gslb.model import Address, Decision, Region, Service, World
+from gslb.http.request_head import bad_request
+from gslb.model import Address, Decision, FrontDoorMode, Region, RegionStatus, Service, State, World
 from gslb.steering.decision_cache import DecisionCache
 
 if TYPE_CHECKING:
@@ -23,6 +27,7 @@ if TYPE_CHECKING:
     from gslb.telemetry import Counters
 
 HOSTS_MAX = 4096  # Host values that are remembered: the same service can be written in many ways
+WITHOUT_MAX = 32  # sets of regions that requests have tried, for which decisions are remembered
 
 
 class ServiceHost(NamedTuple):
@@ -35,22 +40,27 @@ class ServiceHost(NamedTuple):
     http: bytes
     https: bytes
     below: bytes = b""
+    mode: FrontDoorMode = "redirect"
 
 
 class PreparedRedirect:
     """A redirect to one region. The response is `start_302` or `start_307`, the target as it came, and an ending."""
 
     __slots__ = (
-        "_position", "cell", "is_pattern", "is_special", "origin", "owner", "region", "rotation", "start_302",
-        "start_307", "valid_until",
+        "_position", "cell", "forwarded_cell", "is_pattern", "is_special", "origin", "owner", "region", "rotation",
+        "start_302", "start_307", "valid_until",
     )  # fmt: skip
 
-    def __init__(self, owner: object, region: str, url: str, cell: int, valid_until: float) -> None:
-        """`cell` counts redirects to this region. Valid until `valid_until`, and while `owner` is `Redirects.owner`."""
+    def __init__(self, owner: object, region: str, url: str, cells: tuple[int, int], valid_until: float) -> None:
+        """Valid until `valid_until`, and while `owner` is `Redirects.owner`.
+
+        `cells` count the requests that are redirected to this region, and those that are forwarded there instead.
+        """
         fields = b"Content-Length: 0\r\nCache-Control: no-store\r\nX-Gslb-Region: %b\r\nLocation: %b" % (
             region.encode(), url.rstrip("/").encode(),
         )  # fmt: skip
-        self.owner, self.region, self.cell, self.valid_until = owner, region, cell, valid_until
+        self.owner, self.region, self.valid_until = owner, region, valid_until
+        self.cell, self.forwarded_cell = cells
         self.is_special = b"://*." in fields  # it needs more work: it is a pattern, has a rotation, or is logged
         self.start_302 = b"HTTP/1.1 302 Found\r\n" + fields  # for GET and HEAD
         self.is_pattern = b"://*." in fields  # the `*` of the URL is what that in the service's name stands for
@@ -66,6 +76,28 @@ class PreparedRedirect:
         self._position = (self._position + 1) % len(self.rotation)
         return self.rotation[self._position]
 
+    def start(self, requested: ServiceHost, *, safe: bool) -> bytes:
+        """The response up to the target; `safe`: for a GET or a HEAD."""
+        start = self.start_302 if safe else self.start_307
+        return start.replace(b"://*", b"://" + requested.below, 1) if self.is_pattern else start
+
+    def leads_back(self, requested: ServiceHost, schemes: Sequence[bytes]) -> bool:
+        """Whether it, or one of its rotation, leads to the URL of a request that came by one of these schemes."""
+        for one in self.rotation or (self,):
+            place = one.origin.replace(b"://*", b"://" + requested.below) if one.is_pattern else one.origin
+            if (place == requested.http and b"http" in schemes) or (place == requested.https and b"https" in schemes):
+                return True
+        return False
+
+
+def checked(redirect: PreparedRedirect | None, requested: ServiceHost, schemes: Sequence[bytes]) -> PreparedRedirect:
+    """The redirect. Raises HttpError if there is none, or if it `leads_back`."""
+    if redirect is None:
+        raise HttpError("no region of this service has a URL", blame="us", status=503, reason="no_region")
+    if redirect.leads_back(requested, schemes):
+        raise HttpError("the redirect would lead to the same URL", blame="us", status=508, reason="redirect_loop")
+    return redirect
+
 
 class Redirects:
     """All redirects under one World."""
@@ -75,8 +107,9 @@ class Redirects:
         self._services, self._former = world.plan.services, world.plan.former
         self._hosts: dict[bytes, ServiceHost] = {}
         self.owner = object()  # marks its redirects. It doesn't refer to `self`, so an old Plan is freed at once
-        prepare = partial(_prepare, self.owner, counters, self._services)
-        self._decisions = DecisionCache(self._services, self._status, locator.find, prepare)
+        self._prepare = partial(_prepare, self.owner, counters, self._services)
+        self._decisions = DecisionCache(self._services, self._status, locator.find, self._prepare)
+        self._without: dict[frozenset[str], DecisionCache[PreparedRedirect | None]] = {}  # as if regions were down
         self._by_region: dict[tuple[str, str], PreparedRedirect] = {}  # for sessions, by service and region
 
     def still_valid(self, world: World, locator: Locator) -> bool:
@@ -95,13 +128,41 @@ class Redirects:
             if len(self._hosts) >= HOSTS_MAX:
                 self._hosts.clear()
             known = self._hosts[host] = ServiceHost(
-                service, origin(b"http://" + host), origin(b"https://" + host), self._plan.below(name).encode()
-            )
+                service, origin(b"http://" + host), origin(b"https://" + host), self._plan.below(name).encode(),
+                self._plan.forwarding.mode_of(service),
+            )  # fmt: skip
         return known
+
+    def requested(self, method: bytes, host: bytes, target: bytes) -> ServiceHost | None:
+        """The service of a request; None if it asks for the edge's self-report. Raises HttpError for all others."""
+        if target == b"*":
+            raise bad_request("bad_target", "only a path can be redirected")
+        found = self._hosts.get(host) or self.service_host(host)
+        if found is None and (target != WELL_KNOWN or method not in (b"GET", b"HEAD")):
+            raise bad_request("unknown_host", "no service of this name is configured here", 421)
+        return found
 
     def find(self, service: str, client: Address, now: float) -> PreparedRedirect | None:
         """The redirect for a client of a configured service; None if no region of it has a URL."""
         return self._decisions.find(service, client, now)
+
+    def find_without(
+        self, regions: Collection[str], service: str, client: Address, now: float
+    ) -> PreparedRedirect | None:
+        """As `find`, as if these regions were down; None if no other one is up or drains."""
+        key = frozenset(regions)
+        if key not in self._without:
+            if len(self._without) >= WITHOUT_MAX:
+                self._without.clear()
+            status = replace(
+                self._status,
+                regions={**self._status.regions, **dict.fromkeys(key, RegionStatus(State.DOWN))},
+                services={at: one for at, one in self._status.services.items() if at.partition("@")[2] not in key},
+            )
+            convert = partial(_prepare_usable, self._prepare)
+            self._without[key] = DecisionCache(self._services, status, self._locator.find, convert)
+        found = self._without[key].find(service, client, now)
+        return found and found.next_in_rotation()
 
     # ------------------------------------------------------------ sessions
     def has_session_cookies(self, service: str) -> bool:
@@ -142,11 +203,18 @@ def _prepare(
     return redirects[0]
 
 
+def _prepare_usable(
+    prepare: Callable[[Decision], PreparedRedirect | None], decision: Decision
+) -> PreparedRedirect | None:
+    return None if decision.outcome == "all_down" else prepare(decision)
+
+
 def _redirect(
     owner: object, counters: Counters, service: Service, region: Region, valid_until: float
 ) -> PreparedRedirect:
-    cell = counters.index("gslb_frontdoor_redirects_total", service=service.name, region=region.name)
-    return PreparedRedirect(owner, region.name, service.url_of(region), cell, valid_until)
+    cell = partial(counters.index, service=service.name, region=region.name)
+    cells = cell("gslb_frontdoor_redirects_total"), cell("gslb_frontdoor_forwarded_total")
+    return PreparedRedirect(owner, region.name, service.url_of(region), cells, valid_until)
 
 
 def origin(url: bytes) -> bytes:

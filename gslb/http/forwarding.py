@@ -31,9 +31,9 @@ _TLS = frozenset({b"https", b"wss"})  # Traefik sends wss for WebSockets
 class Peer:
     """The other end of a client's connection. `trusted`: its forwarding fields are believed.
 
-    `keeps_session`: see RegionHop, if it is the client of a request that another region forwards. `real_ip_header`: the
-    field in which a trusted proxy names the client; others with addresses may be the client's own. `via`: servers get a
-    Via field.
+    `keeps_session`, `from_edge`: see RegionHop, if it is the client of a request that another node forwards.
+    `real_ip_header`: the field in which a trusted proxy names the client; others with addresses may be the client's
+    own. `via`: servers get a Via field.
     """
 
     address: bytes
@@ -42,6 +42,7 @@ class Peer:
     keeps_session: bool = False
     real_ip_header: str = "x-forwarded-for"
     via: bool = False
+    from_edge: bool = False
 
 
 # ---------------------------------------------------------------- requests
@@ -119,8 +120,8 @@ def uses_tls(scheme: bytes) -> bool:
 
 
 def believed_request_id(head: RequestHead, peer: Peer) -> bytes | None:
-    """The request's id from a trusted proxy, if it is valid in a field."""
-    if peer.trusted:
+    """The request's id from a trusted proxy or an edge, if it is valid in a field."""
+    if peer.trusted or peer.from_edge:
         for field in head.specials:
             if field.name == b"x-request-id" and _REQUEST_ID(field.value):
                 return field.value

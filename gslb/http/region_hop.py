@@ -6,6 +6,9 @@ this cluster, so its client address is trusted. A request with this field, valid
 region. Servers never get it. `;session=stays` before the signature: the
 first region only can't reach its servers for the moment, and keeps the client's sticky session.
 
+The front door of an edge signs what it forwards with `from=_edge`. That is no hop between regions: the request may
+still go to the region of its session, or leave a region that drains.
+
 `X-Gslb-Hop: check` is a request of a health check: it must not be forwarded, and is not counted among those of clients.
 Whoever forges either achieves nothing else.
 """
@@ -23,6 +26,7 @@ from gslb.http.client_address import parse_address
 from gslb.http.request_head import Field
 
 FIELD = b"x-gslb-hop"
+EDGE = "_edge"  # in place of a region's name, which can't begin so
 CHECK = b"check"  # its value in health checks
 MISDIRECTED = 421  # RFC 9110 §15.5.20: a region has no server for the request, and has sent it to none
 AGE_MAX_S = 60  # the clocks of regions may differ by this
@@ -30,6 +34,7 @@ MAC_BYTES = 12
 _MARK = re.compile(
     rb"(1;from=[A-Za-z0-9._-]{1,64};at=([0-9]{1,12});for=([0-9A-Fa-f.:]{2,45});proto=(https?)(;session=stays)?);sig=([A-Za-z0-9_-]{16})"
 ).fullmatch
+_FROM_EDGE = b"1;from=%b;" % EDGE.encode()
 _HOST_LINE = re.compile(rb"\r\nhost:[^\r\n]*", re.IGNORECASE)
 
 
@@ -37,12 +42,13 @@ _HOST_LINE = re.compile(rb"\r\nhost:[^\r\n]*", re.IGNORECASE)
 class RegionHop:
     """The client of a forwarded request: its address as text, and the scheme of its request to the first region.
 
-    `keeps_session`: its sticky session stays in the first region.
+    `keeps_session`: its sticky session stays in the first region. `from_edge`: an edge has forwarded it, no region.
     """
 
     address: bytes
     scheme: bytes
     keeps_session: bool = False
+    from_edge: bool = False
 
 
 def sign(request: bytes, region: str, client: RegionHop, secret: bytes, now: int, host: bytes = b"") -> bytes:
@@ -50,7 +56,7 @@ def sign(request: bytes, region: str, client: RegionHop, secret: bytes, now: int
 
     Args:
         request: with a Host field.
-        region: this one.
+        region: this one, or EDGE.
         client: who sent it.
         secret: the cluster's.
         now: Unix seconds.
@@ -80,7 +86,7 @@ def verify(
         return None
     if not any(hmac.compare_digest(match[6], _mac(match[1], method, host, target, one)) for one in (secret, *old)):
         return None
-    return RegionHop(match[3], match[4], bool(match[5]))
+    return RegionHop(match[3], match[4], bool(match[5]), value.startswith(_FROM_EDGE))
 
 
 def is_check(specials: Iterable[Field]) -> bool:

@@ -8,6 +8,7 @@ bytes, so that a head can be forwarded as slices of them.
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import NamedTuple, NoReturn
 
@@ -76,13 +77,14 @@ KEEP_ALIVE = rb"[Cc]onnection: ?[Kk]eep-[Aa]live\r\n"  # the only Connection fie
 # Matches most requests in one pass: those that can be forwarded unchanged, with our own lines at their end. The groups
 # are method, target, host, Content-Length. All others go to `parse_request`, and so do heads of more than
 # PLAIN_HEAD_BYTES_MAX, since this expression checks no limits.
-_PLAIN_LINE = rb"((?!TRACE |CONNECT )[A-Z][A-Z_-]{0,31}+) (/" + _TARGET + rb") HTTP/1\.1"
+_AFTER_METHOD = rb" (/" + _TARGET + rb") HTTP/1\.1"
+_PLAIN_LINE = rb"((?!TRACE |CONNECT )[A-Z][A-Z_-]{0,31}+)" + _AFTER_METHOD
+_HOST_LINE = rb"[Hh][Oo][Ss][Tt]: ?(" + _HOST_VALUE + rb")\r\n"
 PLAIN_LINE = re.compile(_PLAIN_LINE).fullmatch  # its first line alone, without its CRLF
 PLAIN_REQUEST = re.compile(
     _PLAIN_LINE + rb"\r\n"
-    rb"(?:" + b"|".join((_ORDINARY, KEEP_ALIVE, _ORDINARY_CAREFUL)) + rb"){0,31}"
-    rb"[Hh][Oo][Ss][Tt]: ?(" + _HOST_VALUE + rb")\r\n"
-    rb"(?:" + b"|".join(
+    rb"(?:" + b"|".join((_ORDINARY, KEEP_ALIVE, _ORDINARY_CAREFUL)) + rb"){0,31}" + _HOST_LINE
+    + rb"(?:" + b"|".join(
         (_ORDINARY, KEEP_ALIVE, rb"[Cc]ontent-[Ll]ength:(?(4)(?!)) ?([0-9]{1,15})\r\n", _ORDINARY_CAREFUL)
     ) + rb"){0,96}\r\n"
 ).match  # fmt: skip
@@ -140,6 +142,13 @@ class RequestHead:
 
 # In a lower-cased head. The literal newline lets the search skip from line to line with memchr.
 _REQUEST_SPECIAL_LINE = re.compile(rb"\n(" + REQUEST_SPECIAL + rb"):[ \t]*+([^\r]*+)")
+
+
+def plain_request(methods: bytes, *lines: bytes) -> Callable[[bytes], re.Match[bytes] | None]:
+    """As PLAIN_REQUEST, for these methods, and only with these field lines beside Host and KEEP_ALIVE."""
+    line = rb"(?:" + b"|".join((*lines, KEEP_ALIVE)) + rb")"
+    first = rb"(?:" + methods + rb")" + _AFTER_METHOD + rb"\r\n"
+    return re.compile(first + line + rb"{0,31}?" + _HOST_LINE + line + rb"{0,96}\r\n").fullmatch
 
 
 def bad_request(reason: str, message: str, status: int = 400) -> HttpError:

@@ -38,9 +38,10 @@ _ORDINARY, _ORDINARY_CAREFUL = ordinary_field(RESPONSE_SPECIAL, b"cdkptu")
 
 # Matches most responses in one pass: final ones with a length and a Date, and no field to remove or to add. The groups
 # are the status, Content-Length, a colon for the Date, and "chunked"; either the second or the last one matches. A 401
-# is not among them: see `is_connection_challenge`; nor is a 5xx, so that only these cost time to count them.
+# is not among them: see `is_connection_challenge`; nor is a 5xx, so that only these cost time to count them;
+# nor a 421, after which the request may go to another region.
 PLAIN_RESPONSE = re.compile(
-    rb"HTTP/1\.1 ((?!204|304|401)[2-4][0-9]{2}) " + _REASON + rb"\r\n"
+    rb"HTTP/1\.1 ((?!204|304|401|421)[2-4][0-9]{2}) " + _REASON + rb"\r\n"
     rb"(?:" + b"|".join(
         (
             _ORDINARY,

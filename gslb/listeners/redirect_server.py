@@ -30,7 +30,6 @@ class RedirectServer(HttpServer, ABC):
 
     def __init__(self, clock: Callable[[], float], wall_clock: Callable[[], float] = time.time) -> None:
         super().__init__(clock, wall_clock)
-        self.stopping = False  # the node drains, not only this process
         self.trusted: Sequence[Network] = ()  # proxies, which name the client in this field:
         self.real_ip_header = ""
         self._sweep()
@@ -56,9 +55,9 @@ class RedirectServer(HttpServer, ABC):
             if connection.deadline < self.now:
                 connection.expire()
 
-    def drain(self, *, handover: bool = False) -> None:
-        """Closes connections after their next response, idle ones after DRAIN_IDLE_S. `handover`: see Proxy.drain."""
-        self.draining, self.stopping = True, not handover
+    def drain(self) -> None:
+        """Closes connections after their next response, idle ones after DRAIN_IDLE_S."""
+        self.draining = True
         idle_deadline = self.clock() + DRAIN_IDLE_S
         for connection in self._connections():
             connection.closing = True

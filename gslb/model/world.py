@@ -8,6 +8,7 @@ from operator import itemgetter
 
 from gslb.model.balancing import Balancer, SessionCookie
 from gslb.model.breakers import BreakerState
+from gslb.model.forwarding import Forwarding
 from gslb.model.listeners import Listener
 from gslb.model.regions import Location, Region, RegionAddresses
 from gslb.model.request_logs import RequestLogRule
@@ -62,6 +63,7 @@ class Plan:
     trusted_proxies: tuple[str, ...] = ()  # the proxies before the front door
     real_ip_header: str = "x-forwarded-for"  # the field in which they name the client
     balancer: Balancer | None = None
+    forwarding: Forwarding = field(default_factory=Forwarding)  # of the front door
     session_secret: bytes = field(default=b"", repr=False)  # signs session cookies; the same on every node
     old_session_secrets: tuple[bytes, ...] = field(default=(), repr=False)  # they sign nothing, but are accepted
     session_records: bool = False  # whether there is a Redis with records of sessions

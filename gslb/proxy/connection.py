@@ -52,8 +52,11 @@ class Connection(HttpConnection):
             self._target_scheme = b""
         self.writer = ResponseWriter(runtime, self.transport)
         self.writer.closing = runtime.draining
-        self.stream = Stream(self._shared, self, self.writer)
+        self.stream = self._new_stream()
         self.request = self.stream.request
+
+    def _new_stream(self) -> Stream:
+        return Stream(self._shared, self, self.writer)
 
     # ------------------------------------------------------------ the hot path
     def data_received(self, data: bytes) -> None:

@@ -34,7 +34,7 @@ _REFUSE = RegionFailoverRule("refuse")
 LOSSES_MAX = 2
 _SAFE = frozenset({b"GET", b"HEAD"})
 # Errors after which nothing was sent to a server.
-_UNSENT = frozenset(
+UNSENT = frozenset(
     {"no_healthy_server", "servers_full", "connect_failed", "connect_timeout", "tls_failed", "server_busy"}
 )
 FORWARDS = ("forwarded", "busy", "failed", "no_tls", "unknown_host")
@@ -129,7 +129,7 @@ class RegionFailover:
                 if client is None:
                     return peer
                 known = replace(peer, address=client.address, scheme=client.scheme, keeps_session=client.keeps_session)
-                return replace(known, trusted=False)
+                return replace(known, trusted=False, from_edge=client.from_edge)
         return None
 
     # ------------------------------------------------------------ to another region
@@ -145,7 +145,7 @@ class RegionFailover:
         return region_hop.MISDIRECTED if hopped and _may_travel(reason, request) else status, detail
 
     def decide(
-        self, host: str, request: bytes, peer: Peer, *, hopped: bool, keeps_session: bool = False
+        self, host: str, request: bytes, peer: Peer, hop: Peer | None, *, keeps_session: bool = False
     ) -> Forward | RegionRedirect | None:
         """Where a request goes; None if no other region can help.
 
@@ -153,20 +153,21 @@ class RegionFailover:
             host: of the request, in lower case.
             request: before the rules of this region changed it, since the other region applies its own.
             peer: the client's connection.
-            hopped: another region has forwarded it already.
+            hop: its client, if another node has forwarded it: see `forwarded_client`.
             keeps_session: only this request goes there, its sticky session stays here.
         """
-        if hopped:
+        if hop is not None and not hop.from_edge:
             self._count("second_hop")
             return None
         service, named = self._service(host)
-        client = self._client(request, peer)
+        client = self._client(request, hop or peer)
         found = self._find(service, client.address) if service else None
         if found is None:
             self._count("nowhere")
             return None
         pool, server, region = found
-        if self._rule.mode == "redirect" and named and self._world is not None:
+        # what an edge has forwarded would not survive a redirect
+        if self._rule.mode == "redirect" and named and hop is None and self._world is not None:
             self._count("redirected")
             url = self._rule.services[service].url_of(region)
             return _redirect(region, url.replace("*", self._world.plan.below(host_name(host)), 1), request)
@@ -183,7 +184,7 @@ class RegionFailover:
         If it is served here, returns what becomes of its session: MOVES or STAYS. `host`, `peer`: see `decide`.
         """
         session, stickiness, hop = routed.session.away, routed.pool.stickiness, extras.peer
-        if hop is not None or session is None or stickiness is None:
+        if (hop is not None and not hop.from_edge) or session is None or stickiness is None:
             return STAYS if hop is not None and hop.keeps_session else MOVES
         service, named = self._service(host)
         known = named or bool(self._own(host))  # for another host, the other region may serve something else
@@ -193,7 +194,7 @@ class RegionFailover:
         region = lives_in(session, states, stickiness.sticky.failback_s, now)
         if region == self._runtime.balancer.region:
             return MOVES
-        pool, client = self.pools[self._rule.sessions], self._client(extras.original, peer)
+        pool, client = self.pools[self._rule.sessions], self._client(extras.original, hop or peer)
         server = pool.state.only(region)
         if region and server is None:
             self._count("busy")
@@ -205,7 +206,7 @@ class RegionFailover:
             return Forward(pool, server, self._marked(extras.original, client, name))
         if server is not None:
             self._count("no_tls")
-        return (self.decide(host, extras.original, peer, hopped=False) if self.draining else None) or MOVES
+        return (self.decide(host, extras.original, peer, hop) if self.draining else None) or MOVES
 
     def _region_states(self, service: str, session: Session) -> dict[str, State]:
         """The states of a service's regions for a session, of this one, too; {} if no other region has it."""
@@ -219,7 +220,7 @@ class RegionFailover:
         """Whether a request that failed at the region of its session is served here: it was not sent, or is safe."""
         if pool is None or pool.state.pool.name != self._rule.sessions:
             return False
-        if reason not in _UNSENT and not (repeatable and reason == "upstream_closed"):
+        if reason not in UNSENT and not (repeatable and reason == "upstream_closed"):
             return False
         self._count("failed")
         return True
@@ -285,8 +286,8 @@ def _may_travel(reason: str, request: UpstreamRequest) -> bool:
     """
     retries = request.retries
     unread = reason == "upstream_closed" and retries is not None and retries.unread
-    if not (unread or reason in _UNSENT) or retries is None or not retries.lost_at:
-        return unread or reason in _UNSENT
+    if not (unread or reason in UNSENT) or retries is None or not retries.lost_at:
+        return unread or reason in UNSENT
     return len(retries.lost_at) < LOSSES_MAX and retries.tried[-1] not in retries.lost_at
 
 

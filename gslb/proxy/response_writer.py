@@ -110,13 +110,13 @@ class ResponseWriter:
     def fixed(self, answer: FixedResponse, request: Request, scheme: bytes, request_id: bytes) -> None:
         """Writes the redirect or the fixed response of a route."""
         fields = b"Date: %b\r\nX-Request-Id: %b\r\n" % (self.runtime.date, request_id)
-        self.respond(answer.reply(request, scheme, fields + self._ending))
+        self.respond(answer.reply(request, scheme, fields + self.ending))
 
     def redirect(self, start: bytes) -> None:
         """Writes a redirect to another region. `start`: its status line and first fields."""
         self.respond(
             b"%bDate: %b\r\nContent-Length: 0\r\nCache-Control: no-store\r\n%b"
-            % (start, self.runtime.date, self._ending)
+            % (start, self.runtime.date, self.ending)
         )
 
     def self_report(self, *, to_head: bool, padded: bool) -> None:
@@ -126,5 +126,6 @@ class ResponseWriter:
         self.respond(self_report_response(report, runtime.date, close=self.closing, to_head=to_head))
 
     @property
-    def _ending(self) -> bytes:
+    def ending(self) -> bytes:
+        """The last lines of a head of our own."""
         return b"Connection: close\r\n\r\n" if self.closing else b"\r\n"

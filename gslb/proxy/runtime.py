@@ -53,8 +53,9 @@ class Runtime(HttpServer):
         self.access_log = renewed(
             self.access_log, "access", plan.access_log, counters, lambda template: AccessLines(template, self.id_prefix)
         )
-        self._refused = {int(code): index("gslb_http_refused_total", code=code) for code in CODES}
-        self._refused_other = index("gslb_http_refused_total", code="other")
+        refused = "gslb_http_refused_total" if balancer.region else "gslb_frontdoor_requests_total"
+        self._refused = {int(code): index(refused, code=code) for code in CODES}
+        self._refused_other = index(refused, code="other")
         self._connections = index("gslb_http_connections_total")
         self._bytes = index("gslb_http_received_bytes_total"), index("gslb_http_sent_bytes_total")
 

@@ -118,7 +118,7 @@ class Stream(UploadStream):
         """The head to forward for a head with special fields; keeps what else the request needs of them."""
         extras, peer, self.host = self.make_extras(), self._connection.peer, host.decode("ascii")
         extras.peer = self._shared.failover.forwarded_client(head, host, peer)
-        extras.request_id = believed_request_id(head, peer) or b""
+        extras.request_id = believed_request_id(head, peer if peer.trusted else extras.peer or peer) or b""
         extras.upgrade = upgrades(head, self._runtime.upgrades) if head.upgrade else b""
         if extras.peer is not None:
             peer = extras.peer
@@ -297,10 +297,10 @@ class Stream(UploadStream):
 
     def _fail_over(self, message: bytes, *, keeps_session: bool = False) -> bool:
         """Sends the request or the client to another region; False if there is none. `message`: see `original`."""
-        peer, hopped = self._connection.peer, (self.extras or NO_EXTRAS).peer is not None
+        peer, hop = self._connection.peer, (self.extras or NO_EXTRAS).peer
         if self._shared.failover.draining and self.request.private is None:
             self._writer.closing = True
-        decision = self._shared.failover.decide(self.host, message, peer, hopped=hopped, keeps_session=keeps_session)
+        decision = self._shared.failover.decide(self.host, message, peer, hop, keeps_session=keeps_session)
         if decision is not None:
             self._leave(decision)
         return decision is not None

@@ -259,7 +259,7 @@ class Upstream(SocketReader, asyncio.Protocol):
 
     def _final(self, request: UpstreamRequest, data: bytes, head: ResponseHead) -> None:
         """Forwards a final head, unless the request is retried because of it."""
-        if request.inspects_response and request.retries_status(head.status):
+        if head.status > 400 and request.retries_status(head.status):
             return
         length = head.body_length(request.method == b"HEAD")
         self.reusable = not head.close and length != UNTIL_CLOSE

@@ -21,6 +21,7 @@ from gslb.steering.distance import distance_km
 from gslb.steering.hashing import UNIT_BITS, client_unit
 
 KINDS: tuple[tuple[str, int | None], ...] = (("A", 4), ("AAAA", 6), ("front door", None))
+MODES = {"auto": "redirect for pages, else forward", "redirect": "redirect", "proxy": "forward"}
 
 
 class ExplainError(GslbError):
@@ -72,6 +73,9 @@ def explain(given: ExplainInput, name: str, client_text: str, now: float) -> dic
         decisions.append(decision)
         scope_used = max(scope, UNIT_BITS[family]) if decision.hashed else scope
         answers[kind] = _answer(service, decision, wanted, scope_used, plan.below(asked))
+    if "front door" in answers and plan.balancer is None:
+        mode = plan.forwarding.mode_of(service.name)
+        answers["front door"] |= {"mode": mode, "does": MODES[mode]}
     return {
         "offline": given.offline,
         "name": service.name,

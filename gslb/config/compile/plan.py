@@ -15,6 +15,7 @@ from urllib.parse import urlsplit
 
 from gslb.alerts.rules import AlertRule
 from gslb.config.compile.balancer import compile_balancer, session_cookies
+from gslb.config.compile.forwarding import compile_forwarding, frontdoor_timeouts
 from gslb.config.compile.region_names import region_names
 from gslb.config.files.zone_names import absolute, by_zone, mailbox, nameservers
 from gslb.config.schema.cluster import ClusterFile, EdgeSection, ZoneSection
@@ -29,6 +30,7 @@ from gslb.errors import UnknownName
 from gslb.geo.centroids import continent
 from gslb.health.overrides import SafetyRule
 from gslb.model import (
+    Forwarding,
     GeoSource,
     Listener,
     Plan,
@@ -53,7 +55,7 @@ class NodeSettings:
     admin: str
     listeners: tuple[Listener, ...]
     dns_listen: tuple[str, ...] = ()
-    old_workers_s: float = 60.0  # after a restart in place; an edge's requests are short
+    old_workers_s: float = 60.0  # after a restart in place
 
     @property
     def listen(self) -> tuple[str, ...]:
@@ -108,6 +110,7 @@ def compile_plan(
         origin: compile_zone(origin, zone, config.zone_images[origin], [services[name] for name in steered[origin]])
         for origin, zone in config.zones.items()
     }
+    admins = admin_addresses(config, config.balancers.values())
     return Plan(
         cluster=config.cluster,
         generation=generation,
@@ -132,8 +135,10 @@ def compile_plan(
         query_log=node.dns.query_log if region is None else None,
         balancer=None if region is None else replace(
             compile_balancer(config.balancer_of(region), regions[region], shared, config.probe.ca),
-            admins=admin_addresses(config, config.balancers.values()),
+            admins=admins,
         ),
+        forwarding=compile_forwarding(config, node.frontdoor, regions, services, admins) if region is None
+        else Forwarding(),
     )
 
 
@@ -152,7 +157,10 @@ def edge_settings(config: Config, name: str, *, cpu_count: int = 1) -> NodeSetti
     Raises UnknownName if `edges` names others only.
     """
     edge = _edge(config, name)
-    return NodeSettings(_workers(edge.workers, cpu_count), edge.admin.listen, edge.frontdoor.listen, edge.dns.listen)
+    return NodeSettings(
+        _workers(edge.workers, cpu_count), edge.admin.listen, edge.frontdoor.listen, edge.dns.listen,
+        frontdoor_timeouts(config, edge.frontdoor).worker_shutdown_s,
+    )  # fmt: skip
 
 
 def region_settings(config: Config, name: str, *, cpu_count: int = 1) -> NodeSettings:

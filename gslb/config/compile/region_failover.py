@@ -1,4 +1,4 @@
-"""Builds the rule for region failover: the region's services without itself. Pure; only balancer.py calls it."""
+"""Builds the rule for region failover: the region's services without itself. Pure; only `compile/` calls it."""
 
 from __future__ import annotations
 
@@ -40,9 +40,10 @@ def compile_region_failover(
             continue
         found[name] = replace(service, regions=others)
         key = tuple(sorted(others, key=lambda one: one.name))
-        servers |= {one.name: _server(one, direct_addresses(one, services)) for one in others}
+        servers |= {one.name: region_server(one, direct_addresses(one, services)) for one in others}
         if key not in pools:
-            pools[key] = _pool(f"{POOL}-{len(pools) + 1}" if pools else POOL, [servers[one.name] for one in key], ca)
+            pool = f"{POOL}-{len(pools) + 1}" if pools else POOL
+            pools[key] = region_pool(pool, [servers[one.name] for one in key], ca)
     pool_of = {
         name: pools[tuple(sorted(one.regions, key=lambda region: region.name))].name for name, one in found.items()
     }
@@ -59,7 +60,7 @@ def compile_region_failover(
     return RegionFailoverRule(mode, found, by_name, pool_of, own, SESSIONS)
 
 
-def _pool(name: str, regions: Iterable[Server], ca: str) -> Pool:
+def region_pool(name: str, regions: Iterable[Server], ca: str) -> Pool:
     """A pool whose servers are regions; if one can't be reached, another one is tried."""
     algorithm, retries = ALGORITHMS.get("round_robin")(), Retries(statuses=_UNSERVED)
     return Pool(name, tuple(regions), algorithm, retries=retries, tls=ServerTls(ca=ca), connections=_CONNECTIONS)
@@ -74,7 +75,8 @@ def _sessions_pool(regions: Iterable[Server], ca: str) -> Pool:
     )  # fmt: skip
 
 
-def _server(region: Region, addresses: tuple[str, ...]) -> Server:
+def region_server(region: Region, addresses: tuple[str, ...]) -> Server:
+    """A region as a server, at its URL; `addresses`: see Server."""
     parts = urlsplit(region.url)
     port = parts.port or (443 if parts.scheme == "https" else 80)
     return Server(region.name, parts.hostname or "", port, protocol=parts.scheme, addresses=addresses)

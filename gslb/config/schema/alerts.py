@@ -188,6 +188,9 @@ class RulesSection(Section):
     running_out: AlertRule = Field(
         AlertRule(for_s=60.0), description="file descriptors, disk or memory of a node are nearly used up"
     )
+    frontdoor_full: AlertRule = Field(
+        AlertRule(), description="an edge gets more requests to forward than its limit, and redirects those that it can"
+    )
     isolated: AlertRule = Field(
         AlertRule(for_s=5.0, level="page"), description="no node sees any region up"
     )

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import Annotated, Any, Literal
 
-from annotated_types import MaxLen, MinLen
+from annotated_types import Ge, Le, MaxLen, MinLen
 from pydantic import AfterValidator, Field, PlainValidator, Strict, model_validator
 
 from gslb.config.schema.alerts import AlertsSection
@@ -30,7 +30,7 @@ from gslb.config.schema.services import (
 )
 from gslb.health.overrides import SafetyRule
 from gslb.health.probe_options import ProbeOptions
-from gslb.model import AdminAccess, Listener
+from gslb.model import AdminAccess, Forwarding, FrontDoorMode, Listener, Timeouts
 from gslb.model.keys import Hint, Section, fitting, refusal
 from gslb.model.regions import REGIONS_MAX
 from gslb.model.types import (
@@ -112,10 +112,18 @@ class DnsSection(Section):
 
 
 class FrontDoorSection(Section):
-    """The HTTP front door of an edge: it redirects to the nearest healthy region."""
+    """The HTTP front door of an edge: it redirects or forwards each request to the region of its client."""
 
     listen: Listeners = Field(
-        (Listener("127.0.0.1:8080"),), description="where HTTP requests are redirected"
+        (Listener("127.0.0.1:8080"),), description="where HTTP requests are taken"
+    )
+    mode: FrontDoorMode = Field("auto", description="for services without a `frontdoor.mode` of their own")
+    max_rate: Annotated[int, Ge(1), Le(1_000_000)] = Field(
+        Forwarding().max_rate, description="the requests that each worker forwards in a second; beyond that, it "
+        "redirects those that survive it: see docs/frontdoor.md",
+    )
+    timeouts: Timeouts | None = Field(
+        None, description="of forwarded requests; default: a little longer than the longest ones of the regions"
     )
     trusted_proxies: TrustedProxies = ()
     real_ip_header: RealIpHeader = "X-Forwarded-For"
@@ -136,7 +144,7 @@ class EdgeSection(Section):
         description="processes for DNS, and as many for the front door; `auto`: one per core; 0: the whole node is one",
     )
     dns: DnsSection = Field(DnsSection(), description="the authoritative DNS server")
-    frontdoor: FrontDoorSection = Field(FrontDoorSection(), description="the HTTP front door, which redirects clients")
+    frontdoor: FrontDoorSection = Field(FrontDoorSection(), description="the HTTP front door: see docs/frontdoor.md")
     admin: AdminSection = Field(AdminSection(), description="the admin API: status, metrics, reload")
 
 

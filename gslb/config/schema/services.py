@@ -16,7 +16,7 @@ from gslb.config.schema.match import HostPattern
 from gslb.config.schema.region import ADDRESSES_MAX, Check
 from gslb.dns.records import TYPES, type_name, type_number
 from gslb.health.checks.http import HttpCheck
-from gslb.model import Policy, WhenAllDown
+from gslb.model import FrontDoorMode, Policy, WhenAllDown
 from gslb.model.keys import IN_FILES, Hint, Internal, Section, refusal
 from gslb.model.regions import REGIONS_MAX
 from gslb.model.types import (
@@ -61,6 +61,15 @@ class DrillRequestSection(Section):
 
     def check(self) -> HttpCheck:
         return HttpCheck(path=self.path, expect=self.expect)
+
+
+class ServiceFrontDoorSection(Section):
+    """What the front door does with the requests for a service."""
+
+    mode: FrontDoorMode | None = Field(
+        None, description="`auto` redirects people who open a page, and forwards all other requests; `redirect` and "
+        "`proxy` do only one of them; default: `edge.frontdoor.mode`",
+    )
 
 
 class TtlSection(Section):
@@ -145,6 +154,9 @@ class ServiceSection(Section):
     urls: dict[Name, UrlPattern] = Field(
         {}, description="by region, the URL that clients of this service are redirected to; if the service is a "
         "wildcard, its host may begin with `*.`, too; default: the region's `url`"
+    )
+    frontdoor: ServiceFrontDoorSection = Field(
+        ServiceFrontDoorSection(), description="whether the front door redirects or forwards: see docs/frontdoor.md"
     )
     overflow: dict[Name, tuple[Name, ...]] = Field(
         {}, description="by region, those that take clients while it is full; the first one that is up and has room is "

@@ -12,7 +12,7 @@ from gslb.config.schema.config import Config
 from gslb.config.schema.plugins import suggest
 from gslb.config.schema.services import UpdateKeySection
 from gslb.config.validate.region_notes import region_notes
-from gslb.config.validate.urls import has_front_door
+from gslb.config.validate.urls import forwarding_notes, has_front_door
 from gslb.dns.records import tokens
 from gslb.dns.wire import ALIAS, CNAME, HTTPS, MX, NS, SRV, decode_name
 from gslb.dns.zone_builder import wire_name
@@ -47,6 +47,7 @@ def notes(config: Config) -> list[str]:
     found += [*_in_clear(config), *_https_records(config), *_texts(config), *_targets(config, plan)]
     found += [*_public_names(config, plan), *_untrusted(config), *_unlocated(config), *_hedges(config)]
     found += [*_severities(config), *_families(config, plan), *_unnamed(config), *region_notes(config)]
+    found += forwarding_notes(config)
     if config.state.redis and config.secrets.cluster and not config.node_keys:
         found.append(
             "all nodes sign with the same key, so whoever takes over one host can sign for all of them. `gslb keys` "

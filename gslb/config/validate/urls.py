@@ -10,10 +10,13 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from urllib.parse import urlsplit
 
+from gslb.config.compile.forwarding import frontdoor_modes
+from gslb.config.compile.plan import merged
 from gslb.config.files.source import Source
 from gslb.config.files.yaml_reader import Document
 from gslb.config.files.zone_names import inside, zone_of
 from gslb.config.schema.cluster import ClusterFile
+from gslb.config.schema.config import Config
 from gslb.config.schema.plugins import Place
 from gslb.config.schema.region import BalancerSection, RegionFile
 from gslb.config.schema.routes import RouteSection
@@ -73,6 +76,29 @@ def has_front_door(cluster: ClusterFile) -> bool:
         "frontdoor" in edge.model_fields_set and "listen" in edge.frontdoor.model_fields_set and edge.frontdoor.listen
         for edge in (cluster.edge, *cluster.edges.values())
     )
+
+
+def forwarding_notes(config: Config) -> Iterator[str]:
+    """What requests lose on their way from a front door to a region."""
+    doors = [merged(config.edge, one).frontdoor for one in config.edges.values()] or [config.edge.frontdoor]
+    forwarded = [(door, name) for door in doors for name in frontdoor_modes(config, door) if has_front_door(config)]
+    regions = {region for _, name in forwarded for region in config.services[name].regions}
+    blind = [name for name, one in config.balancers.items() if name in regions and not one.trusted_proxies]
+    if blind and not config.secrets.cookie:
+        yield (
+            f"{', '.join(sorted(blind))}: for requests that the front door forwards, servers and limits see the edge "
+            "as the client. Set secrets.cookie, with which edges sign the client's address"
+        )
+    secure = {name for door, name in forwarded if any(one.tls for one in door.listen)}
+    in_clear = {
+        region for name in secure for region in config.services[name].regions
+        if config.services[name].urls.get(region, config.regions[region].url).startswith("http:")
+    }  # fmt: skip
+    if in_clear:
+        yield (
+            f"{', '.join(sorted(in_clear))}: requests that come to the front door with TLS are forwarded there "
+            "without it. Write a url with https, unless the network between them is your own"
+        )
 
 
 def _check_cookies(document: Document, balancer: BalancerSection, users: Mapping[str, Sequence[str]]) -> None:

@@ -6,8 +6,10 @@ import math
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
+from functools import partial
 from typing import Any
 
+from gslb import telemetry
 from gslb.admin.views.traffic_summary import PERCENTILES
 from gslb.alerts.state_changes import StateChanges
 from gslb.balancing.self_report import healthy_capacity
@@ -40,6 +42,9 @@ UNRESOLVED_S = 600.0  # a target's name that has had no good reply for this time
 START_S = 10.0  # a node that has just started has no fresh evidence yet, and new regions may be starting, too
 WINDOW_S = 600.0  # a replaced process is reported for this time
 UNSIGNED_S = 60.0  # a value with a wrong signature is reported for this time
+FULL_S = 60.0  # a request beyond the front door's limit is reported for this time
+_OVER_LIMIT = "gslb_frontdoor_over_limit_total"
+_BEYOND = {"redirected": "requests are redirected instead", "forwarded": "those that can't be redirected may wait"}
 _DAY_S = 86_400
 
 
@@ -69,7 +74,7 @@ class CauseFinder:
                    "changes": self._flapping(rules, now)}  # fmt: skip
         if self._scaler is None:
             sources |= {"regions": self._regions(rules, now), "addresses": self._addresses(),
-                        "services": self._services()}  # fmt: skip
+                        "services": self._services(), "front door": self._front_door(now)}  # fmt: skip
         else:
             sources |= {"pools": self._balancer(rules, self._scaler.registry), "scaling": self._scaler.problems()}
         found: list[Cause] = []
@@ -132,6 +137,17 @@ class CauseFinder:
                         f"service {name} is down in region {region.name}{few}: {one.why}", "page" if few else "",
                         clients.format(name), f"gslb history --of {name}",
                     )  # fmt: skip
+
+    def _front_door(self, now: float) -> Iterator[Cause]:
+        node, plan = self._context.node, self._plans.plan
+        count = partial(telemetry.total, self._context.scoreboard.counters, plan.counters, _OVER_LIMIT)
+        noticed = [said for one, said in _BEYOND.items() if self._has_risen(one, count(result=one), FULL_S, now)]
+        if noticed:
+            text = (
+                f"{node} gets more requests to forward than its workers can: add workers or edges, or raise "
+                f"edge.frontdoor.max_rate ({plan.forwarding.max_rate}) if their cores have time"
+            )
+            yield Cause("frontdoor_full", node, text, "", "; ".join(noticed), "gslb status")
 
     # ------------------------------------------------------------ from region nodes
     def _balancer(self, rules: RulesSection, registry: ServerRegistry) -> Iterator[Cause]:

@@ -1,4 +1,4 @@
-"""The data plane of an edge's workers that redirect HTTP clients. They serve no DNS: no HTTP client can delay it."""
+"""The data plane of an edge's workers for the front door. They serve no DNS: no HTTP client can delay it."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from gslb.node.worker.data_plane import DataPlane
 from gslb.node.worker.geo_locator import GeoLocator
 from gslb.node.worker.listeners import Listeners
 from gslb.telemetry import Counters
+from gslb.tls.material import TlsSecrets
 
 
 class FrontDoorPlane(DataPlane):
@@ -23,6 +24,7 @@ class FrontDoorPlane(DataPlane):
         self._geo = GeoLocator(row.title)
         self._frontdoor: FrontDoor | None = None
         self._listeners = Listeners(context, index)
+        self._keys = TlsSecrets()
 
     async def swap(self, world: World, cookie_secret: bytes) -> None:
         del cookie_secret
@@ -31,7 +33,8 @@ class FrontDoorPlane(DataPlane):
         if self._frontdoor is None:
             door = FrontDoor(world, locator, counters, clock=time.monotonic, wall_clock=self._unix_s)
             self._frontdoor = door
-            door.clients = self._listeners.clients
+            door.share_clients(self._listeners.clients)
+            door.proxy.certify(self._keys)
             await self._listeners.open(world.plan, door.protocol, door.count, door.head_s)
         else:
             self._frontdoor.swap(world, locator, counters)
@@ -40,15 +43,17 @@ class FrontDoorPlane(DataPlane):
 
     def take(self, message: Message) -> None:
         if isinstance(message, NewKeys):
+            self._keys = message.keys
             self._listeners.certify(message.keys)
+            if self._frontdoor is not None:
+                self._frontdoor.proxy.certify(message.keys)
         elif isinstance(message, NewTables):
             self._geo.take(message)
 
     def drain(self, grace_s: float, *, handover: bool) -> None:
-        del grace_s
         self._listeners.drain()
         if self._frontdoor is not None:
-            self._frontdoor.drain(handover=handover)
+            self._frontdoor.drain(handover=handover, grace_s=grace_s)
 
     @property
     def active(self) -> int:

@@ -28,7 +28,7 @@ from gslb.requestlogs.request_log import RequestLog
 from gslb.tls.material import TlsSecrets
 
 if TYPE_CHECKING:
-    from gslb.proxy.tcp.forwarder import Forwarder  # an edge's worker does not load the proxy
+    from gslb.proxy.tcp.forwarder import Forwarder  # an edge's worker does not load it
 
 log = logging.getLogger("gslb.worker")
 
