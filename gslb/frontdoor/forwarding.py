@@ -32,7 +32,6 @@ from gslb.proxy.reports.outcome_reporter import COUNTED
 from gslb.proxy.response_writer import ResponseWriter
 from gslb.proxy.retry import RequestRetries
 from gslb.proxy.stream import SharedParts, Stream
-from gslb.proxy.upstream import Upstream
 from gslb.proxy.upstream_request import WAITING
 from gslb.telemetry import Counters
 
@@ -97,7 +96,7 @@ class ForwardingProxy(Proxy):
                 request.upstream.abort()
                 request.upstream_lost(stale=False, unread=False)
             else:
-                _end_if_silent(request.upstream)
+                end_if_silent(request.upstream.transport)
 
 
 class ForwardingConnection(Connection):
@@ -273,10 +272,10 @@ def _lost(status: Status) -> set[str]:
     return {name for name, one in status.regions.items() if one.state is State.DOWN and not one.forced}
 
 
-def _end_if_silent(upstream: Upstream) -> None:
+def end_if_silent(transport: asyncio.Transport) -> None:
     """Lets the kernel probe the other end of a connection, and close it after SILENT_S without an answer."""
-    if not upstream.transport.is_closing():
-        sock = upstream.transport.get_extra_info("socket")
+    if not transport.is_closing():
+        sock = transport.get_extra_info("socket")
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         options = {socket.TCP_KEEPIDLE: 1, socket.TCP_KEEPINTVL: 1, socket.TCP_USER_TIMEOUT: SILENT_S * 1000}
         for option, value in options.items():

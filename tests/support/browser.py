@@ -26,8 +26,9 @@ class Browser:
     `errors`: what scripts have thrown, and what the browser refused to load, since the last `clear`.
     """
 
-    def __init__(self, folder: Path, dns: str = "") -> None:
+    def __init__(self, folder: Path, dns: str = "", flags: tuple[str, ...] = ()) -> None:
         """`folder`: for its profile; `dns`: the address of a DNS server on port 53; "" is that of this machine."""
+        self._flags = flags
         self._folder, self._messages, self.errors = folder, 0, list[str]()
         self._own_names = ["unshare", "--mount", "sh", "-c", _START, str(folder / "resolv.conf")] if dns else []
         folder.mkdir()
@@ -37,7 +38,7 @@ class Browser:
         browser = [
             "chromium", "--headless=new", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", "--no-first-run",
             "--disable-background-networking", "--remote-debugging-port=0", f"--user-data-dir={self._folder}/profile",
-            "about:blank",
+            *self._flags, "about:blank",
         ]  # fmt: skip
         self._scratch = tempfile.TemporaryDirectory(prefix="gslb-", ignore_cleanup_errors=True)  # short, for sockets
         with (self._folder / "log").open("wb") as log:
