@@ -65,7 +65,7 @@ class Commands(click.Group):
 def cli() -> None:
     """A global server load balancer.
 
-    An edge answers DNS queries and redirects HTTP clients to a healthy region. A region balances its servers.
+    An edge answers DNS queries and brings HTTP clients to a healthy region. A region balances its servers.
     Start with: gslb demo
 
     On a node's own host, commands work for root, for the node's user and for the group of its socket. Elsewhere, they
@@ -90,7 +90,7 @@ start_options = together(
 @click.option("--name", required=True, help="The name of this edge, for example edge-1.")
 @start_options
 def edge(**options: Any) -> int:
-    """Run an edge node: an authoritative DNS server and HTTP redirects.
+    """Run an edge node: an authoritative DNS server and an HTTP front door.
 
     Signals: HUP reloads the configuration, USR2 restarts in place, TERM drains and stops.
     """

@@ -1,1 +1,1 @@
-"""The HTTP front door: redirects clients to a region."""
+"""The HTTP front door: redirects clients to a region, or forwards their requests there."""

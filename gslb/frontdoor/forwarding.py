@@ -49,6 +49,7 @@ class ForwardingProxy(Proxy):
         """Needs a running event loop. See Proxy and `steer`."""
         self.limit = ForwardLimit(world.plan.forwarding.max_rate, clock(), time.thread_time())
         self.world = World(world.plan, Status())
+        self._lost: set[str] = set()  # the regions that are down, and not by an order
         super().__init__(_with_balancer(world.plan), counters, clock=clock, wall_clock=wall_clock)
         self.steer(world, redirects, counters)
 
@@ -64,8 +65,10 @@ class ForwardingProxy(Proxy):
             for result in ("redirected", "forwarded")
         }
         self._report_region()
-        if lost := _lost(world.status) - _lost(before.status):
-            self._leave(lost)
+        known = self._lost
+        self._lost = {name for name, one in world.status.regions.items() if one.state is State.DOWN and not one.forced}
+        if self._lost - known:
+            self._leave(self._lost - known)
 
     def protocol(self, scheme: bytes = b"http", source: str = "") -> asyncio.Protocol:
         return ForwardingConnection(self, self._shared, scheme, source)
@@ -76,6 +79,9 @@ class ForwardingProxy(Proxy):
     def _tick(self) -> None:
         super()._tick()
         self.limit.measure(self.runtime.now, time.thread_time())
+        for pool in self.pools.values() if self._lost else ():
+            for name in self._lost.intersection(pool.state.suspects):
+                pool.state.trust(name)  # health checks find out when it is back: no pool has to try, too
 
     def _leave(self, lost: Collection[str]) -> None:
         """These regions are down now. If their network is gone, nothing else would end what waits for them.
@@ -265,11 +271,6 @@ class ForwardingStream(Stream):
 def _with_balancer(plan: Plan) -> Plan:
     """The Plan as a Proxy wants it."""
     return replace(plan, balancer=plan.forwarding.balancer)
-
-
-def _lost(status: Status) -> set[str]:
-    """The regions that are down, and not by an order."""
-    return {name for name, one in status.regions.items() if one.state is State.DOWN and not one.forced}
 
 
 def end_if_silent(transport: asyncio.Transport) -> None:

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import NamedTuple, NoReturn
 
 from gslb.errors import HttpError
@@ -116,8 +115,7 @@ class Field(NamedTuple):
     end: int
 
 
-@dataclass(frozen=True, slots=True)
-class RequestHead:
+class RequestHead(NamedTuple):
     """A valid request head.
 
     `target` is what to forward: origin-form, or `*`. `host` is the authority in lower case, `host[:port]` (from an

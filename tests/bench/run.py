@@ -133,7 +133,7 @@ def dns_rows(options: Options, processes: Processes, edge: Node) -> Iterator[Row
 
 
 def http_rows(options: Options, region: Node, edge: Node, others: Proxies, redirect: Peer) -> Iterator[Row]:
-    """The proxy beside nginx and HAProxy, the front door beside nginx's `return 302`."""
+    """The proxy beside nginx and HAProxy, the front door beside nginx's `return 302` and the same proxies."""
     for port in (region.http, *(one.port for one in others)):
         if fetch(f"http://127.0.0.1:{port}/", SERVICE)[:2] != (HTTPStatus.OK, peers.BODY.encode()):
             raise NotMeasuredError(f"port {port} does not pass the backends' body on")
@@ -153,6 +153,9 @@ def http_rows(options: Options, region: Node, edge: Node, others: Proxies, redir
         raise NotMeasuredError(f"the front door answers {status} {location!r}")
     theirs = {"nginx 302": small(options, redirect.pids, redirect.port)}
     yield from beside("front door redirect", small(options, edge.pids, edge.http), theirs, 2.5)
+    token = "Authorization: Bearer bench"  # such a request is forwarded
+    theirs = {p.name: small(options, p.pids, p.port, token) for p in others}
+    yield from beside("front door forwards, small body", small(options, edge.pids, edge.http, token), theirs, None)
 
 
 def many_rows(options: Options, cluster: Cluster, region: Node, proxies: Proxies) -> Iterator[Row]:

@@ -206,8 +206,11 @@ async def test_curl_keeps_its_authorization_and_an_operator_sees_the_limit(deplo
         for listener, version in (("http", "--http1.1"), ("https", "--http1.1"), ("h2", "--http2")):
             scheme, _, host = deployment.url(listener).partition("://")
             assert await seen(listener, version) == [region, "Bearer secret", CLIENT, scheme, host]
+            sent = json.loads(await deployment.curl(listener, version, "-H", "Expect:", "--data-binary", f"@{upload}"))
+            assert sent["body"] == hashlib.sha256(UPLOAD).hexdigest()
 
-    box = deployment.box
+    box, upload = deployment.box, deployment.box.folder / "upload"
+    upload.write_bytes(UPLOAD)
     assert await deployment.curl("h2", "-w", "%{http_version} %{http_code}") == "2 302"
     await is_served_by("eu")
     explained = await asyncio.to_thread(box.gslb, "explain", SHOP, "--client", "192.0.2.7")
@@ -220,3 +223,5 @@ async def test_curl_keeps_its_authorization_and_an_operator_sees_the_limit(deplo
         while "302" not in await deployment.curl("http", "-o", "/dev/null", "-w", "%{http_code}", host=SHOP):
             pass
     await deployment.wait(lambda: "more requests to forward" in box.gslb("status").stdout, "the status says it")
+    assert "ERROR" not in deployment.cluster.log_tail("edge-1", 1000).upper().replace("ERRORS", "")
+    print(box.gslb("status").stdout, explained.stdout, deployment.cluster.log_tail("edge-1", 1000))

@@ -258,7 +258,7 @@ class SecretsSection(Section):
         None, repr=False, description="signs what this host writes to Redis; another one on each host: see `node_keys`"
     )
     cookie: Keys = Field(
-        (), repr=False, description="signs session cookies; the same on every node"
+        (), repr=False, description="signs session cookies and forwarded requests; the same on every node"
     )
     dns_cookie: Secret = Field(None, repr=False, description="key of DNS cookies (RFC 7873); the same on every edge")
     admin_token: Secret = Field(
