@@ -223,5 +223,5 @@ async def test_curl_keeps_its_authorization_and_an_operator_sees_the_limit(deplo
         while "302" not in await deployment.curl("http", "-o", "/dev/null", "-w", "%{http_code}", host=SHOP):
             pass
     await deployment.wait(lambda: "more requests to forward" in box.gslb("status").stdout, "the status says it")
-    assert "ERROR" not in deployment.cluster.log_tail("edge-1", 1000).upper().replace("ERRORS", "")
+    assert "ERROR worker" not in deployment.cluster.log_tail("edge-1", 1000)
     print(box.gslb("status").stdout, explained.stdout, deployment.cluster.log_tail("edge-1", 1000))

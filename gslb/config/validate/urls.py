@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from urllib.parse import urlsplit
 
+from gslb.balancing.own_address import is_loopback
 from gslb.config.compile.forwarding import frontdoor_modes
 from gslb.config.compile.plan import merged
 from gslb.config.files.source import Source
@@ -21,6 +22,7 @@ from gslb.config.schema.plugins import Place
 from gslb.config.schema.region import BalancerSection, RegionFile
 from gslb.config.schema.routes import RouteSection
 from gslb.config.validate.zones import written
+from gslb.model import UNIX
 
 
 def check_urls(main: Source[ClusterFile], regions: Sequence[Source[RegionFile]]) -> None:
@@ -79,9 +81,11 @@ def has_front_door(cluster: ClusterFile) -> bool:
 
 
 def forwarding_notes(config: Config) -> Iterator[str]:
-    """What requests lose on their way from a front door to a region."""
+    """What requests lose on their way to a region, from a front door that other hosts can reach."""
     doors = [merged(config.edge, one).frontdoor for one in config.edges.values()] or [config.edge.frontdoor]
-    forwarded = [(door, name) for door in doors for name in frontdoor_modes(config, door) if has_front_door(config)]
+    doors = [door for door in doors if not all(is_loopback(urlsplit(f"//{one.address}").hostname or "")
+                                               for one in door.listen if UNIX not in one.address)]  # fmt: skip
+    forwarded = [(door, name) for door in doors for name in frontdoor_modes(config, door)]
     regions = {region for _, name in forwarded for region in config.services[name].regions}
     blind = [name for name, one in config.balancers.items() if name in regions and not one.trusted_proxies]
     if blind and not config.secrets.cookie:

@@ -38,7 +38,7 @@ check: {type: tcp}
 """
 
 
-def config(folder, door="", listen='"127.0.0.1:8080"', more=""):
+def config(folder, door="", listen='"0.0.0.0:80"', more=""):
     files = {"gslb.yaml": CLUSTER % (listen, door) + more, "west.yaml": WEST, "other.yaml": OTHER}
     return load(write(folder, files), environment={"KEY": "s" * 32})
 
@@ -81,8 +81,8 @@ def test_check_says_what_is_lost_on_the_way(tmp_path):
     def about(*words):
         return [one.partition(":")[0] for one in notes(config(tmp_path, *words)) if "requests that" in one]
 
-    secure = f'{{address: "127.0.0.1:8443", tls: {{certificates: [{Authority(tmp_path).issue("a").listen}]}}}}'
+    secure = f'{{address: "[::]:443", tls: {{certificates: [{Authority(tmp_path).issue("a").listen}]}}}}'
     key = "secrets: {cookie: {env: KEY}}"
     assert about() == ["west"], "it sees the edge as its client"
-    assert about("", '"127.0.0.1:8080"', key) == []
+    assert about("", '"0.0.0.0:80"', key) == about("", '"127.0.0.1:80"') == []
     assert about("", secure, key) == ["other"], "it gets requests without TLS"
