@@ -26,7 +26,7 @@ from gslb.http.own_responses import self_report_response
 from gslb.http.request import Request
 from gslb.http.request_head import HEAD_BYTES_MAX, TARGET_BYTES_MAX, RequestHead
 from gslb.listeners.client_connections import ClientConnections
-from gslb.listeners.http_server import CLOSED, HttpConnection
+from gslb.listeners.http_server import HttpConnection
 from gslb.listeners.redirect_server import RedirectConnection, RedirectServer
 from gslb.model import Address, World
 from gslb.requestlogs.access_lines import AccessLines
@@ -157,18 +157,9 @@ class FrontDoorConnection(RedirectConnection):
     def _accept(self, data: bytes, head: RequestHead) -> None:
         service_host = self.runtime.redirects.service_host(head.host)
         if service_host is not None and is_forwarded(service_host.mode, head.method, data, head.end):
-            self._hand_over(data)
+            self._switch(self.runtime.proxy.protocol(self._scheme, self._source), data)
         else:
             super()._accept(data, head)
-
-    def _hand_over(self, data: bytes) -> None:
-        """Gives the connection to the proxy, with all that has come and isn't answered."""
-        self.socket.resume(self.socket.paused)
-        self.phase = CLOSED
-        self.runtime.remove(self)
-        successor = self.runtime.proxy.protocol(self._scheme, self._source)
-        successor.connection_made(self.transport)
-        successor.data_received(data)
 
     def respond(self, head: RequestHead, data: bytes, client: Address) -> tuple[bytes, str]:
         runtime = self.runtime
