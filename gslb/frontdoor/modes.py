@@ -27,11 +27,11 @@ _breaks = re.compile(rb"\n(?i:cookie:|te:|" + _OF_SCRIPTS % b"navigate|no-cors" 
 _OTHER, _ = ordinary_field(REQUEST_SPECIAL, b"acefhkopstux")
 _, _CAREFUL = ordinary_field(REQUEST_SPECIAL, b"cefhkptux")
 _REST = rb"[!#$%&'*+\-.^_`|~0-9A-Za-z]*+:[^\x00-\x08\x0a-\x1f\x7f]*+\r\n"
-PLAIN_NAVIGATION = plain_request(
+PLAIN_NAVIGATION = re.compile(plain_request(
     rb"GET|HEAD",
     rb"[Aa](?!(?i:uthorization:))" + _REST, rb"[Ss](?!(?i:ec-fetch-mode:)(?! navigate\r))" + _REST, _OTHER,
     rb"[Oo](?!(?i:rigin:))" + _REST, _CAREFUL,
-)  # fmt: skip
+)).fullmatch  # fmt: skip
 
 
 def is_forwarded(mode: FrontDoorMode, method: bytes, data: bytes, end: int) -> bool:

@@ -8,7 +8,6 @@ bytes, so that a head can be forwarded as slices of them.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
 from typing import NamedTuple, NoReturn
 
 from gslb.errors import HttpError
@@ -142,11 +141,11 @@ class RequestHead(NamedTuple):
 _REQUEST_SPECIAL_LINE = re.compile(rb"\n(" + REQUEST_SPECIAL + rb"):[ \t]*+([^\r]*+)")
 
 
-def plain_request(methods: bytes, *lines: bytes) -> Callable[[bytes], re.Match[bytes] | None]:
-    """As PLAIN_REQUEST, for these methods, and only with these field lines beside Host and KEEP_ALIVE."""
+def plain_request(methods: bytes, *lines: bytes) -> bytes:
+    """An expression like PLAIN_REQUEST, for these methods, and only with these lines beside Host and KEEP_ALIVE."""
     line = rb"(?:" + b"|".join((*lines, KEEP_ALIVE)) + rb")"
     first = rb"(?:" + methods + rb")" + _AFTER_METHOD + rb"\r\n"
-    return re.compile(first + line + rb"{0,31}?" + _HOST_LINE + line + rb"{0,96}\r\n").fullmatch
+    return first + line + rb"{0,31}?" + _HOST_LINE + line + rb"{0,96}\r\n"
 
 
 def bad_request(reason: str, message: str, status: int = 400) -> HttpError:

@@ -175,7 +175,7 @@ async def test_a_page_in_a_browser_works_on_while_its_region_is_lost(deployment,
 
         async def shows(expression, expected):
             async with asyncio.timeout(120):
-                while await browser.look(expression) != expected:  # noqa: ASYNC110 - it is in another process
+                while await browser.look(expression) != expected:
                     await asyncio.sleep(0.05)
 
         async def is_served_by(*regions):

@@ -160,7 +160,7 @@ def regions(tmp_path_factory):
         yield one
 
 
-@pytest.mark.parametrize("door", ["", "8101"])
+@pytest.mark.parametrize("door", ["", "8101", "8080"])  # TLS, h2c, the front door
 def test_calls_of_one_channel_are_balanced_and_arrive_whole(regions, door):
     with regions.channel(regions.box.ports.get(door, 0)) as channel:
         until(lambda: {who(channel) for _ in range(4)} == {"eu-1", "eu-2"}, WAIT_S, "both servers answer")
@@ -188,10 +188,12 @@ def test_a_drained_region_ends_no_call_and_forwards_new_ones(regions):
     assert set(seen) <= {"eu-1", "eu-2", "us-1"}
 
 
-def test_a_restart_ends_no_call(regions):
-    with regions.channel() as channel, conversation(channel) as old, calling(channel) as seen:
+@pytest.mark.parametrize(("door", "node"), [("", "9471"), ("8080", "9470")], ids=["region", "edge"])
+def test_a_restart_ends_no_call(regions, door, node):
+    ports = regions.box.ports
+    with regions.channel(ports.get(door, 0)) as channel, conversation(channel) as old, calling(channel) as seen:
         old(b"before")
-        assert regions.box.gslb("restart", "--node", f"http://127.0.0.1:{regions.box.ports['9471']}").returncode == 0
+        assert regions.box.gslb("restart", "--node", f"http://127.0.0.1:{ports[node]}").returncode == 0
         before = seen.total()
         until(lambda: seen.total() > before + 20, WAIT_S, "more calls")
         assert old(b"after").endswith(b" after")

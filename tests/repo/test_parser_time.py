@@ -32,6 +32,7 @@ from gslb.dns.updates.message import parse_update
 from gslb.dns.updates.tsig import read_signature, update_signature
 from gslb.dns.wire import HEADER_BYTES, error_response, is_update, only_opt, parse_query, without_signature
 from gslb.errors import GslbError
+from gslb.frontdoor.modes import is_forwarded, survives_redirect
 from gslb.health.check import BODY_MAX_BYTES, ProbeReply
 from gslb.health.checks.dns import DnsCheck
 from gslb.health.checks.grpc import GrpcCheck
@@ -79,6 +80,10 @@ BOUNDED = {  # bytes that a parser has already bounded, or that are ours
 }  # fmt: skip
 NOT_DRIVEN = {
     "gslb.balancing.sessions.stickiness.StickTable.learn": "it hashes a value that isn't long",
+    "gslb.frontdoor.redirects.Redirects.requested": "it looks up a host that isn't long, and compares the target",
+    "gslb.frontdoor.redirects.PreparedRedirect.leads_back": "it compares our own schemes",
+    "gslb.frontdoor.redirects.checked": "it compares our own schemes",
+    "gslb.http.request_head.plain_request": "it joins our own expressions",
     "gslb.dns.edns.opt_record": "it writes our own options",
     "gslb.dns.edns.text_option": "it writes our own texts",
     "gslb.balancing.limits.uploads.Upload.add": "it collects what ChunkedBody has read, which is driven",
@@ -146,6 +151,8 @@ def read_request(data: bytes) -> None:
     escaped(data)
     FailureTable().add("pool", "server", "500", "host", sent, b"192.0.2.1")
     grpc.is_call(sent)
+    is_forwarded("auto", b"GET", data, head.end)
+    survives_redirect(data, head.end)
     messages.write_head(b"", messages.write_lines(messages.read_request(sent, b"http").fields))
 
 

@@ -82,7 +82,8 @@ class Cluster:
         return self
 
     async def _listen(self, name, node):
-        self.listeners[name] = await asyncio.get_running_loop().create_server(node.protocol, sock=self.sockets.pop(name))
+        loop = asyncio.get_running_loop()
+        self.listeners[name] = await loop.create_server(node.protocol, sock=self.sockets.pop(name))
         self.stops += [self.listeners[name].close, node.close]
 
     def edge_sees(self, status=None, plan=None):
@@ -138,7 +139,8 @@ async def echoes(backend, reader, writer):
 REQUESTS = [
     (("GET",), 302), (("GET", "Sec-Fetch-Mode: navigate", "Upgrade-Insecure-Requests: 1"), 302),
     (("GET", "Connection: close", "sec-fetch-mode:navigate "), 302), (("GET", TOKEN), "eu"), (("GET", ORIGIN), "eu"),
-    (("GET", "Sec-Fetch-Mode: no-cors"), "eu"), (("GET", "Upgrade: h2c"), "eu"), (("POST",), "eu"), (("OPTIONS",), "eu"),
+    (("GET", "Sec-Fetch-Mode: no-cors"), "eu"), (("GET", "Upgrade: h2c"), "eu"), (("POST",), "eu"),
+    (("OPTIONS",), "eu"),
 ]  # fmt: skip
 
 
@@ -353,8 +355,8 @@ async def test_beyond_the_limit_it_redirects_what_survives_that(cluster):
     runtime.clock, runtime.now = lambda: start, start  # time stands still: there is no second token
     asked = [("GET",), ("GET",), ("POST",), ("GET", TOKEN), ("GET", ORIGIN), ("GET", "Cookie: a=b")]
     assert [await cluster.who(*words) for words in asked] == ["eu", 302, 307, "eu", "eu", "eu"]
-    counted = [cluster.counters.read("gslb_frontdoor_over_limit_total", result=one) for one in ("redirected", "forwarded")]
-    assert counted == [2, 3]
+    for result, count in (("redirected", 2), ("forwarded", 3)):
+        assert cluster.counters.read("gslb_frontdoor_over_limit_total", result=result) == count
 
 
 async def test_without_a_free_connection_to_a_region_it_redirects_or_takes_the_next(cluster, monkeypatch):
