@@ -1,6 +1,7 @@
 """Real clients through the front door of a real edge, while a region is lost. One of the regions is an nginx."""
 
 import asyncio
+import contextlib
 import hashlib
 import json
 import shutil
@@ -108,7 +109,7 @@ edge:
     listen:
       - 127.0.0.1:{ports["http"]}
       - {{address: "127.0.0.1:{ports["https"]}", tls: {{{tls}}}}}
-      - {{address: "127.0.0.1:{ports["h2"]}", tls: {{{tls}, http2: true}}}}
+      - {{address: "127.0.0.1:{ports["h2"]}", tls: {{{tls}}}, http2: true}}
 zones: {{example.com: {{nameservers: {{ns1: [192.0.2.53]}}}}}}
 services:
   {API}: {{{steered}}}
@@ -154,14 +155,14 @@ check: {{type: tcp}}
 async def deployment(tmp_path):
     made = Deployment(tmp_path)
     ports = made.ports
-    runners = [await serve(name, ports[f"{name} server"]) for name in ("eu", "us")]
     nginx = NGINX.format(port=ports["us"], pair=made.pair, server=ports["us server"])
-    with nginx_at(tmp_path, nginx, "127.0.0.2", ports["us"]), running(made.box.cluster(), "eu", "edge-1") as cluster:
-        made.cluster = cluster
+    async with contextlib.AsyncExitStack() as stack:
+        for name in ("eu", "us"):
+            stack.push_async_callback((await serve(name, ports[f"{name} server"])).cleanup)
+        stack.enter_context(nginx_at(tmp_path, nginx, "127.0.0.2", ports["us"]))
+        made.cluster = stack.enter_context(running(made.box.cluster(), "eu", "edge-1"))
         await made.wait(lambda: [one["state"] for one in made.box.status()["regions"].values()] == ["up"] * 2, "up")
         yield made
-    for runner in runners:
-        await runner.cleanup()
 
 
 @pytest.mark.skipif(shutil.which("chromium") is None, reason="install chromium")
@@ -224,4 +225,3 @@ async def test_curl_keeps_its_authorization_and_an_operator_sees_the_limit(deplo
             pass
     await deployment.wait(lambda: "more requests to forward" in box.gslb("status").stdout, "the status says it")
     assert "ERROR worker" not in deployment.cluster.log_tail("edge-1", 1000)
-    print(box.gslb("status").stdout, explained.stdout, deployment.cluster.log_tail("edge-1", 1000))

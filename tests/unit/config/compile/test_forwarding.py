@@ -1,5 +1,6 @@
 """The proxy of a front door, from the files."""
 
+from gslb.config.compile.forwarding import MARGIN_S
 from gslb.config.compile.plan import compile_plan, edge_settings
 from gslb.config.load import load
 from gslb.config.validate.notes import notes
@@ -72,7 +73,7 @@ def test_routes_find_the_closest_service(tmp_path):
 
 def test_the_edge_allows_what_a_region_allows(tmp_path):
     balancer = forwarding(tmp_path).balancer
-    assert (balancer.timeouts.first_byte_s, balancer.upgrades) == (310, ("websocket", "spdy/3.1"))
+    assert (balancer.timeouts.first_byte_s, balancer.upgrades) == (300 + MARGIN_S, ("websocket", "spdy/3.1"))
     assert edge_settings(config(tmp_path), "edge").old_workers_s == 7200
     assert forwarding(tmp_path, "timeouts: {first_byte: 1s}").balancer.timeouts.first_byte_s == 1
 
