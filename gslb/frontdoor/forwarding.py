@@ -121,7 +121,7 @@ class ForwardingConnection(Connection):
 class ForwardingStream(Stream):
     """One request of such a connection."""
 
-    __slots__ = ("_admitted", "_client_address", "_proxy", "_regions", "_service")
+    __slots__ = ("_admitted", "_asked", "_client_address", "_found", "_proxy", "_regions", "_service")
     _service: ServiceHost
 
     def __init__(
@@ -131,6 +131,8 @@ class ForwardingStream(Stream):
         self._proxy = proxy
         self._admitted = 0  # the number of the last request that was to be forwarded
         self._client_address: Address = connection.address
+        self._asked: object = None  # what steering was last asked, and its answer:
+        self._found: PreparedRedirect | None = None
         self._regions: tuple[str, ...] = ()  # those that were tried
 
     def begin(
@@ -219,7 +221,11 @@ class ForwardingStream(Stream):
         if redirects.has_session_cookies(service):
             seen = Request(self.request.method, service, target, data[:end], b"")
             found = redirects.find_by_session(service, seen, runtime.wall_s)
-        found = found or redirects.find(service, self._client_address, runtime.now)
+        if found is not None:
+            return found
+        asked, found = (redirects.owner, service, self._client_address), self._found
+        if asked != self._asked or found is None or found.valid_until <= runtime.now:  # else as for the last request
+            self._asked, self._found = asked, (found := redirects.find(service, self._client_address, runtime.now))
         return found and found.next_in_rotation()
 
     def _without(self, regions: Collection[str]) -> PreparedRedirect | None:

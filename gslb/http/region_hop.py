@@ -19,8 +19,8 @@ import base64
 import hmac
 import re
 from collections.abc import Iterable
-from dataclasses import dataclass
 from hashlib import blake2b
+from typing import NamedTuple
 
 from gslb.http.client_address import parse_address
 from gslb.http.request_head import Field
@@ -38,8 +38,7 @@ _FROM_EDGE = b"1;from=%b;" % EDGE.encode()
 _HOST_LINE = re.compile(rb"\r\nhost:[^\r\n]*", re.IGNORECASE)
 
 
-@dataclass(frozen=True, slots=True)
-class RegionHop:
+class RegionHop(NamedTuple):
     """The client of a forwarded request: its address as text, and the scheme of its request to the first region.
 
     `keeps_session`: its sticky session stays in the first region. `from_edge`: an edge has forwarded it, no region.

@@ -173,7 +173,7 @@ class RegionFailover:
             return _redirect(region, url.replace("*", self._world.plan.below(host_name(host)), 1), request)
         self._count("proxied")
         known = "" if named else self._public_name(service, host)
-        marked = self._marked(request, replace(client, keeps_session=keeps_session), known)
+        marked = self._marked(request, client._replace(keeps_session=keeps_session), known)
         return Forward(pool, server, marked)
 
     def decide_by_session(

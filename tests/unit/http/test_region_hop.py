@@ -1,7 +1,5 @@
 """The mark of a request that crosses from one region to another: who may show it, for how long, for which request."""
 
-from dataclasses import replace
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -30,7 +28,7 @@ def test_a_mark_says_who_the_client_is_and_the_rest_stays_as_it_was():
 
 
 def test_a_mark_may_say_that_the_session_stays():
-    stays = replace(CLIENT, keeps_session=True)
+    stays = CLIENT._replace(keeps_session=True)
     value, *asked = shown(sign(REQUEST, "eu-west", stays, SECRET, NOW))
     assert verify(value, *asked, SECRET, NOW) == stays
     assert verify(value.replace(b";session=stays", b""), *asked, SECRET, NOW) is None
