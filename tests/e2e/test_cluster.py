@@ -99,7 +99,7 @@ def test_curl_follows_the_front_door_to_a_backend(shared):
     assert said["forwarded_for"] == "127.0.0.1"
 
 
-def test_curl_sees_302_for_get_307_for_post_and_421_for_an_unknown_host(shared):
+def test_curl_sees_302_for_get_the_region_for_post_and_421_for_an_unknown_host(shared):
     box, _ = shared
 
     def curl(*words):
@@ -111,7 +111,7 @@ def test_curl_sees_302_for_get_307_for_post_and_421_for_an_unknown_host(shared):
     assert " 302 " in head.splitlines()[0]
     assert f"http://127.0.0.1:{box.ports['8101']}/x?y=1" in head
     assert "cache-control: no-store" in head.lower() and "x-gslb-region: eu-west" in head.lower()
-    assert " 307 " in curl("-X", "POST", "-d", "a=b", "-H", "Host: www.example.com", f"{box.front}/x").splitlines()[0]
+    assert " 200 " in curl("-X", "POST", "-d", "a=b", "-H", "Host: www.example.com", f"{box.front}/x").splitlines()[0]
     assert " 421 " in curl("-H", "Host: evil.example", f"{box.front}/x").splitlines()[0]
 
 

@@ -40,10 +40,10 @@ class Plane(DataPlane):
         self.closed = True
 
 
-def test_an_edge_does_not_load_the_proxy():
+def test_control_and_dns_do_not_load_the_proxy():
     """It would delay the first answer, and cost memory in every process."""
     code = (
-        "import sys, gslb.node.control.control, gslb.node.worker.dns_plane, gslb.node.worker.frontdoor_plane; "
+        "import sys, gslb.node.control.control, gslb.node.worker.dns_plane; "
         "assert 'gslb.proxy' not in sys.modules"
     )
     subprocess.run([sys.executable, "-c", code], check=True)
