@@ -56,7 +56,8 @@ class ForwardingProxy(Proxy):
     def steer(self, world: World, redirects: Redirects, counters: Counters) -> None:
         """Uses this World from now on, with its decisions."""
         before, self.world, self.redirects, self.cells = self.world, world, redirects, counters.cells
-        if world.plan is not before.plan:
+        new, old = world.plan, before.plan  # with hundreds of pools, comparing is much faster than configuring
+        if new is not old and (new.forwarding, new.access_log) != (old.forwarding, old.access_log):
             self.swap(World(_with_balancer(world.plan), Status()))  # steering knows the states, the pools don't
         if self.limit.max_rate != world.plan.forwarding.max_rate:
             self.limit = ForwardLimit(world.plan.forwarding.max_rate, self.runtime.clock(), time.thread_time())

@@ -25,7 +25,8 @@ def test_an_operator_follows_a_request_from_the_query_to_the_server(sandbox):
     def targets():
         return region.read_text().splitlines() if region.exists() else []
 
-    with running(sandbox.cluster(), "edge-1", "eu-west"):
+    with running(sandbox.cluster(), "edge-1", "eu-west", "eu-west-backends"):  # else it soon goes down
+        until(lambda: sandbox.status()["regions"]["eu-west"]["state"] == "up", 20, "eu-west is up")
         until(lambda: sandbox.region_of() == "eu-west", 20, "an answer")
         until(lambda: len(read(queries)) > 0, 5, "a line of the query log")
         line = read(queries)[-1]
@@ -51,7 +52,7 @@ def test_an_operator_follows_a_request_from_the_query_to_the_server(sandbox):
         assert sandbox.gslb("reload", "--node", f"http://127.0.0.1:{sandbox.ports['9471']}").returncode == 0
         get(f"{served}/3", host="www.example.com")
         until(lambda: targets()[-1] != "/2", 5, "a line in the new format")
-        assert targets()[-1].split()[0] in ("200", "502", "503")  # the demo's servers aren't there
+        assert targets()[-1].split()[0] in ("200", "502", "503")  # the demo's servers may still be starting
         written = 'gslb_log_lines_total{log="access",result="written"}'
         lines = (logs / "region.log.1").read_text().count("\n") + len(targets())
         until(lambda: sandbox.metric(written) == lines, 5, "each line to be counted")
