@@ -23,6 +23,7 @@ from tests.bench.machine import (
 )
 
 HERE = Path(__file__).parent
+START_MAX_S = 120.0  # its tests run on busy machines, too
 ALGORITHMS = {  # gslb's name -> that of nginx and HAProxy; round robin is nginx's default
     "round_robin": ("", "roundrobin"),
     "least_connections": ("least_conn;", "leastconn"),
@@ -129,4 +130,4 @@ def _wait(name: str, processes: Processes, ended: Callable[[], object], ready: C
             raise NotMeasuredError(f"{name} does not start: {processes.log_tail(name.lower())}")
         return ready()
 
-    wait_for(name, ended_or_ready, interval_s=0.01)
+    wait_for(name, ended_or_ready, START_MAX_S, interval_s=0.01)
