@@ -374,6 +374,11 @@ READERS = {
     "chunks": Reader(read_chunks, 65_536, (b"5;a=b\r\nhello\r\n1\r\nx\r\n0\r\nA: b\r\nC: d\r\n\r\n",)),
     "a server's chunks": Reader(partial(read_chunks, blame="server"), 65_536, (b"5 ;\nhello\n0\nA : b\n C\n\n",)),
     "WebSocket": Reader(read_frames, 65_536, (b"\x81\0\x81\5hello\x82\x7e\0\1a",)),
+    "HTTP/2 of a server": Reader(
+        lambda data: Http2Codec(is_server=False).receive(b"\0\0\0\4\0\0\0\0\0" + data),
+        READ_BYTES_MAX,
+        (b"\0\0\4\x08\0\0\0\0\0\0\0\0\1" + b"\0\0\2\0\0\0\0\0\1x",),  # WINDOW_UPDATE, a part of DATA
+    ),
     "HTTP/2": Reader(
         lambda data: Http2Codec().receive(PREFACE + b"\0\0\0\4\0\0\0\0\0" + data),
         READ_BYTES_MAX,
