@@ -152,21 +152,25 @@ class Http2Codec:
         except NGH2Error:
             return 0
 
-    def send_head(self, stream: int, fields: Fields, *, end: bool) -> None:
-        try:  # noqa: SIM105 - the hot path: `suppress` makes an object
-            self._connection.send_response(stream, fields, end_stream=end)
+    def send_response(self, stream: int, fields: Fields, body: bytes) -> None:
+        """Sends a whole response."""
+        try:
+            self._connection.send_response(stream, fields)
+            self._connection.send_data(stream, body, end_stream=True)
         except NGH2Error:
             pass
+
+    def send_head(self, stream: int, fields: Fields, *, end: bool) -> None:
+        with suppress(NGH2Error):
+            self._connection.send_response(stream, fields, end_stream=end)
 
     def send_interim(self, stream: int, fields: Fields) -> None:
         with suppress(NGH2Error):
             self._connection.send_informational_response(stream, fields)
 
     def send_data(self, stream: int, data: bytes, *, end: bool) -> None:
-        try:  # noqa: SIM105 - the hot path, too
+        with suppress(NGH2Error):
             self._connection.send_data(stream, data, end_stream=end)
-        except NGH2Error:
-            pass
 
     def send_trailers(self, stream: int, fields: Fields) -> None:
         """Ends a stream, after its data."""

@@ -13,7 +13,7 @@ from gslb.listeners.http2.codec import GoAwayReceived, Http2Codec, RequestReceiv
 from gslb.listeners.http2.frames import REFUSED_STREAM
 from gslb.listeners.http2.messages import Head, read_response
 from gslb.listeners.http2.multiplexer import Multiplexer
-from gslb.listeners.http2.request_stream import RequestStream
+from gslb.listeners.http2.request_stream import KnownRequest, RequestStream
 from gslb.listeners.http2.stream import StreamTransport
 
 END_S = 1.0  # after the client was told to open no more streams, those that it has opened by then are served
@@ -29,6 +29,7 @@ class Http2Connection(Multiplexer):
         self.free: list[RequestStream] = []  # without a stream
         self._host = b""  # the last one that was served
         self._head_bytes, self._head = b"\0", Head(0, (), 0, 0)  # the last response head, since many are equal
+        self.known_request = KnownRequest()  # the same for requests
         self._is_adding = self._is_leaving = False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import base64
 import os
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
 from gslb.errors import HttpError
 from gslb.http import grpc
@@ -18,7 +18,18 @@ from gslb.listeners.http_server import HttpConnection
 if TYPE_CHECKING:
     from gslb.listeners.http2.connection import Http2Connection
 
+KNOWN_BYTES_MAX = 4_096  # a longer head is not kept for the next request
 _SPECIAL = frozenset({b"cookie", b"host", b"content-length", b"content-type", b"authorization"})
+
+
+class KnownRequest(NamedTuple):
+    """A request without a body: its fields around the target, which is number `at`; and its head around the target."""
+
+    at: int = 0
+    before: Fields | None = None
+    after: Fields | None = None
+    start: bytes = b""
+    rest: bytes = b""
 
 
 class RequestStream(StreamTransport):
@@ -32,6 +43,17 @@ class RequestStream(StreamTransport):
         """Takes the head of a request."""
         self.stream, self._is_ended = stream, end
         self._is_read = self._is_sent = self._is_grpc = self._is_last = self._is_tunnel = False
+        connection = self.connection
+        at, before, after, start, rest = connection.known_request
+        if end and headers[at + 1 :] == after and headers[:at] == before:  # the hot path: only the target differs
+            name, target = headers[at]
+            if name == b":path" and 10 not in target:  # no line break
+                self._head, self._to_head, self._expected = start + target + rest, start == b"HEAD ", 0
+                connection.ready[self] = None
+                return
+        self._translate(headers)
+
+    def _translate(self, headers: Fields) -> None:
         first: dict[bytes, bytes] = {}
         lines: list[bytes] = []
         cookies: list[bytes] = []
@@ -51,7 +73,7 @@ class RequestStream(StreamTransport):
             lines.append(b"cookie: %b\r\n" % b"; ".join(cookies))
         method, target, host = first[b":method"], first.get(b":path", b""), first.get(b":authority", b"")
         self._to_head, self._expected = method == b"HEAD", 0
-        if not end or method == b"CONNECT":
+        if not self._is_ended or method == b"CONNECT":
             method, target = self._expect_body(first, lines, method), target or host
         self._head = write_head(b"%b %b HTTP/1.1" % (method, target), [b"Host: %b\r\n" % host, *lines])
         if not self._head:
@@ -62,6 +84,9 @@ class RequestStream(StreamTransport):
             self.refuse(bad_request("misdirected", "this host has another certificate: use a new connection", 421))
         else:
             self.connection.ready[self] = None
+            if self._is_ended and not self._is_tunnel and len(self._head) <= KNOWN_BYTES_MAX:
+                at, rest = headers.index((b":path", target)), self._head[len(method) + 1 + len(target) :]
+                self.connection.known_request = KnownRequest(at, headers[:at], headers[at + 1 :], method + b" ", rest)
 
     def refuse(self, error: HttpError) -> None:
         """Has the protocol count and log an error, and answer with it if there is a request."""
@@ -87,7 +112,16 @@ class RequestStream(StreamTransport):
         return method
 
     def deliver(self) -> int:
-        return self._deliver_tunnel() if self.stream and self._is_tunnel else super().deliver()
+        if not self.stream:
+            return 0
+        if self._is_tunnel:
+            return self._deliver_tunnel()
+        if self._expected or self._unacknowledged or self._paused or self._payload or not self._is_ended:
+            return super().deliver()
+        head, self._head, self._is_read = self._head, b"", True  # the hot path: a request without a body
+        if head and not self._closing:
+            self._protocol.data_received(head)
+        return len(head)
 
     def _deliver_tunnel(self) -> int:
         """Until the server has switched protocols, the client's data would look like another request."""
@@ -102,6 +136,18 @@ class RequestStream(StreamTransport):
         return size
 
     # ------------------------------------------------------------ responses
+    def write(self, data: Any) -> None:
+        """The hot path: a whole response with a length, to a request that is complete."""
+        connection, stream = self.connection, self.stream
+        if stream and self._is_read and not (self._left or self._is_sent or self._to_head or self._is_grpc) and data:
+            status, fields, length, end, _ = connection.known_head(data)
+            if status == 200 and len(data) - end == length > 0:
+                connection.codec.send_response(stream, fields, data[end:])
+                connection.flush_soon()
+                self._is_sent = True
+                return
+        super().write(data)
+
     def _write_head(self, data: bytes) -> bytes:
         connection, stream = self.connection, self.stream
         if not stream or self._is_sent:

@@ -40,6 +40,18 @@ async def test_requests_reach_the_server_as_over_http_1(http2, backend):
         assert (reply.status, reply.body, reply.fields["content-length"]) == (200, b"", "2")
 
 
+async def test_a_request_gets_nothing_of_the_one_before(http2, backend):
+    """The head is kept for the next request, if that differs only in its target."""
+    server = await backend()
+    running = await http2(server)
+    sent = [("GET", "/a", "1"), ("GET", "/b", "1"), ("GET", "/b", "2"), ("HEAD", "/c", "2"), ("HEAD", "/d", "2")]
+    async with Http2Client(running.port) as client:
+        for method, path, value in sent:
+            reply = await client.get(path, method=method, headers=[("x-a", value)])
+            assert reply.body == (b"ok" if method == "GET" else b"")
+    assert [(*head.decode().split()[:2], fields_of(head)["x-a"]) for head in server.heads] == sent
+
+
 @pytest.mark.parametrize(
     ("response", "body"),
     [
