@@ -32,6 +32,7 @@ from gslb.dns.updates.message import parse_update
 from gslb.dns.updates.tsig import read_signature, update_signature
 from gslb.dns.wire import HEADER_BYTES, error_response, is_update, only_opt, parse_query, without_signature
 from gslb.errors import GslbError
+from gslb.frontdoor.modes import is_forwarded, survives_redirect
 from gslb.health.check import BODY_MAX_BYTES, ProbeReply
 from gslb.health.checks.dns import DnsCheck
 from gslb.health.checks.grpc import GrpcCheck
@@ -79,6 +80,10 @@ BOUNDED = {  # bytes that a parser has already bounded, or that are ours
 }  # fmt: skip
 NOT_DRIVEN = {
     "gslb.balancing.sessions.stickiness.StickTable.learn": "it hashes a value that isn't long",
+    "gslb.frontdoor.redirects.Redirects.requested": "it looks up a host that isn't long, and compares the target",
+    "gslb.frontdoor.redirects.PreparedRedirect.leads_back": "it compares our own schemes",
+    "gslb.frontdoor.redirects.checked": "it compares our own schemes",
+    "gslb.http.request_head.plain_request": "it joins our own expressions",
     "gslb.dns.edns.opt_record": "it writes our own options",
     "gslb.dns.edns.text_option": "it writes our own texts",
     "gslb.balancing.limits.uploads.Upload.add": "it collects what ChunkedBody has read, which is driven",
@@ -145,6 +150,8 @@ def read_request(data: bytes) -> None:
     escaped(data)
     FailureTable().add("pool", "server", "500", "host", sent, b"192.0.2.1")
     grpc.is_call(sent)
+    is_forwarded("auto", b"GET", data, head.end)
+    survives_redirect(data, head.end)
     messages.write_head(b"", messages.write_lines(messages.read_request(sent, b"http").fields))
 
 
@@ -367,6 +374,11 @@ READERS = {
     "chunks": Reader(read_chunks, 65_536, (b"5;a=b\r\nhello\r\n1\r\nx\r\n0\r\nA: b\r\nC: d\r\n\r\n",)),
     "a server's chunks": Reader(partial(read_chunks, blame="server"), 65_536, (b"5 ;\nhello\n0\nA : b\n C\n\n",)),
     "WebSocket": Reader(read_frames, 65_536, (b"\x81\0\x81\5hello\x82\x7e\0\1a",)),
+    "HTTP/2 of a server": Reader(
+        lambda data: Http2Codec(is_server=False).receive(b"\0\0\0\4\0\0\0\0\0" + data),
+        READ_BYTES_MAX,
+        (b"\0\0\4\x08\0\0\0\0\0\0\0\0\1" + b"\0\0\2\0\0\0\0\0\1x",),  # WINDOW_UPDATE, a part of DATA
+    ),
     "HTTP/2": Reader(
         lambda data: Http2Codec().receive(PREFACE + b"\0\0\0\4\0\0\0\0\0" + data),
         READ_BYTES_MAX,

@@ -28,6 +28,7 @@ class Browser:
 
     def __init__(self, folder: Path, dns: str = "", flags: tuple[str, ...] = ()) -> None:
         """`folder`: for its profile; `dns`: the address of a DNS server on port 53; "" is that of this machine."""
+        self._flags = flags
         self._folder, self._messages, self.errors = folder, 0, list[str]()
         self._flags = flags
         self._own_names = ["unshare", "--mount", "sh", "-c", _START, str(folder / "resolv.conf")] if dns else []

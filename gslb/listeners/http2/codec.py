@@ -25,7 +25,15 @@ from ngh2 import (
     TrailersReceived,
 )
 
-from gslb.listeners.http2.frames import ENHANCE_YOUR_CALM, NO_ERROR, NUMBER_MAX, BadFrame, ClientFrames, reset_frame
+from gslb.listeners.http2.frames import (
+    ENHANCE_YOUR_CALM,
+    NO_ERROR,
+    NUMBER_MAX,
+    BadFrame,
+    ClientFrames,
+    ServerFrames,
+    reset_frame,
+)
 from gslb.listeners.http2.messages import Fields
 
 STREAMS_MAX = 128  # requests of one connection at a time
@@ -68,15 +76,13 @@ class Http2Codec:
         connection.initiate_connection(_TO_CLIENTS if is_server else _TO_SERVERS)
         connection.set_local_window_size(CLIENT_WINDOW_BYTES if is_server else SERVER_WINDOW_BYTES)
         self.events, self.queued_bytes = connection.events, connection.queued_body_size
-        self._frames = ClientFrames() if is_server else None
+        self._frames = ClientFrames() if is_server else ServerFrames()
         self._errors, self._resets = 0, b""  # frames for streams that nghttp2 has forgotten
 
     # ------------------------------------------------------------ bytes
     def receive(self, data: bytes) -> Sequence[object]:
         """The events in `data`. If the peer has broken the protocol, `is_over` is true after the next `take`."""
-        found: Sequence[BadFrame] = ()
-        if self._frames is not None:
-            data, found = self._frames.read(data)
+        data, found = self._frames.read(data)
         try:
             at = 0
             for frame in found:
@@ -146,21 +152,25 @@ class Http2Codec:
         except NGH2Error:
             return 0
 
-    def send_head(self, stream: int, fields: Fields, *, end: bool) -> None:
-        try:  # noqa: SIM105 - the hot path: `suppress` makes an object
-            self._connection.send_response(stream, fields, end_stream=end)
+    def send_response(self, stream: int, fields: Fields, body: bytes) -> None:
+        """Sends a whole response."""
+        try:
+            self._connection.send_response(stream, fields)
+            self._connection.send_data(stream, body, end_stream=True)
         except NGH2Error:
             pass
+
+    def send_head(self, stream: int, fields: Fields, *, end: bool) -> None:
+        with suppress(NGH2Error):
+            self._connection.send_response(stream, fields, end_stream=end)
 
     def send_interim(self, stream: int, fields: Fields) -> None:
         with suppress(NGH2Error):
             self._connection.send_informational_response(stream, fields)
 
     def send_data(self, stream: int, data: bytes, *, end: bool) -> None:
-        try:  # noqa: SIM105 - the hot path, too
+        with suppress(NGH2Error):
             self._connection.send_data(stream, data, end_stream=end)
-        except NGH2Error:
-            pass
 
     def send_trailers(self, stream: int, fields: Fields) -> None:
         """Ends a stream, after its data."""

@@ -91,7 +91,7 @@ class UploadStream(LoggedStream):
             return
         self._begin_log(target, specials)
         at_once = at_once or not pool.state.pool.buffer
-        is_call = pool.state.pool.http2 and grpc.is_call(head)
+        is_call = (pool.state.pool.http2 or not self._runtime.balancer.region) and grpc.is_call(head)  # or at an edge
         request.pool, request.started, request.phase = pool, self._runtime.clock(), COLLECTING
         extras.upload = Upload(
             self._uploads, address, pool.name, len(request.message), self._runtime.now,
