@@ -41,23 +41,18 @@ lint: .venv/.tools  ## run ruff, mypy --strict and the import contracts
 	$(BIN)/mypy
 	$(BIN)/lint-imports
 
-# Compiles the tests of a new clone. Else each of pytest's processes does it: 40 CPU seconds more.
-.venv/.compiled: .venv/.tools
-	$(BIN)/pytest --collect-only -qq > /dev/null
-	@touch $@
-
-test: .venv/.compiled  ## run all tests; PYTEST="-k dns" runs some
+test: .venv/.tools  ## run all tests; PYTEST="-k dns" runs some
 	.ci/apt redis-server:redis-server dig:bind9-dnsutils curl:curl ip:iproute2 ps:procps \
 		nginx:nginx haproxy:haproxy wrk:wrk promtool:prometheus prometheus-alertmanager:prometheus-alertmanager \
 		taskset:util-linux chromium:chromium \
 		nsd:nsd knotd:knot kdig:knot-dnsutils named-compilezone:bind9-utils unbound:unbound nft:nftables \
 		certbot:certbot lego:lego pebble:pebble /usr/share/doc/knot-module-geoip:knot-module-geoip \
 		/usr/lib/python3/dist-packages/certbot_dns_rfc2136:python3-certbot-dns-rfc2136
-	$(BIN)/pytest -n 8 --dist loadfile --no-loadscope-reorder $(PYTEST)
+	$(BIN)/pytest --forks 8 $(PYTEST)
 
 guards: .venv/.tools  ## remove each guard from a copy of the code: a test must fail
 	.ci/apt redis-server:redis-server
-	$(BIN)/pytest -n 3 -m guards tests/repo/test_guards.py
+	$(BIN)/pytest --forks 3 -m guards tests/repo/test_guards.py
 
 image: .venv/.tools  ## build the image without Docker, on a Debian of its own, and ask it
 	.ci/apt buildah:buildah mmdebstrap:mmdebstrap

@@ -24,8 +24,8 @@ settings.load_profile("gslb")
 
 
 def pytest_configure(config):
-    """Starts one fork server for all processes of pytest-xdist: one for each would take 13 CPU seconds more."""
-    if not config.getoption("numprocesses", None) or hasattr(config, "workerinput"):
+    """Starts one fork server for all processes of `--forks`: one for each would take 13 CPU seconds more."""
+    if not config.option.forks:
         return
     name = f"gslb-fork-server-{os.getpid()}"
     with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as listening:
@@ -40,23 +40,7 @@ def pytest_configure(config):
 @pytest.fixture(scope="session", autouse=True)
 def shared_cache(tmp_path_factory):
     """The nodes of all tests share one cache of prefix tables, as they take seconds to build."""
-    base = tmp_path_factory.getbasetemp()
-    os.environ["CACHE_DIRECTORY"] = str((base.parent if "PYTEST_XDIST_WORKER" in os.environ else base) / "cache")
-
-
-@pytest.hookimpl(trylast=True)
-def pytest_collection_modifyitems(items):
-    """Runs the slowest files first, then alternates tests that mostly wait with tests that mostly compute.
-
-    Otherwise one slow file runs alone at the end, or all processes wait at the same time. pytest-xdist keeps this order
-    with `--no-loadscope-reorder`.
-    """
-    kinds = {"first": [], "waits": [], "computes": []}
-    for item in items:
-        folder = item.path.relative_to(ROOT).parts[0]
-        kinds[{"chaos": "first", "e2e": "first", "io": "waits"}.get(folder, "computes")].append(item)
-    mixed = [(index / len(kind), item) for kind in list(kinds.values())[1:] for index, item in enumerate(kind)]
-    items[:] = kinds["first"] + [item for _, item in sorted(mixed, key=lambda pair: pair[0])]
+    os.environ["CACHE_DIRECTORY"] = str(tmp_path_factory.getbasetemp() / "cache")
 
 
 def pytest_collection_finish():
@@ -66,5 +50,5 @@ def pytest_collection_finish():
 
 def pytest_sessionfinish(session, exitstatus):
     """Saves the exit status of this run for tests/support/rerun_failed.py."""
-    if not hasattr(session.config, "workerinput") and session.config.pluginmanager.hasplugin("cacheprovider"):
+    if session.config.pluginmanager.hasplugin("cacheprovider"):
         session.config.cache.set("gslb/exitstatus", int(exitstatus))

@@ -8,7 +8,7 @@ from gslb.demo.cluster import _signals_later
 
 
 def test_a_signal_waits_until_a_new_process_is_known():
-    known, before = [], signal.signal(signal.SIGINT, signal.default_int_handler)  # pytest-xdist ignores it
+    known, before = [], signal.signal(signal.SIGINT, signal.default_int_handler)  # a background job ignores it
 
     def start():
         with _signals_later():

@@ -207,7 +207,7 @@ GUARDS = [
 ]
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture(scope="session")
 def copy(tmp_path_factory):
     """A copy of the code and the tests."""
     folder = tmp_path_factory.mktemp("guards")
@@ -227,7 +227,7 @@ def test_a_test_fails_without_it(copy, guard):
     try:
         file.write_text(whole.replace(guard.text, guard.replacement))
         # Without the cache of byte code: a file may change twice within a second.
-        words = [sys.executable, "-B", "-m", "pytest", "-q", "-x", "-n", "0", "-p", "no:cacheprovider",
+        words = [sys.executable, "-B", "-m", "pytest", "-q", "-x", "-p", "no:cacheprovider",
                      "--hypothesis-profile", "guards"]  # fmt: skip
         done = subprocess.run([*words, *guard.tests.split()], cwd=copy, capture_output=True, text=True, check=False)
     finally:

@@ -1,6 +1,6 @@
 """A copy of the sample configuration on free loopback ports, and gslb's real commands to run it.
 
-Ports are below the kernel's ephemeral range, with a range for each pytest-xdist worker. An abstract Unix socket, which
+Ports are below the kernel's ephemeral range, with a range for each process of pytest. An abstract Unix socket, which
 is no file, reserves each port while the test process runs: with SO_REUSEPORT, two test runs could share it unnoticed.
 """
 
@@ -19,12 +19,14 @@ import sys
 import time
 from collections import deque
 from collections.abc import Callable, Iterator
+from functools import cache
 from pathlib import Path
 
 from gslb.admin import unix_socket
 from gslb.config.load import load
 from gslb.demo.clients import NoAnswer, ask, get
 from gslb.demo.cluster import Cluster
+from tests.support import forks
 from tests.support.fork_server import ForkServer
 from tests.support.small_geo import small_geo
 
@@ -32,17 +34,20 @@ ROOT = Path(__file__).resolve().parents[2]
 FORK_SERVER = ForkServer()
 POLL_FIRST_S, POLL_MAX_S, POLL_SLOW_MAX_S = 0.02, 0.3, 1.0
 _PORTS_PER_WORKER = 2800
-_worker = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0")[2:]) % 8
-_first_port = 10_000 + _worker * _PORTS_PER_WORKER
-_ports = itertools.cycle(range(_first_port + os.getpid() % 2000, _first_port + _PORTS_PER_WORKER))
 
 _reserved = deque[socket.socket]()
 _RESERVED_MAX = 500  # a port that is in use can't be bound anyway
 
 
+@cache
+def _ports(fork: str) -> Iterator[int]:
+    first = 10_000 + int(fork) % 8 * _PORTS_PER_WORKER
+    return itertools.cycle(range(first + os.getpid() % 2000, first + _PORTS_PER_WORKER))
+
+
 def free_port() -> int:
     """A loopback port that is free for TCP and UDP."""
-    for port in itertools.islice(_ports, _PORTS_PER_WORKER):
+    for port in itertools.islice(_ports(os.environ.get(forks.NUMBER, "0")), _PORTS_PER_WORKER):
         with contextlib.ExitStack() as stack:
             try:
                 _reserve(port)
