@@ -7,16 +7,13 @@ others in each run: that takes half a minute less. `make guards` must find each 
 import gc
 import os
 import socket
-import subprocess
-import sys
-from pathlib import Path
 
 import pytest
 from hypothesis import Phase, settings
 
-ROOT = Path(__file__).parent
-
 gc.disable()  # during collection, which frees nothing
+# No test needs a public authority. OpenSSL reads the system's in 60 ms, for each context: aiohttp makes two at import.
+os.environ["SSL_CERT_FILE"] = os.devnull
 
 settings.register_profile("gslb", deadline=None, max_examples=30)
 settings.register_profile("guards", deadline=None, max_examples=80, phases=[Phase.explicit, Phase.generate])
@@ -27,13 +24,14 @@ def pytest_configure(config):
     """Starts one fork server for all processes of `--forks`: one for each would take 13 CPU seconds more."""
     if not config.option.forks:
         return
+    from tests.support import fork_server
+
     name = f"gslb-fork-server-{os.getpid()}"
     with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as listening:
         listening.bind(f"\0{name}")
         listening.listen()
-        command = [sys.executable, "-m", "tests.support.fork_server", str(listening.fileno())]
-        server = subprocess.Popen(command, cwd=ROOT.parent, pass_fds=[listening.fileno()])
-    os.environ["GSLB_FORK_SERVER"] = f"{ROOT.parent}:{name}"
+        server = fork_server.start_server(listening)
+    os.environ[fork_server.SHARED] = f"{fork_server.ROOT}:{name}"
     config.add_cleanup(lambda: (server.kill(), server.wait()))
 
 
@@ -45,6 +43,7 @@ def shared_cache(tmp_path_factory):
 
 def pytest_collection_finish():
     gc.freeze()
+    gc.set_threshold(10_000, 20, 50)  # as in gslb's commands
     gc.enable()
 
 

@@ -82,7 +82,7 @@ class Hosts:
         self.key = secrets.token_hex(32)
         files = folder / "regions"
         files.mkdir()
-        shutil.copy(small_geo(), folder / "geo.mmdb")
+        shutil.copy2(small_geo(), folder / "geo.mmdb")  # with its time, so that the cached tables fit
         shared = CLUSTER.format(folder=folder, workers=workers, timeout=timeout, regions=", ".join(regions))
         (files / "gslb.yaml").write_text(shared)
         for name in regions:
@@ -139,7 +139,7 @@ class Hosts:
         options = {"stdin": subprocess.DEVNULL, "start_new_session": True}
         options["env"] = {**os.environ, CLUSTER_KEY: self.key, **(environment or {})}
         with (self.folder / f"{name}.log").open("ab") as log:
-            if command[0] == sys.executable and command[2] in MODULES and not environment:
+            if command[0] == sys.executable and command[2] in MODULES:
                 network = self.namespace(host)
                 self.running[name] = FORK_SERVER.popen(command, stdout=log, stderr=log, network=network, **options)
             else:

@@ -36,7 +36,7 @@ def box(sandbox):
 
 
 def scaling(box):
-    return json.loads(box.gslb("scaling", "--json", "--node", admin(box)).stdout)["node"]
+    return get(f"{admin(box)}/scaling").json()
 
 
 def admin(box):
@@ -77,6 +77,8 @@ def test_a_server_comes_with_the_load_and_goes_after_it(box):
         until(lambda: not alive(pid), 5, "the process")
         assert len(serving(box)) == 3
         assert box.metric('gslb_scaling_events_total{action="up",pool="web",result="done"}', "9472") == 1
+        told = json.loads(box.gslb("scaling", "--json", "--node", admin(box)).stdout)["node"]
+        assert [one["action"] for one in told["events"]] == [one["action"] for one in scaling(box)["events"]]
         shown = box.gslb("scaling", "--node", admin(box)).stdout
         assert "3 of 3" in shown
         assert "has finished and is gone" in shown

@@ -7,6 +7,7 @@ import contextlib
 import json
 import re
 import shutil
+import sys
 from collections.abc import Iterator
 
 import dns.exception
@@ -81,7 +82,8 @@ class Delegated:
 
     def edge(self, host: str, config: str = "regions") -> None:
         state = f"state-{host}-{config}"  # a restart could refuse other files than those that were in use
-        self.start(host, "gslb", "edge", "--name", host, "--config", config, "--state-directory", state)
+        words = "edge", "--name", host, "--config", config, "--state-directory", state
+        self.start(host, sys.executable, "-m", "gslb", *words)
 
     def start(self, host: str, *command: str) -> None:
         """Runs a server, instead of the one before, and waits until it answers whatever it is."""

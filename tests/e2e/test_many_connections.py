@@ -4,7 +4,6 @@ import contextlib
 import resource
 import socket
 import ssl
-import subprocess
 import time
 
 import dns.message
@@ -23,9 +22,7 @@ SELF_REPORT = REQUEST.replace(b"/ ", b"/.well-known/gslb ", 1)
 
 def launch(command, **options):
     """Starts a node with 1,024 descriptors, and the servers as usual."""
-    if "gslb" not in command:
-        return FORK_SERVER.popen(command, **options)
-    return subprocess.Popen(["sh", "-c", 'ulimit -n 1024; exec "$@"', "sh", *command], **options)
+    return FORK_SERVER.popen(command, descriptors_max=1024 if "gslb" in command else 0, **options)
 
 
 @pytest.fixture(scope="module")

@@ -140,7 +140,7 @@ def test_the_networks_that_asked_lately_count_in_a_comparison(sandbox):
 
 def test_a_geo_database_that_moves_everybody_needs_consent(sandbox):
     own = sandbox.folder / "own.mmdb"
-    shutil.copy(small_geo(), own)
+    shutil.copy2(small_geo(), own)  # with its time, so that the cached tables fit
     sandbox.edit("gslb.yaml", str(small_geo()), str(own))
     everywhere = [{"country": {"iso_code": "IN"}, "location": {"latitude": 19.1, "longitude": 72.9}}]
     with running(sandbox.cluster(), "edge-1"):

@@ -139,7 +139,7 @@ def test_a_change_with_a_problem_stops_at_the_first_edge(edges):
 
 def test_a_new_geo_database_reaches_one_edge_first_and_none_that_starts_untried(edges):
     box, own = edges.box, edges.box.folder / "own.mmdb"
-    shutil.copy(small_geo(), own)
+    shutil.copy2(small_geo(), own)  # with its time, so that the cached tables fit
     box.edit("gslb.yaml", str(small_geo()), str(own))
     box.edit("gslb.yaml", edges.chain, "steering: [nearest] ")
     with RedisServer() as redis, edges.running(redis):

@@ -15,6 +15,7 @@ from gslb.demo.clients import ask
 from tests.support.dynamic_updates import SECRET, nsupdate, take_updates, texts
 from tests.support.redis_server import RedisServer
 from tests.support.sandbox import Sandbox, running, until
+from tests.support.wrong_clock import set_clock_of
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 NAME = "_acme-challenge.example.com"
@@ -142,11 +143,10 @@ def test_of_two_clocks_each_edge_uses_its_own(tmp_path):
     box = Sandbox(tmp_path)
     take_updates(box)
     right, wrong = box.dns[1], box.add_edge("edge-2")["dns"]
-    late = "import time; clock = time.time; time.time = lambda: clock() + 7200; from gslb.cli.main import main; main()"
     with RedisServer() as redis:
         cluster = box.cluster(redis.url, edges=("edge-1", "edge-2"))
-        cluster.members["edge-2"].command[1:3] = ["-c", late]
-        cluster.launch = subprocess.Popen
+        set_clock_of(cluster, "edge-2", tmp_path / "clock")
+        (tmp_path / "clock").write_text("+2h\n")
         with running(cluster, "edge-1", "edge-2"):
             for port in (right, wrong):
                 until(lambda port=port: bool(ask(("127.0.0.1", port), "example.com", "TXT")), 40, "the edge answers")

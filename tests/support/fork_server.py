@@ -1,10 +1,9 @@
 """A fork server: starts gslb's commands from a process that has already imported its modules.
 
-Each start saves a third of a second of CPU time. One fork server runs for a whole test run; with `--forks`, each
+Each start saves a second of CPU time or more. One fork server runs for a whole test run; with `--forks`, each
 process has a fork of it (tests/conftest.py starts it). To start `python -m gslb …`
 it forks, and the child takes over the command line, environment, streams and session; after the imports it runs the
 same code as a normal start. `gslb demo` and `gslb drill` get a fork server of their own for the nodes that they start.
-On the hosts of tests/chaos only processes with a wrong clock start normally.
 """
 
 from __future__ import annotations
@@ -16,6 +15,7 @@ import gc
 import importlib
 import json
 import os
+import resource
 import select
 import signal
 import socket
@@ -28,9 +28,11 @@ from functools import partial
 from pathlib import Path
 from typing import IO, Any
 
+from gslb.cli import main as cli
 from gslb.config.load import load
 from gslb.demo import cluster
 from gslb.node.plans import prefix_tables
+from tests.support.wrong_clock import with_clock_site
 
 ROOT = Path(__file__).resolve().parents[2]
 MODULES = {  # of `-m` -> with `main`
@@ -40,9 +42,10 @@ _LOADED = (
     "gslb.cli.main", "gslb.demo.backends", "gslb.demo.visitors", "gslb.node.start",
     "gslb.node.control.control", "gslb.node.worker.dns_plane", "gslb.node.worker.frontdoor_plane",
     "gslb.node.worker.region_plane", "gslb.node.worker.worker", "gslb.node.supervisor.single_process",
-    "gslb.cli.node", "gslb.cli.overrides", "gslb.cli.servers", "gslb.state.redis",
+    "gslb.node.monitor.prober_process", "gslb.state.redis", "gslb.history.redis_messages",
     "gslb.state.session_records", "gslb.state.quotas", "gslb.tls.loader", "gslb.config.validate.keys",
-    "prometheus_client.core", "encodings.idna",
+    "prometheus_client.core", "encodings.idna", "importlib.readers",
+    *(f"gslb.cli.{name}" for name in set(cli.MODULES.values()) - {"demo", "drill"}),  # see `_with_own_server`
 )  # fmt: skip
 SHARED = "GSLB_FORK_SERVER"  # in the environment: a checkout, and the abstract Unix socket of its shared fork server
 _MESSAGE_MAX_BYTES = 1 << 17
@@ -106,11 +109,12 @@ class ForkServer:
 
     def popen(
         self, command: Sequence[str], *, stdin: int, stdout: IO[bytes], stderr: IO[bytes], env: Mapping[str, str],
-        start_new_session: bool, network: str = "",
+        start_new_session: bool, network: str = "", descriptors_max: int = 0,
     ) -> ForkedProcess:  # fmt: skip
         """Like subprocess.Popen, for `[sys.executable, "-m", one of MODULES, …]` without standard input.
 
-        `network`: the name of its network namespace, if it isn't that of the fork server.
+        `network`: the name of its network namespace, if it isn't that of the fork server. `descriptors_max`: as
+        `ulimit -n`.
         """
         assert list(command[:2]) == [sys.executable, "-m"]
         assert command[2] in MODULES
@@ -119,7 +123,7 @@ class ForkServer:
         caches = {"CACHE_DIRECTORY": f"{cache.removesuffix('/forked')}/forked"} if cache else {}
         request = {
             "command": list(command), "env": {**env, **caches}, "cwd": str(Path.cwd()), "session": start_new_session,
-            "network": network,
+            "network": network, "descriptors_max": descriptors_max,
         }  # fmt: skip
         return ForkedProcess(self, self.call(request, [stdout.fileno(), stderr.fileno()]))
 
@@ -161,11 +165,15 @@ class ForkServer:
             return ours
         ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         with theirs:
-            process = subprocess.Popen(
-                [sys.executable, "-m", "tests.support.fork_server", str(theirs.fileno())], pass_fds=[theirs.fileno()],
-            )  # fmt: skip
+            process = start_server(theirs)
         atexit.register(lambda: (ours.close(), process.wait()))
         return ours
+
+
+def start_server(channel: socket.socket) -> subprocess.Popen[bytes]:
+    """Starts a fork server for the client at the other end; for many clients, if `channel` listens."""
+    command = [sys.executable, "-m", "tests.support.fork_server", str(channel.fileno())]
+    return subprocess.Popen(command, cwd=ROOT, env=os.environ | with_clock_site(), pass_fds=[channel.fileno()])
 
 
 def _accept(listening: socket.socket) -> socket.socket:
@@ -210,6 +218,8 @@ def _become(request: dict[str, Any], descriptors: Sequence[int]) -> None:
     if request["network"]:
         with Path("/run/netns", request["network"]).open() as namespace:
             join_network(namespace.fileno())
+    if most := request["descriptors_max"]:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     os.chdir(request["cwd"])
     nothing = os.open(os.devnull, os.O_RDONLY)
     for descriptor, target in zip((nothing, *descriptors), range(3), strict=True):

@@ -7,14 +7,15 @@ import os
 import shutil
 import signal
 import subprocess
+import sys
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Self
 
 import pytest
 
-from tests.support.fork_server import join_network
-from tests.support.sandbox import ROOT, until
+from tests.support.fork_server import ForkedProcess, join_network
+from tests.support.sandbox import FORK_SERVER, ROOT, until
 
 PATH = f"{ROOT}/.venv/bin:{os.environ.get('PATH', '')}:/usr/sbin:/sbin"
 
@@ -41,7 +42,7 @@ class Network:
         """`resolvers`: by host the address that its /etc/resolv.conf has."""
         self.folder, self.addresses, self.resolvers = folder, addresses, resolvers
         self._tag = f"gn{os.getpid() % 100_000}"
-        self.running: dict[str, subprocess.Popen[bytes]] = {}
+        self.running: dict[str, subprocess.Popen[bytes] | ForkedProcess] = {}
 
     def __enter__(self) -> Self:
         if os.geteuid() != 0:
@@ -85,12 +86,18 @@ class Network:
         return ["ip", "netns", "exec", self.namespace(host), *words]
 
     def start(self, name: str, host: str, *words: str, folder: Path | None = None) -> None:
-        """Starts a server in `folder`; its output is in `name`.log."""
+        """Starts a server in `folder`; its output is in `name`.log.
+
+        The fork server starts `python -m gslb`, which then has the resolver of this machine, not that of its host.
+        """
+        options = {"stdin": subprocess.DEVNULL, "start_new_session": True, "env": {**os.environ, "PATH": PATH}}
         with (self.folder / f"{name}.log").open("ab") as log:
-            self.running[name] = subprocess.Popen(
-                self._command(host, words), stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True,
-                cwd=folder or self.folder, env={**os.environ, "PATH": PATH},
-            )  # fmt: skip
+            options |= {"stdout": log, "stderr": log}
+            if words[:3] == (sys.executable, "-m", "gslb"):
+                with contextlib.chdir(folder or self.folder):
+                    self.running[name] = FORK_SERVER.popen(words, network=self.namespace(host), **options)
+            else:
+                self.running[name] = subprocess.Popen(self._command(host, words), cwd=folder or self.folder, **options)
 
     def stop(self, name: str, number: signal.Signals = signal.SIGKILL) -> None:
         """Ends it and the processes that it started, so that their ports are free."""

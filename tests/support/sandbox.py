@@ -32,7 +32,7 @@ from tests.support.small_geo import small_geo
 
 ROOT = Path(__file__).resolve().parents[2]
 FORK_SERVER = ForkServer()
-POLL_FIRST_S, POLL_MAX_S, POLL_SLOW_MAX_S = 0.02, 0.3, 1.0
+POLL_FIRST_S, POLL_MAX_S, POLL_SLOW_MAX_S = 0.03, 0.3, 1.0
 _PORTS_PER_WORKER = 2800
 
 _reserved = deque[socket.socket]()
@@ -90,8 +90,8 @@ def until(condition: Callable[[], bool], deadline_s: float, what: str) -> float:
                 return waited
         except (NoAnswer, OSError, KeyError) as error:
             last = error
-        time.sleep(max(pause_s, min(3 * (time.monotonic() - polled), POLL_SLOW_MAX_S)))
-        pause_s = min(1.2 * pause_s, POLL_MAX_S)
+        time.sleep(max(pause_s, min(6 * (time.monotonic() - polled), POLL_SLOW_MAX_S)))
+        pause_s = min(1.3 * pause_s, POLL_MAX_S)
     raise AssertionError(f"{what}: not within {waited:.0f} s" + (f" ({last})" if last else ""))
 
 

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import atexit
+import fcntl
 import ipaddress
 import os
-import secrets
 import shutil
 import tempfile
 from functools import cache
@@ -25,11 +25,11 @@ EXACT = [int(ipaddress.ip_address(one)) for one in _EXACT.split()]
 def small_geo() -> Path:
     """The file, which all processes of a test run share."""
     path = Path(os.environ.get("CACHE_DIRECTORY") or _own_folder()) / "small-geo.mmdb"
-    if not path.exists():
-        path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        scratch = path.with_suffix(f".{secrets.token_hex(4)}")
-        scratch.write_bytes(_content())
-        scratch.replace(path)
+    path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+    with path.with_suffix(".lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)  # if another process replaced it, running edges would take it for a new one
+        if not path.exists():
+            path.write_bytes(_content())
     return path
 
 

@@ -14,10 +14,14 @@ from gslb.demo.cluster import Cluster
 FOLDER = Path(__file__).parent / "clock_site"
 
 
+def with_clock_site() -> dict[str, str]:
+    """What a process needs in its environment to import that module. The fork server has it, for its children."""
+    return {"PYTHONPATH": os.pathsep.join(filter(None, (str(FOLDER), os.environ.get("PYTHONPATH"))))}
+
+
 def clock_environment(offset: Path) -> dict[str, str]:
     """What the process needs in its environment. The offset in this file, such as +1h, counts as soon as it changes."""
-    path = os.pathsep.join(filter(None, (str(FOLDER), os.environ.get("PYTHONPATH"))))
-    return {"PYTHONPATH": path, "GSLB_TEST_CLOCK": str(offset)}
+    return with_clock_site() | {"GSLB_TEST_CLOCK": str(offset)}
 
 
 def set_clock_of(cluster: Cluster, node: str, offset: Path) -> None:
@@ -26,8 +30,7 @@ def set_clock_of(cluster: Cluster, node: str, offset: Path) -> None:
     launch = cluster.launch
 
     def start(command: list[str], *, env: dict[str, str], **options: Any) -> subprocess.Popen[bytes]:
-        if not {"--name", node} <= {*command}:
-            return launch(command, env=env, **options)
-        return subprocess.Popen(command, env=env | clock_environment(offset), **options)
+        own = clock_environment(offset) if {"--name", node} <= {*command} else {}
+        return launch(command, env=env | own, **options)
 
     cluster.launch = start
