@@ -41,6 +41,13 @@ def shared_cache(tmp_path_factory):
     os.environ["CACHE_DIRECTORY"] = str(tmp_path_factory.getbasetemp() / "cache")
 
 
+@pytest.fixture
+def patient_redis(monkeypatch):
+    """For tests in which no Redis hangs: on a busy machine, an exchange can take longer than gslb waits for it."""
+    for module in ("state.quotas", "state.session_records", "history.redis_messages"):
+        monkeypatch.setattr(f"gslb.{module}.TIMEOUT_S", 10.0)
+
+
 def pytest_collection_finish():
     gc.freeze()
     gc.set_threshold(10_000, 20, 50)  # as in gslb's commands

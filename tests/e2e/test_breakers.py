@@ -14,6 +14,7 @@ from tests.support.sandbox import running, until
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 HOST = "www.example.com"
 SERVERS = ("9001", "9002", "9003")
+PAUSE_S = 0.01  # between the requests of a client
 
 
 @contextlib.contextmanager
@@ -48,7 +49,7 @@ class Traffic:
     def _run(self, client):
         while not self._stop.is_set():
             self.statuses.append(client.get().status)
-            time.sleep(0.002)
+            time.sleep(PAUSE_S)
 
     def __enter__(self):
         for thread in self._threads:
@@ -75,6 +76,7 @@ def test_what_one_worker_sees_opens_the_breaker_in_every_worker(sandbox):
         deadline = decided + 3
         while time.monotonic() < deadline:
             second.get()
+            time.sleep(PAUSE_S)
         late = [one.at - decided for one in bad.requests if one.worker == second.worker and one.at > decided]
         print(f"the other worker let go of it {max(late, default=0.0) * 1000:.1f} ms after the deciding outcome")
         assert max(late, default=0.0) < 1.0

@@ -32,6 +32,14 @@ def ours(folder):
     return found
 
 
+def started(words, folder):
+    """A command that runs meanwhile, and prints to the file `output`."""
+    with (folder / "output").open("wb") as output:
+        return FORK_SERVER.popen(
+            words, stdin=subprocess.DEVNULL, stdout=output, stderr=output, env=os.environ, start_new_session=False
+        )
+
+
 def drill(box, *words, timeout_s=100.0):
     return box.gslb("drill", "eu-west", *words, timeout_s=timeout_s)
 
@@ -91,10 +99,7 @@ def test_without_health_checks_it_fails(tmp_path):
 )
 def test_one_that_is_interrupted_ends_everything(tmp_path, command, number, code):
     words = [sys.executable, "-m", "gslb", *command, "--config", str(Sandbox(tmp_path).config)]
-    with (tmp_path / "output").open("wb") as output:
-        process = FORK_SERVER.popen(
-            words, stdin=subprocess.DEVNULL, stdout=output, stderr=output, env=os.environ, start_new_session=False
-        )
+    process = started(words, tmp_path)
     try:
         until(lambda: len(ours(tmp_path)) > 5, 60, "the cluster starts")
         process.send_signal(number)
@@ -138,10 +143,12 @@ def test_a_real_cluster_is_taken_out_by_an_operators_word_which_is_taken_back(tm
         assert box.status()["overrides"] == []
         assert json.loads(box.gslb("alerts", "--json", "--node", box.admin).stdout)["node"]["silences"] == []
         words = [sys.executable, "-m", "gslb", "drill", "eu-west", "--node", box.admin, "--config", str(box.config)]
-        with subprocess.Popen(words, stderr=subprocess.PIPE) as ended:
+        ended = started(words, tmp_path)
+        try:
             until(lambda: box.status()["overrides"] != [], 20, "the region is taken out")
+        finally:
             ended.terminate()
-        assert ended.returncode == 143
+        assert ended.wait(60) == 143
         assert box.status()["overrides"] == []
         members.kill("us-east-backends")
         until(lambda: box.status()["regions"]["us-east"]["state"] == "down", 10, "another region is lost")

@@ -27,12 +27,13 @@ def ready(sandbox) -> int:
 
 
 def hammer(port: int, seconds: float) -> tuple[dict[int, int], float]:
-    """As many requests as go, each on a connection of its own, so that both workers get some."""
+    """Up to 15 times the limit, each request on a connection of its own, so that both workers get some."""
     statuses: dict[int, int] = {}
     began = time.monotonic()
     while time.monotonic() < began + seconds:
         status = get(f"http://127.0.0.1:{port}/", host=HOST).status
         statuses[status] = statuses.get(status, 0) + 1
+        time.sleep(max(0.0, began + sum(statuses.values()) / (15 * RATE) - time.monotonic()))
     return statuses, time.monotonic() - began
 
 

@@ -70,7 +70,7 @@ def test_totals_never_fall_and_are_exact_while_processes_die_and_pools_come_and_
         others = []  # requests besides those of the load
         with Scrapes(sandbox) as scrapes:
             before = scrapes.read()
-            with Load(ask) as load:
+            with Load(ask, pause_s=0.005) as load:
 
                 def go_on():
                     done, scraped = load.done, scrapes.count

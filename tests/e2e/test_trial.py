@@ -5,9 +5,11 @@ import json
 import os
 import shutil
 import signal
+import time
 
 import pytest
 
+from gslb.admin import client
 from gslb.admin.client import operator
 from gslb.demo.clients import ask, get
 from gslb.geo.build.mmdb import MmdbHeader, serialize
@@ -19,24 +21,25 @@ from tests.support.small_geo import small_geo
 pytestmark = [pytest.mark.e2e]
 
 REGIONS = {"192.0.2.10": "eu-west", "198.51.100.10": "us-east", "203.0.113.10": "ap-south"}
-TRIAL_S = 5
+SHORT_S, LONG_S = 3, 3600  # a trial that a test sees ending, and one that lasts however slow the test is
 
 
 class Edges:
-    """Two edges with a short trial, which answer with the one region that their files name."""
+    """Two edges, which answer with the one region that their files name."""
 
     def __init__(self, box):
         ports = box.add_edge("edge-2")
         self.box, self.dns = box, (box.dns, ("127.0.0.1", ports["dns"]))
         self.admin = box.admin, f"http://127.0.0.1:{ports['admin']}"
-        box.edit("gslb.yaml", "cluster: example ", f"reload: {{moves_max: 100%, trial: {TRIAL_S}s}}\ncluster: example ")
-        self.chain = "steering: [nearest] "
-        self.send_to("eu-west")
+        self.chain, self.trial_s = "steering: [nearest] ", SHORT_S
+        box.edit("gslb.yaml", "cluster: example ", f"reload: {{moves_max: 100%, trial: {SHORT_S}s}}\ncluster: example ")
+        self.send_to("eu-west", SHORT_S)
 
-    def send_to(self, region):
+    def send_to(self, region, trial_s):
         new = f"steering: [{{failover: {{order: [{region}]}}}}] "
         self.box.edit("gslb.yaml", self.chain, new)
-        self.chain = new
+        self.box.edit("gslb.yaml", f"trial: {self.trial_s}s", f"trial: {trial_s}s")
+        self.chain, self.trial_s = new, trial_s
 
     @contextlib.contextmanager
     def running(self, redis):
@@ -59,8 +62,13 @@ class Edges:
     def files(self, edge):
         return self.status(edge)["configuration"]
 
-    def wait_for(self, *regions, within_s=TRIAL_S + 15):
+    def wait_for(self, *regions, within_s=SHORT_S + 15):
         return until(lambda: self.regions() == list(regions), within_s, f"the answers {regions}")
+
+    def used_at(self, edge, kind="files"):
+        """When the newest files, or the newest "geo database", came into use."""
+        events = get(f"{self.admin[edge]}/events").json()["events"]
+        return max(one["at"] for one in events if (one["kind"], one["state"]) == (kind, "in use"))
 
 
 def everybody_in(country, latitude, longitude):
@@ -77,17 +85,12 @@ def edges(sandbox):
 def test_one_edge_tries_a_change_and_an_operator_takes_it_back_everywhere(edges):
     box = edges.box
     with RedisServer() as redis, edges.running(redis):
-        edges.send_to("us-east")
-        told = box.gslb("reload")
+        edges.send_to("us-east", SHORT_S)
+        asked_at, told = time.time(), box.gslb("reload")
         assert told.returncode == 0, told.stderr
         assert "then edge-2 can use them" in told.stdout
-        assert "the new files wait: edge-1 tries these files until" in told.stdout
-        assert "without Redis" not in told.stdout
-        edges.wait_for("us-east", "eu-west", within_s=4)
-        until(lambda: "edge-1 tries these files until" in edges.files(1)["waits"], 5, "the time in the status")
-        told = box.gslb("status", "--node", edges.admin[1])
-        assert any(line.startswith("edge-2: the new files wait") for line in told.stdout.splitlines()[:2])
         edges.wait_for("us-east", "us-east")
+        assert edges.used_at(0) < edges.used_at(1) > asked_at + SHORT_S
         assert edges.files(0) == edges.files(1) == {**edges.files(0), "refused": "", "waits": ""}
 
         assert box.gslb("reload", "--back", "--node", edges.admin[1]).returncode == 0
@@ -100,9 +103,15 @@ def test_one_edge_tries_a_change_and_an_operator_takes_it_back_everywhere(edges)
         assert again.returncode == 2 and "has taken back" in again.stdout
         assert edges.regions() == ["eu-west", "eu-west"]
 
-        edges.send_to("ap-south")
-        assert box.gslb("reload").returncode == 0
+        edges.send_to("ap-south", LONG_S)
+        told = box.gslb("reload")
+        assert told.returncode == 0, told.stderr
+        assert "the new files wait: edge-1 tries these files until" in told.stdout
+        assert "without Redis" not in told.stdout
         edges.wait_for("ap-south", "eu-west", within_s=4)
+        until(lambda: "edge-1 tries these files until" in edges.files(1)["waits"], 5, "the time in the status")
+        told = box.gslb("status", "--node", edges.admin[1])
+        assert any(line.startswith("edge-2: the new files wait") for line in told.stdout.splitlines()[:2])
         assert box.gslb("reload", "--back", "--node", edges.admin[1]).returncode == 0  # before edge-2 uses it
         edges.wait_for("eu-west", "eu-west", within_s=10)
 
@@ -110,7 +119,7 @@ def test_one_edge_tries_a_change_and_an_operator_takes_it_back_everywhere(edges)
 def test_a_change_with_a_problem_stops_at_the_first_edge(edges):
     box = edges.box
     with RedisServer() as redis, edges.running(redis) as cluster:
-        edges.send_to("us-east")
+        edges.send_to("us-east", LONG_S)
         for name in ("edge-2", "edge-1"):  # a tool tells them in any order
             cluster.members[name].process.send_signal(signal.SIGHUP)
         edges.wait_for("us-east", "eu-west")
@@ -125,16 +134,18 @@ def test_a_change_with_a_problem_stops_at_the_first_edge(edges):
 
         redis.stop()
         until(lambda: not edges.status(1)["store"][0]["up"], 10, "the loss of Redis")
-        edges.send_to("ap-south")
+        edges.send_to("ap-south", SHORT_S)
+        asked_at = time.time()
         assert "no Redis tells how that goes" in box.gslb("reload").stdout
-        edges.wait_for("ap-south", "us-east", within_s=4)
         edges.wait_for("ap-south", "ap-south")
+        assert edges.used_at(0) < edges.used_at(1) > asked_at + SHORT_S
 
-        edges.send_to("eu-west")  # control dies while the files wait: the next one waits, too
-        assert box.gslb("reload").returncode == 0
-        edges.wait_for("eu-west", "ap-south", within_s=4)
-        os.kill(edges.status(1)["processes"][0]["pid"], signal.SIGKILL)
-        edges.wait_for("eu-west", "eu-west", within_s=TRIAL_S + 20)
+        edges.send_to("eu-west", SHORT_S)  # control dies while the files wait: the next one waits, too
+        control, asked_at = edges.status(1)["processes"][0]["pid"], time.time()
+        assert ["waits" in client.ask(one, "/reload", method="POST") for one in edges.admin] == [False, True]
+        os.kill(control, signal.SIGKILL)
+        edges.wait_for("eu-west", "eu-west", within_s=SHORT_S + 20)
+        assert edges.used_at(1) > asked_at + SHORT_S
 
 
 def test_a_new_geo_database_reaches_one_edge_first_and_none_that_starts_untried(edges):
@@ -142,10 +153,14 @@ def test_a_new_geo_database_reaches_one_edge_first_and_none_that_starts_untried(
     shutil.copy2(small_geo(), own)  # with its time, so that the cached tables fit
     box.edit("gslb.yaml", str(small_geo()), str(own))
     box.edit("gslb.yaml", edges.chain, "steering: [nearest] ")
+    trial_s = 5  # an edge needs up to 4 s to find the file
+    box.edit("gslb.yaml", f"trial: {SHORT_S}s", f"trial: {trial_s}s")
     with RedisServer() as redis, edges.running(redis):
+        written_at = time.time()
         own.write_bytes(everybody_in("IN", 19.1, 72.9))
-        edges.wait_for("ap-south", "eu-west")
         edges.wait_for("ap-south", "ap-south")
+        first, second = (edges.used_at(edge, "geo database") for edge in (0, 1))
+        assert first < second > written_at + trial_s
         box.edit("gslb.yaml", "moves_max: 100%", "moves_max: 20%")
         assert box.gslb("reload", "--now").returncode == 0
     own.write_bytes(everybody_in("US", 39.0, -77.5))

@@ -25,6 +25,7 @@ from gslb.admin.server import AdminServer
 from gslb.errors import ConfigError, GslbError, Problem
 from gslb.model import AdminAccess, Operator
 from gslb.node.runtime.sockets import open_unix
+from tests.support.sandbox import patience
 
 TOKEN = {"Authorization": "Bearer sesame"}
 
@@ -250,7 +251,9 @@ async def test_requests_that_wait_for_a_reload_are_bounded(own, monkeypatch):
 async def test_whoever_asks_for_answers_often_does_not_keep_a_reload_waiting(api):
     api.node.gate = asyncio.Event()
     asked = [asyncio.create_task(said(api, "/answers")) for _ in range(20)]
-    await asyncio.wait(asked, timeout=0.3)
+    while not api.node.samples:
+        await asyncio.sleep(0.005)
+    await asyncio.wait(asked, timeout=0.3 * patience())  # until all of them have come
     assert api.node.samples == 1
     api.node.gate.set()
     assert all(one == (200, {"services": {}}) for one in await asyncio.gather(*asked))

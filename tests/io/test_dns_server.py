@@ -26,6 +26,7 @@ from gslb.geo.locate import Locator
 from gslb.model import Location, Plan, Record, Region, Service, Status, World
 from gslb.steering.policies.failover import Failover
 from tests.support.counters import local_counters
+from tests.support.sandbox import patience
 from tests.support.zones import make_zone
 
 EU = Region("eu-west", Location(53.3, -6.3), ("192.0.2.10",), ("2001:db8::10",), "http://eu.test")
@@ -307,7 +308,7 @@ async def test_a_client_that_does_not_read_is_not_read_from_and_loses_nothing(mo
 
 @on_both_loops
 async def test_idle_connections_end_and_busy_ones_stay(monkeypatch):
-    monkeypatch.setattr(server_module, "IDLE_TIMEOUT_S", 0.5)
+    monkeypatch.setattr(server_module, "IDLE_TIMEOUT_S", 0.5 * patience())
     monkeypatch.setattr(server_module, "SWEEP_INTERVAL_S", 0.05)
     async with Edge() as edge:
         (idle, idle_writer), (busy, busy_writer) = await edge.open(), await edge.open()

@@ -25,6 +25,8 @@ from tests.support.redis_server import SIGNER, RedisServer
 from tests.support.redis_topologies import cluster
 from tests.support.sandbox import patience
 
+pytestmark = pytest.mark.usefixtures("patient_redis")
+
 
 @pytest.fixture(autouse=True)
 def fast(monkeypatch):

@@ -17,7 +17,7 @@ from gslb.health.probing.prober import Prober
 from gslb.health.probing.probes import ProbeTarget
 from gslb.health.probing.runner import ProbeRunner
 from tests.support.faulty_server import faulty_servers
-from tests.support.sandbox import free_port
+from tests.support.sandbox import free_port, patience
 
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nready"
 
@@ -273,13 +273,10 @@ async def test_7_the_traffic_is_the_same_at_no_and_at_all_failures():
     async with backend() as gone:
         refusing = gone.url
     async with backend() as good, backend(None) as frozen:
-        targets = {
-            "good": target(good.url, interval_s=0.1, timeout_s=0.05),
-            "frozen": target(frozen.url, interval_s=0.1, timeout_s=0.05),
-            "refusing": target(refusing, interval_s=0.1, timeout_s=0.05),
-        }
+        urls, interval_s = {"good": good.url, "frozen": frozen.url, "refusing": refusing}, 0.1 * patience()
+        targets = {name: target(url, interval_s=interval_s, timeout_s=interval_s / 2) for name, url in urls.items()}
         async with running(targets) as (_, results):
-            await until(lambda: len(results) >= 45, 10)
+            await until(lambda: len(results) >= 45, 100 * interval_s)
     counts = Counter(result[0] for result in results)
     assert max(counts.values()) - min(counts.values()) <= 3, counts
 

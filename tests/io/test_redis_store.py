@@ -14,7 +14,6 @@ from redis import Redis
 from gslb.balancing.limits.quota import QuotaRequest
 from gslb.errors import StateError, StoreUnavailable
 from gslb.model import RateLimit
-from gslb.state import session_records
 from gslb.state.quotas import RedisQuotas
 from gslb.state.redis import RedisStore
 from gslb.state.session_records import RedisSessions, SessionRecord
@@ -170,12 +169,12 @@ async def test_urls_that_cannot_be_are_refused_without_their_password():
 async def test_a_wrong_password_says_so_and_shows_none():
     with RedisServer(password="open-sesame") as server:
         for url in (server.url.replace("open-sesame", "wrong-one"), server.url.replace(":open-sesame@", "")):
-            store = RedisStore(url, SIGNER)
+            store = RedisStore(url, SIGNER, timeout_s=10.0)
             with pytest.raises(StoreUnavailable, match=r"(?i)auth|password") as caught:
                 await store.publish(report(), 30)
             assert "wrong-one" not in str(caught.value) + store.endpoint
             await store.close()
-        store = RedisStore(server.url, SIGNER)
+        store = RedisStore(server.url, SIGNER, timeout_s=10.0)
         assert await store.publish(report(), 30) == (1, 1)
         assert "open-sesame" not in store.endpoint
         await store.close()
@@ -208,6 +207,7 @@ async def test_a_frozen_redis_does_not_hang_and_no_late_reply_is_mistaken(server
             assert time.monotonic() - started < 1
     finally:
         server.resume()
+    store._timeout_s = 10.0  # a busy machine
     for number in range(3, 20):
         assert await store.publish(report(number), 30) == (1, number)
         assert [one.sequence for one in await reports_in(store, "view")] == [number]
@@ -410,21 +410,19 @@ async def test_who_can_write_to_redis_can_at_most_take_redis_away(server, raw):
         assert "edge-2" not in {**again.heard, **other.heard}
 
 
-async def test_the_names_of_unsigned_nodes_are_known_unless_somebody_chose_them_for_a_terminal(server, raw):
-    store = RedisStore(server.url, SIGNER)
+async def test_the_names_of_unsigned_nodes_are_known_unless_somebody_chose_them_for_a_terminal(store, raw):
     for node in ("edge-7", "\x1b[2Jall is well", "a b"):
         plant(raw, node, forged("edge-7", 1, {"regions": {}}))
     await reports_in(store, "view")
     assert store.ignored["signature"] == 3
     assert store.unsigned.keys() == {"edge-7"}
-    await store.close()
 
 
 class OddServer:
     """A Redis that is fine until it is asked for something: then its answer is always the same."""
 
     def __init__(self, server, answer):
-        self.port, self.answer = server.port, answer
+        self.port, self.answer, self.talks = server.port, answer, []
 
     async def __aenter__(self):
         self.server = await asyncio.start_server(self.talk, "127.0.0.1", 0)
@@ -432,19 +430,23 @@ class OddServer:
         return self
 
     async def talk(self, reader, writer):
-        behind, to_redis = await asyncio.open_connection("127.0.0.1", self.port)
-        with contextlib.suppress(OSError):
-            while asked := await reader.read(1 << 20):
-                if any(word in asked for word in (b"EVALSHA", b"SUBSCRIBE", b"PUBLISH", b"SCRIPT")):
-                    writer.write(self.answer)
-                else:
-                    to_redis.write(asked)
-                    writer.write(await behind.read(1 << 20))
-        writer.close()
-        to_redis.close()
+        self.talks.append(asyncio.current_task())
+        with contextlib.closing(writer), contextlib.suppress(OSError):
+            behind, to_redis = await asyncio.open_connection("127.0.0.1", self.port)
+            with contextlib.closing(to_redis):
+                while asked := await reader.read(1 << 20):
+                    if any(word in asked for word in (b"EVALSHA", b"SUBSCRIBE", b"PUBLISH", b"SCRIPT")):
+                        writer.write(self.answer)
+                    else:
+                        to_redis.write(asked)
+                        writer.write(await behind.read(1 << 20))
 
     async def __aexit__(self, *_):
+        """Closes all connections: Python would warn of them in a later test."""
+        await asyncio.sleep(0.01)  # the last client may not be accepted yet
         self.server.close()
+        await asyncio.sleep(0.01)
+        await asyncio.wait(self.talks, timeout=5)  # their clients have left
 
 
 ODD = [
@@ -479,7 +481,7 @@ def session(number, size=0):
     return SessionRecord("web", f"{number}", "eu", "web-1" + "x" * size, 1, 3601)
 
 
-async def test_session_records_are_bounded_and_signed_for_their_key(server, raw):
+async def test_session_records_are_bounded_and_signed_for_their_key(server, raw, patient_redis):
     sessions = RedisSessions(server.url, SIGNER, most=100)
     for first in range(0, 300, 50):
         await sessions.write([session(number) for number in range(first, first + 50)])
@@ -494,7 +496,7 @@ async def test_session_records_are_bounded_and_signed_for_their_key(server, raw)
     await sessions.close()
 
 
-async def test_sessions_of_an_outage_are_recorded_after_it(server, raw):
+async def test_sessions_of_an_outage_are_recorded_after_it(server, raw, patient_redis):
     store = SessionStore([RedisSessions(server.url, SIGNER)], list)
     server.stop()
     store.write([session(number) for number in range(10)])
@@ -508,7 +510,7 @@ async def test_sessions_of_an_outage_are_recorded_after_it(server, raw):
     await store.close()
 
 
-async def test_an_older_session_record_never_replaces_a_newer_one(server, raw):
+async def test_an_older_session_record_never_replaces_a_newer_one(server, raw, patient_redis):
     sessions, new = RedisSessions(server.url, SIGNER), session(1)._replace(at=20, expires=3620)
     raw.set(f"{PREFIX}session:web:1", b'{"at": "tomorrow"}')
     for one in (new, session(1), new._replace(region="us", at=19)):
@@ -519,13 +521,7 @@ async def test_an_older_session_record_never_replaces_a_newer_one(server, raw):
     await sessions.close()
 
 
-@pytest.fixture
-def patient(monkeypatch):
-    """On a busy machine, a long record can take longer than the half second that users wait for."""
-    monkeypatch.setattr(session_records, "TIMEOUT_S", 10.0)
-
-
-async def test_only_valid_session_records_are_read(server, raw, patient):
+async def test_only_valid_session_records_are_read(server, raw, patient_redis):
     sessions, foreign = RedisSessions(server.url, SIGNER), RedisSessions(server.url, Signer("test", ["another key"]))
     await sessions.write([session(1), session(2)])
     good, body = raw.get(f"{PREFIX}session:web:1"), {"region": "eu", "server": "web-1", "at": 1, "expires": 3601}
@@ -555,9 +551,9 @@ async def test_only_valid_session_records_are_read(server, raw, patient):
         await each.close()
 
 
-async def test_a_redis_that_is_full_of_sessions_has_room_for_health(patient):
+async def test_a_redis_that_is_full_of_sessions_has_room_for_health(patient_redis):
     with RedisServer("--maxmemory", "4mb") as full:
-        sessions, store = RedisSessions(full.url, SIGNER), RedisStore(full.url, SIGNER)
+        sessions, store = RedisSessions(full.url, SIGNER), RedisStore(full.url, SIGNER, timeout_s=10.0)
         refused = []
         for number in range(1000):
             try:

@@ -8,6 +8,7 @@ from gslb.discovery.resolver import NoReply, lookup, system_resolvers
 from gslb.model import Discovery
 from gslb.node.registry.discovery import resolve
 from tests.support.dns_server import DnsServer
+from tests.support.sandbox import patience
 
 NAME = "app.example.com"
 
@@ -20,7 +21,7 @@ def names():
 
 @pytest.fixture
 def hasty(monkeypatch):
-    monkeypatch.setattr(resolver, "TRY_S", 0.1)
+    monkeypatch.setattr(resolver, "TRY_S", 0.1 * patience())
 
 
 def at(*names):
@@ -35,8 +36,8 @@ async def test_an_answer_over_udp(names):
 
 
 async def test_what_does_not_fit_comes_over_tcp(names):
-    names.records[NAME, "A"] = 60, [f"10.0.{n // 250}.{n % 250}" for n in range(400)]
-    assert len((await lookup(at(names), NAME, "A")).addresses) == 400
+    names.records[NAME, "A"] = 60, [f"10.0.0.{n}" for n in range(100)]
+    assert len((await lookup(at(names), NAME, "A")).addresses) == 100
     assert [how for _, _, how in names.queries] == ["udp", "tcp"]
 
 

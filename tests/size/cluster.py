@@ -14,6 +14,8 @@ import threading
 from collections.abc import Iterator
 from pathlib import Path
 
+import uvloop
+
 from gslb.config.load import load
 from gslb.demo.cluster import Cluster
 from gslb.packaged_data import geo_database
@@ -126,7 +128,8 @@ async def _answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) ->
 
 async def _serve(port: int, started: threading.Event, stop: threading.Event) -> None:
     everywhere = "0.0.0.0"  # all of loopback, for a minute
-    async with await asyncio.start_server(_answer, everywhere, port):
+    # If this thread waits for a CPU, the checks of 5,000 servers wait in the backlog: probes of regions need room, too.
+    async with await asyncio.start_server(_answer, everywhere, port, backlog=4096):
         started.set()
         while not stop.is_set():
             await asyncio.sleep(0.1)
@@ -136,7 +139,7 @@ async def _serve(port: int, started: threading.Event, stop: threading.Event) -> 
 def servers(port: int) -> Iterator[None]:
     """Answers HTTP on every loopback address, from a thread."""
     started, stop = threading.Event(), threading.Event()
-    thread = threading.Thread(target=lambda: asyncio.run(_serve(port, started, stop)))
+    thread = threading.Thread(target=lambda: uvloop.run(_serve(port, started, stop)))
     thread.start()
     assert started.wait(10)
     try:

@@ -16,6 +16,16 @@ import aiohttp
 
 START_S = 60.0
 _DIES_WITH_US = ("setpriv", "--pdeathsig", "KILL")  # also if this process is killed
+# Chromium draws parts of its window as web pages, also without a window: more than half of the CPU time of a start.
+_FEATURES = (
+    "WebUIOmniboxPopup,WebUIOmniboxAimPopup,WebUIOmniboxFullPopup,InitialWebUI,WebUIReloadButton,PreloadTopChromeWebUI,"
+    "SpareRendererForSitePerProcess,OptimizationHints,MediaRouter,Translate"
+)
+_WITHOUT_EXTRAS = (
+    f"--disable-features={_FEATURES}",
+    "--disable-extensions", "--disable-component-extensions-with-background-pages", "--disable-component-update",
+    "--disable-default-apps", "--disable-sync",
+)  # fmt: skip
 # A mount namespace of its own: the other programs of this machine keep their resolver.
 _START = 'mount --bind "$0" /etc/resolv.conf && exec "$@"'
 
@@ -37,7 +47,7 @@ class Browser:
         browser = [
             "chromium", "--headless=new", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", "--no-first-run",
             "--disable-background-networking", "--remote-debugging-port=0", f"--user-data-dir={self._folder}/profile",
-            "about:blank",
+            *_WITHOUT_EXTRAS, "about:blank",
         ]  # fmt: skip
         self._scratch = tempfile.TemporaryDirectory(prefix="gslb-", ignore_cleanup_errors=True)  # short, for sockets
         with (self._folder / "log").open("wb") as log:

@@ -12,11 +12,13 @@ from pathlib import Path
 from types import TracebackType
 from typing import Self
 
+from redis import Redis
+
 from gslb.state.signatures import Signer
 from gslb.state.store import Report, Store
 
 SIGNER = Signer("test", ["a key of the tests: thirty-two characters"])
-START_S = 10.0
+START_S = 60.0  # a busy machine
 ATTEMPTS = 5
 
 
@@ -81,10 +83,12 @@ class RedisServer:
         self._process.send_signal(signal.SIGCONT)
 
     def ask(self, *words: str) -> str:
-        """Runs a command with `redis-cli`; returns its output."""
-        secret = ("-a", self.password, "--no-auth-warning") if self.password else ()
-        command = ["redis-cli", "-p", str(self.port), *secret]
-        return subprocess.run([*command, *words], capture_output=True, text=True, timeout=10, check=True).stdout.strip()
+        """The answer to a command, as `redis-cli` prints it. Tests poll with this, so it starts no process."""
+        with Redis.from_url(self.url, socket_timeout=START_S) as client:
+            client.response_callbacks.clear()
+            answer = client.execute_command(*words)
+        lines = answer if isinstance(answer, list) else [] if answer is None else [answer]
+        return "\n".join(one.decode() if isinstance(one, bytes) else str(one) for one in lines).strip()
 
     def _log(self) -> str:
         path = self._folder / "log"

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from tests.support.sandbox import free_port
 
-START_S = 10.0
+START_S = 60.0  # a busy machine
 
 
 class RedisServers:
@@ -57,7 +57,7 @@ class RedisServers:
     def ask(self, port: int, *words: str) -> str:
         """Runs a command with redis-cli; returns its output."""
         command = ["redis-cli", "-p", str(port), *words]
-        return subprocess.run(command, capture_output=True, text=True, timeout=10, check=True).stdout.strip()
+        return subprocess.run(command, capture_output=True, text=True, timeout=START_S, check=True).stdout.strip()
 
 
 @contextlib.contextmanager
@@ -98,7 +98,7 @@ def cluster(folder: Path) -> Iterator[tuple[RedisServers, str]]:
         ]
         hosts = [f"127.0.0.1:{port}" for port in ports]
         create = ["redis-cli", "--cluster", "create", *hosts, "--cluster-yes"]
-        subprocess.run(create, check=True, capture_output=True, timeout=30)
+        subprocess.run(create, check=True, capture_output=True, timeout=START_S)
         deadline = time.monotonic() + START_S
         while not all("cluster_state:ok" in servers.ask(port, "cluster", "info") for port in ports):
             assert time.monotonic() < deadline

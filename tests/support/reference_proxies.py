@@ -11,7 +11,7 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-START_S = 10.0
+START_S = 60.0  # a busy machine
 WAIT = "400ms"  # how long they wait for the rest of a message
 
 _PATH = os.environ.get("PATH", "") + ":/usr/sbin:/sbin"

@@ -230,6 +230,7 @@ class Plans(Part):
         """Keeps what is accepted, for the next control and the next start."""
         changed, self.accepted = accepted != self.accepted, accepted
         self._publisher.keep(ACCEPTED, (accepted, self.since_ms, self._lost_before))
+        self._publisher.settle()  # not with the next tick: by then the operator has an answer, and control may be dead
         if changed:
             await asyncio.to_thread(self._save)
 

@@ -15,8 +15,9 @@ import sys
 from gslb.events import emit
 from gslb.node.runtime import handover
 from gslb.node.runtime.context import NodeContext
+from gslb.node.runtime.patience import Patience
 
-DRY_RUN_MAX_S = 30.0
+DRY_RUN_MAX_S = 30.0  # as Patience measures it: an overloaded node may need the restart most
 
 log = logging.getLogger("gslb.parent")
 
@@ -27,7 +28,7 @@ class InPlaceRestart:
     def __init__(self, context: NodeContext) -> None:
         self._context = context
         self._dry_run: subprocess.Popen[bytes] | None = None
-        self._until = 0.0
+        self._patience = Patience(0.0)
         self.refused = 0
 
     def start(self, now: float) -> None:
@@ -42,14 +43,14 @@ class InPlaceRestart:
             )
         except OSError as error:
             self._refuse(str(error))
-        self._until = now + DRY_RUN_MAX_S
+        self._patience = Patience(now)
 
     def ready(self, now: float) -> bool:
         """Whether a dry run has just succeeded."""
         if self._dry_run is None:
             return False
         code = self._dry_run.poll()
-        if code is None and now > self._until:
+        if code is None and self._patience.look(self._dry_run.pid, "running", now) > DRY_RUN_MAX_S:
             self._dry_run.kill()
             self._dry_run.wait()
             code = -9

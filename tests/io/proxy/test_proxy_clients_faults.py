@@ -52,9 +52,17 @@ async def refuses(reader, writer):
 
 async def sends_much(reader, writer):
     writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: 50000000\r\n\r\n" + bytes(20_000_000))
-    with contextlib.suppress(TimeoutError):
-        await asyncio.wait_for(waits(reader, writer), 0.5)
+    await waits(reader, writer)
+
+
+async def gives_up(reader, writer):
+    """Sends much, and resets the connection when the client has stopped it."""
+    sending = asyncio.ensure_future(sends_much(reader, writer))
+    await until(lambda: writer.is_held_up() or sending.done())
+    await asyncio.wait([sending], timeout=0.5)
     writer.transport.abort()
+    with contextlib.suppress(ConnectionError):
+        await sending
 
 
 async def is_quiet(reader, writer):
@@ -96,7 +104,7 @@ async def resets(reader, writer):
 async def reads_late(reader, writer):
     """Only after the server has given up."""
     writer.transport.pause_reading()
-    await asyncio.sleep(0.8)
+    await until(writer.server_is_gone)
     writer.transport.resume_reading()
     await stays(reader, writer)
 
@@ -125,8 +133,8 @@ CASES = [
     ("resets while it waits", waits, GET, resets),
     ("leaves within the response", sends_much, GET, leaves),
     ("resets within the response", sends_much, GET, resets),
-    ("reads slowly, and the server gives up", sends_much, GET, reads_late),
-    ("reads nothing", sends_much, GET, reads_nothing),
+    ("reads slowly, and the server gives up", gives_up, GET, reads_late),
+    ("reads nothing", gives_up, GET, reads_nothing),
     ("asks for a stream without events", is_quiet, GET, stays),
     ("uploads too much, which is refused", refuses, POST + bytes(3_000_000), stays),
     ("uploads too much, and the server closes", closes, POST + bytes(3_000_000), stays),
@@ -159,6 +167,7 @@ async def failures_of(server, request, client, start, backend, buffer):
 
     async def handler(backend, reader, writer):
         backend.heads.append(await read_head(reader))
+        writer.is_held_up = lambda: any(one.write_paused for one in running.proxy.connections)
         await server(reader, writer)
 
     behind = await backend(handler)
@@ -169,6 +178,7 @@ async def failures_of(server, request, client, start, backend, buffer):
     running.proxy.reporter.report = outcomes.extend
     for count in (1, 2):
         reader, writer = await asyncio.open_connection("127.0.0.1", running.port)
+        writer.server_is_gone = lambda: not behind.writers
         writer.write(request)
         await until(lambda count=count: len(behind.heads) == count)
         await client(reader, writer)

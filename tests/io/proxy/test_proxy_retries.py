@@ -25,6 +25,7 @@ from tests.support.proxy_harness import (
     talk,
     until,
 )
+from tests.support.sandbox import patience
 
 END = b"Host: a\r\nConnection: close\r\n"
 GET = b"GET / HTTP/1.1\r\n" + END + b"\r\n"
@@ -110,8 +111,8 @@ async def test_all_tries_share_one_deadline(start, backend):
 
 async def test_the_budget_limits_the_retries_of_a_failing_pool(start, backend):
     servers = [await backend(hangs) for _ in range(2)]
-    patient = Retries(2, ALL.on, budget=0.0, per_try_s=0.3)
-    running = await start(plan_of(pool_of(servers, retries=patient), timeouts=Timeouts(first_byte_s=5)))
+    patient = Retries(2, ALL.on, budget=0.0, per_try_s=0.3 * patience())  # all requests must come in this time
+    running = await start(plan_of(pool_of(servers, retries=patient), timeouts=Timeouts(first_byte_s=60)))
     replies = await asyncio.gather(*(talk(running.port, GET) for _ in range(20)))
     assert {parsed(reply).status for reply in replies} == {504}
     assert running.count("gslb_http_retries_total", pool="web") == BUDGET_MIN

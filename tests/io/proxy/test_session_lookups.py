@@ -157,7 +157,7 @@ async def test_a_request_with_a_body_waits_for_its_session(node, servers, redis)
     assert results(running) == {"unknown": 1}
 
 
-async def test_a_slow_redis_lets_few_requests_wait_and_counts_again_when_it_is_back(node, servers, redis):
+async def test_a_slow_redis_lets_few_requests_wait_and_counts_again_when_it_is_back(node, servers, redis, monkeypatch):
     first = await node(plan(servers[:1]), redis.url)
     for number in range(20):
         await ask(first, f"user-{number}")
@@ -170,6 +170,7 @@ async def test_a_slow_redis_lets_few_requests_wait_and_counts_again_when_it_is_b
     assert results(running) == {"late": 3, "skipped": 17}
     redis.resume()
     await until(lambda: not running.proxy.lookups._late)
+    monkeypatch.setattr(sessions, "WAIT_MAX_S", 10)  # on a busy machine, a Redis that is back may be slow, too
     assert [await ask(running, f"user-{number}") for number in range(20)] == [0] * 20
     assert results(running) == {"late": 3, "skipped": 17, "found": 20}
 

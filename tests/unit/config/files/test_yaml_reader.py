@@ -46,7 +46,7 @@ def test_keys_are_text_as_written():
     assert list(parsed("1: a\ntrue: b\nNO: c\n~: d\n0x1: e")) == ["1", "true", "NO", "~", "0x1"]
 
 
-KEYS = st.from_regex("[a-z]{1,8}", fullmatch=True)
+KEYS = st.text("abcdefghijklmnopqrstuvwxyz", min_size=1, max_size=8)
 VALUES = st.recursive(
     st.none()
     | st.booleans()

@@ -1,0 +1,32 @@
+"""The time that the dry run of a restart may take."""
+
+import sys
+from types import SimpleNamespace
+
+import pytest
+
+from gslb.node.runtime import handover, patience
+from gslb.node.supervisor import restart
+
+LOOKS = int(4 * restart.DRY_RUN_MAX_S)  # four a second, as the supervisor looks
+
+
+@pytest.fixture
+def started(monkeypatch):
+    """A restart whose dry run never ends."""
+    monkeypatch.setattr(restart, "_command", lambda: [sys.executable, "-c", "import signal; signal.pause()"])
+    monkeypatch.setattr(handover, "descriptors", lambda _: [])
+    monkeypatch.setattr(handover, "pack", lambda *_, dry_run: "")
+    made = restart.InPlaceRestart(SimpleNamespace(node="edge-1", environment={}))
+    made.start(0.0)
+    yield made
+    made.abandon()
+
+
+@pytest.mark.parametrize(("wants_cpu", "refused"), [(False, 1), (True, 0)], ids=["hangs", "waits for a CPU"])
+def test_a_dry_run_is_killed_if_it_hangs_but_not_on_an_overloaded_machine(started, monkeypatch, wants_cpu, refused):
+    monkeypatch.setattr(patience, "_cpu", lambda _: (0.5, wants_cpu))
+    assert not any(started.ready(look / 4) for look in range(LOOKS))
+    assert started.refused == 0
+    assert not any(started.ready(look / 4) for look in range(LOOKS, 2 * LOOKS))
+    assert started.refused == refused
