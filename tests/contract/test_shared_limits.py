@@ -19,8 +19,6 @@ from gslb.state import quotas
 from gslb.state.quotas import RedisQuotas
 from tests.support.redis_server import RedisServer
 
-pytestmark = pytest.mark.usefixtures("patient_redis")
-
 BUCKET = RateLimit("api", "client_ip", 100, 10.0, 30, scope="shared")
 WINDOW = RateLimit("win", "client_ip", 50, 600.0, 50, "sliding_window", "shared")
 

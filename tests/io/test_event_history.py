@@ -265,7 +265,7 @@ async def test_the_redis_user_of_the_documents_may_do_all_of_it(tmp_path):
 
 async def test_a_redis_that_is_full_of_events_has_room_for_health():
     with RedisServer("--maxmemory", "4mb") as full:
-        events, store = RedisMessages(full.url, "test", "events", 10_000), RedisStore(full.url, SIGNER)
+        events, store = RedisMessages(full.url, "test", "events", 10_000), RedisStore(full.url, SIGNER, timeout_s=10)
         full_at = ""
         for number in range(1000):
             with contextlib.suppress(StoreUnavailable):
