@@ -109,7 +109,7 @@ class Hosts:
         words = ("-m", "tests.support.lossy_switch", *(f"{name}={name}" for name in self.names))
         self.switch = subprocess.Popen(
             ["ip", "netns", "exec", network, sys.executable, *words], cwd=ROOT, stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE, bufsize=0,
+            stdout=subprocess.PIPE, bufsize=0, start_new_session=True,  # its own share of the CPUs, as nodes have
         )  # fmt: skip
         assert self.switch.stdout is not None
         assert self.switch.stdout.read(1) == b"\n"
