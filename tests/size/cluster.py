@@ -18,8 +18,8 @@ import uvloop
 
 from gslb.config.load import load
 from gslb.demo.cluster import Cluster
-from gslb.packaged_data import geo_database
 from tests.support.sandbox import FORK_SERVER, free_port
+from tests.support.small_geo import small_geo
 
 REGIONS, SERVICES, RECORDS, SERVERS = 24, 300, 50_000, 5_000
 NAMES = [f"region-{number}" for number in range(REGIONS)]
@@ -100,7 +100,7 @@ class LargeCluster:
         return {
             "cluster": "size",
             "state": {"redis": [], "directory": str(self.folder / "state")},
-            "geo": {"database": str(geo_database())},
+            "geo": {"database": str(small_geo())},  # tests/unit/geo/test_build_tables.py has the shipped one
             "edge": {
                 "workers": 2,
                 "dns": {"listen": [f"127.0.0.1:{self.dns_port}"]},

@@ -67,7 +67,7 @@ def test_a_large_cluster_answers_rightly_whatever_happens_to_it(box):
     with running(box.cluster(), "edge-1", size.NAMES[size.HERE]) as cluster:
         until(lambda: right(box), 60, "answers")
         until(lambda: len(pids(box.admin_port, "DNS")) == len(pids(box.proxy_admin, "worker")) == 2, 60, "workers")
-        ready = "tables of client subnets are ready"  # the next control would build them again, for six CPU seconds
+        ready = "tables of client subnets are ready"  # the next control would build them again
         until(lambda: ready in cluster.log_tail("edge-1", 400), 120, ready)
 
         with Load(lambda: check(box), pause_s=0.02) as load:

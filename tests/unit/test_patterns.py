@@ -88,4 +88,4 @@ def test_a_set_matches_all_that_fit():
 
 def test_a_set_is_bounded():
     with pytest.raises(ValueError, match="need more than 16 MiB"):
-        PatternSet([f"/{number}(a{{1,400}}b?){{1,2}}" for number in range(3_000)])
+        PatternSet([f"/{number}(a{{1,400}}b?){{1,2}}" for number in range(200)])

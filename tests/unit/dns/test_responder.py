@@ -685,8 +685,8 @@ def test_the_fast_path_says_what_the_slow_path_says(tools, chain, tables):
         fast = warm.respond(wire, "6.6.6.6", "udp", 1.0)
         slow = cold._slow(wire, "6.6.6.6", "udp", 1.0)
         assert fast[:4] == slow[:4]
-        one, other = dns.message.from_wire(fast), dns.message.from_wire(slow)
-        assert one.to_text() == other.to_text()
+        one = dns.message.from_wire(fast)
+        assert fast == slow or one.to_text() == dns.message.from_wire(slow).to_text()
         assert fast[12 : 12 + len(WIRE_NAME)] == wire[12 : 12 + len(WIRE_NAME)]
 
 

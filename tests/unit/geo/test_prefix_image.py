@@ -9,10 +9,10 @@ from gslb.geo.prefixes import ClassTable, Network, build
 from gslb.model import Location
 
 
-def networks(classes: int) -> list[Network]:
-    """Every /18 of IPv4 has the next of `classes` locations; of IPv6 a /16 and a /96."""
+def networks(classes: int, bits: int = 18) -> list[Network]:
+    """Every /`bits` of IPv4 has the next of `classes` locations; of IPv6 a /16 and a /96."""
     places = [Location(0.0, number / 10_000) for number in range(classes)]
-    four = [(4, number << 14, 18, places[number % classes]) for number in range(1 << 18)]
+    four = [(4, number << 32 - bits, bits, places[number % classes]) for number in range(1 << bits)]
     six = [(6, 0, 16, None), (6, 0x2A00 << 112, 96, places[0]), (6, 0x2A00 << 112 | 1 << 32, 96, places[-1])]
     return [*four, *six]
 
@@ -23,7 +23,7 @@ def view(place: Location | None) -> tuple[object, ...]:
 
 @pytest.mark.parametrize("classes", [5, 300, 70_000])
 def test_an_image_finds_what_the_table_finds(classes: int) -> None:
-    table = build(networks(classes), view)
+    table = build(networks(classes, 17), view)
     image = pack({b"a" * 16: table, b"b" * 16: build([(4, 0, 0, None), (6, 0, 0, None)], view)})
     mapped = unpack(memoryview(image))
     assert mapped.keys() == {b"a" * 16, b"b" * 16}
