@@ -1,7 +1,7 @@
 """Settings for all tests.
 
-Hypothesis has no deadline, as slow runs only show a busy machine. It tries 30 examples per property instead of 100, and
-others in each run: that takes half a minute less. `make guards` must find each fault in one run, and tries 80.
+Hypothesis has no time limits, as slow runs only show a busy machine. It tries 30 examples per property instead of 100,
+and others in each run: that takes half a minute less. `make guards` must find each fault in one run, and tries 80.
 """
 
 import gc
@@ -9,14 +9,15 @@ import os
 import socket
 
 import pytest
-from hypothesis import Phase, settings
+from hypothesis import HealthCheck, Phase, settings
 
 gc.disable()  # during collection, which frees nothing
 # No test needs a public authority. OpenSSL reads the system's in 60 ms, for each context: aiohttp makes two at import.
-os.environ["SSL_CERT_FILE"] = os.devnull
+os.environ.setdefault("SSL_CERT_FILE", os.devnull)
 
-settings.register_profile("gslb", deadline=None, max_examples=30)
-settings.register_profile("guards", deadline=None, max_examples=80, phases=[Phase.explicit, Phase.generate])
+PATIENT = settings(deadline=None, suppress_health_check=[HealthCheck.too_slow])
+settings.register_profile("gslb", PATIENT, max_examples=30)
+settings.register_profile("guards", PATIENT, max_examples=80, phases=[Phase.explicit, Phase.generate])
 settings.load_profile("gslb")
 
 

@@ -116,7 +116,7 @@ almost = st.fixed_dictionaries(
 ).map(json.dumps)
 
 
-@settings(max_examples=200, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
+@settings(max_examples=200, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
 @given(data=st.binary(max_size=50) | almost.map(str.encode))
 async def test_no_value_whatever_raises(unsigned, raw, data):
     raw.flushall()

@@ -20,7 +20,9 @@ def axe_core() -> str:
     package = folder / f"axe-core-{VERSION}.tgz"
     if not package.exists():
         folder.mkdir(parents=True, exist_ok=True)
-        subprocess.run(["npm", "pack", "--silent", f"axe-core@{VERSION}"], cwd=folder, check=True, capture_output=True)
+        trusting = dict(os.environ.items() - {("SSL_CERT_FILE", os.devnull)})  # see tests/conftest.py
+        words = ["npm", "pack", "--silent", f"axe-core@{VERSION}"]
+        subprocess.run(words, cwd=folder, env=trusting, check=True, capture_output=True)
     with tarfile.open(package) as archive:
         script = archive.extractfile("package/axe.min.js")
         assert script is not None

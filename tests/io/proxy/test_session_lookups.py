@@ -35,7 +35,7 @@ RESULTS = ("found", "unknown", "late", "skipped")
 @pytest.fixture(autouse=True)
 def patience(monkeypatch):
     assert sessions.WAIT_MAX_S == 0.02  # as DESIGN.md and docs/sticky.md say
-    monkeypatch.setattr(sessions, "WAIT_MAX_S", WAIT_MAX_S)
+    monkeypatch.setattr(sessions, "WAIT_MAX_S", 10)  # no answer is late, but in tests that are about it
 
 
 @pytest.fixture
@@ -125,7 +125,7 @@ async def recorded(redis: RedisServer, count: int) -> None:
     await until(lambda: len(redis.ask("keys", "gslb:test:session:web:*").split()) == count)
 
 
-async def test_another_node_keeps_each_user_on_the_server_of_the_session(node, servers, redis, monkeypatch):
+async def test_another_node_keeps_each_user_on_the_server_of_the_session(node, servers, redis):
     first = await node(plan(servers[:2]), redis.url)
     homes = {f"user-{number}": await ask(first, f"user-{number}") for number in range(12)}
     assert results(first) == {"unknown": 12}
@@ -133,7 +133,6 @@ async def test_another_node_keeps_each_user_on_the_server_of_the_session(node, s
     assert results(first) == {"unknown": 12}  # this node knows them now
     await recorded(redis, 12)
     second = await node(plan(servers), redis.url)  # by their hashes, half of the users had another server here
-    monkeypatch.setattr(sessions, "WAIT_MAX_S", 10)
     scripts = evaluated(redis)
     redis.pause()
     asked = asyncio.gather(*(ask(second, user) for user in homes))
@@ -163,6 +162,7 @@ async def test_a_slow_redis_lets_few_requests_wait_and_counts_again_when_it_is_b
         await ask(first, f"user-{number}")
     await recorded(redis, 20)
     running = await node(plan(servers), redis.url)
+    monkeypatch.setattr(sessions, "WAIT_MAX_S", WAIT_MAX_S)
     redis.pause()
     waits = sorted([await seconds(running, f"new-{number}") for number in range(20)])
     assert WAIT_MAX_S <= waits[-1] < WAIT_MAX_S + 0.2
@@ -210,7 +210,8 @@ async def test_every_redis_has_the_records_and_the_nearest_is_asked(node, server
         await recorded(redis, 10)
 
 
-async def test_a_client_that_leaves_while_it_waits_costs_no_server_a_request(node, servers, redis):
+async def test_a_client_that_leaves_while_it_waits_costs_no_server_a_request(node, servers, redis, monkeypatch):
+    monkeypatch.setattr(sessions, "WAIT_MAX_S", WAIT_MAX_S)
     running = await node(plan(servers), redis.url)
     redis.pause()
     with socket.create_connection(("127.0.0.1", running.port)) as client:
@@ -225,6 +226,7 @@ async def test_a_client_that_leaves_while_it_waits_costs_no_server_a_request(nod
 
 async def test_the_number_of_keys_that_are_looked_up_is_bounded(node, servers, redis, monkeypatch):
     monkeypatch.setattr("gslb.proxy.reports.sessions.KEYS_MAX", 3)
+    monkeypatch.setattr(sessions, "WAIT_MAX_S", WAIT_MAX_S)
     running = await node(plan(servers), redis.url)
     redis.pause()
     await asyncio.gather(*(ask(running, f"user-{number}") for number in range(10)))

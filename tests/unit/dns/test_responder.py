@@ -43,7 +43,7 @@ from gslb.steering.policies.nearest import Nearest
 from gslb.steering.policies.weighted import Weighted
 from tests.support.zones import make_zone
 
-RELAXED = settings(deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture], database=None)
+RELAXED = settings(suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow], database=None)
 DE, US, IN = "4.1.2.0/24", "5.1.2.0/24", "6.1.2.0/24"  # by conftest.eighths
 WIRE_NAME = b"\3www\7example\3com\0"
 

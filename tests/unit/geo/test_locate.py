@@ -171,7 +171,7 @@ networks6 = st.lists(
 )
 
 
-@settings(suppress_health_check=[HealthCheck.function_scoped_fixture])
+@settings(suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
 @given(networks4, networks6, st.data())
 def test_every_full_length_client_inside_a_scope_gets_that_answer(
     tmp_path: Path, four: list[tuple[int, int, int]], six: list[tuple[int, int, int]], data: st.DataObject

@@ -128,7 +128,7 @@ NUMBERS = {
 }
 
 
-@settings(suppress_health_check=[HealthCheck.function_scoped_fixture])
+@settings(suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
 @given(both, both, st.sampled_from([{}, COUNTRIES]), st.sampled_from([{}, NUMBERS]), st.data())
 def test_every_client_in_a_scope_gets_what_the_model_says(
     tmp_path: Path,

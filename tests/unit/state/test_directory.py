@@ -256,7 +256,7 @@ def test_what_others_could_have_put_there_is_not_read(directory, caplog):
     assert len([line for line in caplog.messages if "is broken; it is renamed" in line]) == 4
 
 
-@settings(suppress_health_check=[HealthCheck.function_scoped_fixture], deadline=None)
+@settings(suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
 @given(st.data())
 def test_no_change_of_a_byte_goes_unseen(directory, data):
     directory.save("last-good", STATE)
