@@ -13,7 +13,7 @@ from hypothesis import HealthCheck, Phase, settings
 
 gc.disable()  # during collection, which frees nothing
 # No test needs a public authority. OpenSSL reads the system's in 60 ms, for each context: aiohttp makes two at import.
-os.environ.setdefault("SSL_CERT_FILE", os.devnull)
+os.environ["SSL_CERT_FILE"] = os.devnull
 
 PATIENT = settings(deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.register_profile("gslb", PATIENT, max_examples=30)

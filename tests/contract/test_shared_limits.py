@@ -64,11 +64,11 @@ def test_it_gives_what_the_python_would(server, limit, moves):
 
 def test_regions_limits_and_keys_are_apart(server):
     ask = QuotaRequest("api", b"a", 30, 0, 0)
-    assert grant(server, "one", (BUCKET, ask)) == [(30, 0.0)]
-    assert grant(server, "one", (BUCKET, ask))[0][0] in (0, 1)
-    assert grant(server, "two", (BUCKET, ask)) == [(30, 0.0)]
-    assert grant(server, "one", (BUCKET, ask._replace(key=b"b"))) == [(30, 0.0)]
-    changed = RateLimit("api", "client_ip", 100, 10.0, 20, scope="shared")
+    slow, changed = (RateLimit("api", "client_ip", 1, 3600.0, burst, scope="shared") for burst in (30, 20))
+    assert grant(server, "one", (slow, ask)) == [(30, 0.0)]
+    assert grant(server, "one", (slow, ask))[0][0] == 0
+    assert grant(server, "two", (slow, ask)) == [(30, 0.0)]
+    assert grant(server, "one", (slow, ask._replace(key=b"b"))) == [(30, 0.0)]
     assert grant(server, "one", (changed, ask)) == [(20, 0.0)]
 
 

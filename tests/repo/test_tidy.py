@@ -76,6 +76,11 @@ def tree(name: str) -> ast.Module:
     return ast.parse(source(name))
 
 
+@cache
+def nodes(name: str) -> list[ast.AST]:
+    return list(ast.walk(tree(name)))
+
+
 def dotted(name: str) -> str:
     return name.removesuffix(".py").removesuffix("/__init__").replace("/", ".")
 
@@ -86,7 +91,7 @@ def public_classes(name: str) -> list[str]:
 
 
 def functions(name: str) -> list[Function]:
-    return [node for node in ast.walk(tree(name)) if isinstance(node, Function)]
+    return [node for node in nodes(name) if isinstance(node, Function)]
 
 
 def found(pattern: re.Pattern[str], names: list[str]) -> list[str]:
@@ -160,7 +165,7 @@ def catches_all(node: ast.AST) -> bool:
 
 
 def test_nothing_catches_everything() -> None:
-    counts = {name: sum(map(catches_all, ast.walk(tree(name)))) for name in MODULES}
+    counts = {name: sum(map(catches_all, nodes(name))) for name in MODULES}
     assert {name: count for name, count in counts.items() if count} == MAY_CATCH_ALL
 
 
@@ -185,7 +190,7 @@ def starts_task(node: ast.AST) -> bool:
 
 def test_tasks_are_started_where_they_are_started_again_if_they_fail() -> None:
     names = [name for name in MODULES if not name.startswith(("gslb/demo/", "gslb/drill/"))]
-    assert {name for name in names if any(map(starts_task, ast.walk(tree(name))))} == MAY_START_TASKS
+    assert {name for name in names if any(map(starts_task, nodes(name)))} == MAY_START_TASKS
 
 
 def repeats_late(function: Function) -> bool:
@@ -265,7 +270,7 @@ def test_nobody_imports_what_another_module_keeps_to_itself() -> None:
     private = [
         f"{name}:{node.lineno}: {alias.name}"
         for name in MODULES
-        for node in ast.walk(tree(name))
+        for node in nodes(name)
         if isinstance(node, ast.ImportFrom) and (node.module or "").startswith("gslb")
         for alias in node.names
         if any(part.startswith("_") and not part.startswith("__") for part in (*node.module.split("."), alias.name))
@@ -319,7 +324,7 @@ def registered(name: str) -> list[str]:
     """The names that a file registers."""
     return [
         decorator.args[0].value
-        for node in ast.walk(tree(name))
+        for node in nodes(name)
         if isinstance(node, ast.ClassDef)
         for decorator in node.decorator_list
         if isinstance(decorator, ast.Call)

@@ -3,6 +3,7 @@
 import signal
 import time
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any, TypeVar
 
 LIMIT_S = 0.1  # of CPU time for one call
@@ -19,6 +20,19 @@ class TooSlow(BaseException):  # nothing on its way may catch it
 
 def _expire(*_: Any) -> None:
     raise TooSlow
+
+
+def own_clock_s() -> float:
+    """A monotonic clock that stands while this thread waits for a CPU: an upper bound by it holds on a busy machine."""
+    waits = Path("/proc/thread-self/schedstat")  # some kernels have none
+
+    def waited_s() -> float:
+        return int(waits.read_text().split()[1]) / 1e9 if waits.exists() else 0.0
+
+    while True:
+        before, now = waited_s(), time.monotonic()
+        if waited_s() == before:  # else it has waited between the two readings
+            return now - before
 
 
 def cpu_s(function: Callable[[], object]) -> float:

@@ -19,7 +19,7 @@ from multiprocessing.connection import Connection, wait
 import pytest
 
 NUMBER = "GSLB_TEST_FORK"  # in the environment of a fork, from 0
-WAITING = ("chaos", "size", "sessions", "e2e", "judge", "bench", "io")  # folders, in their order: long tests first
+WAITING = ("chaos", "size", "e2e", "sessions", "judge", "bench", "io")  # folders, in their order: long tests first
 COMPUTING_FORKS = 2
 
 
