@@ -53,6 +53,8 @@ async def refuses(reader, writer):
 async def sends_much(reader, writer):
     writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: 50000000\r\n\r\n")
     for _ in range(200):  # in parts: one large write would stop the proxy, which shares this thread
+        if writer.is_closing():
+            return
         writer.write(bytes(100_000))
         await writer.drain()
     await waits(reader, writer)
