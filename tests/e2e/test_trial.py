@@ -68,7 +68,8 @@ class Edges:
     def used_at(self, edge, kind="files"):
         """When the newest files, or the newest "geo database", came into use."""
         events = get(f"{self.admin[edge]}/events").json()["events"]
-        return max(one["at"] for one in events if (one["kind"], one["state"]) == (kind, "in use"))
+        wanted = f"edge-{edge + 1}", kind, "in use"  # an edge has the events of the other one, too
+        return max(one["at"] for one in events if (one["node"], one["kind"], one["state"]) == wanted)
 
 
 def everybody_in(country, latitude, longitude):
