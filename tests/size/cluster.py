@@ -1,31 +1,29 @@
 """A cluster of a user's size: 24 regions, 300 services with mixed chains, 50,000 records, 5,000 servers in a region.
 
-One edge and one region run with gslb's commands. The other regions, and the 5,000 servers, are addresses of one small
-HTTP server: 127.0.0.0/8 belongs to the loopback interface.
+One edge and one region run with gslb's commands. The other regions, and the 5,000 servers, are addresses of one
+nginx: 127.0.0.0/8 belongs to the loopback interface.
 """
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import json
 import random
-import threading
+import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
-import uvloop
-
 from gslb.config.load import load
+from gslb.demo.clients import get
 from gslb.demo.cluster import Cluster
-from tests.support.sandbox import FORK_SERVER, free_port
+from tests.support.reference_proxies import nginx_of
+from tests.support.sandbox import FORK_SERVER, free_port, until
 from tests.support.small_geo import small_geo
 
 REGIONS, SERVICES, RECORDS, SERVERS = 24, 300, 50_000, 5_000
 NAMES = [f"region-{number}" for number in range(REGIONS)]
 BERLIN = "141.20.0.0/24"
 HERE, NEXT = 0, 1  # the regions that are nearest to Berlin; HERE runs
-OK = b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nok\n"
 
 # Every fourth service has the same chain, and the regions that answer a client in Berlin before and after HERE drains.
 CHAINS = (
@@ -108,7 +106,7 @@ class LargeCluster:
                 "admin": {"listen": f"127.0.0.1:{self.admin_port}"},
             },
             "edges": {"edge-1": {}},
-            "probe": {"timeout": "10s"},  # the other regions are one thread of a busy test process
+            "probe": {"timeout": "10s"},  # the machine may be busy
             "zones": {"example.com": {"nameservers": {"ns1": ["192.0.2.53"]}, "file": "large.zone"}},
             "services": services,
         }
@@ -118,32 +116,13 @@ class LargeCluster:
         return Cluster(load(self.config, environment={}), self.config, self.folder / "run", launch=FORK_SERVER.popen)
 
 
-async def _answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    with contextlib.suppress(asyncio.IncompleteReadError, ConnectionError):
-        while True:
-            await reader.readuntil(b"\r\n\r\n")
-            writer.write(OK)
-    writer.close()
-
-
-async def _serve(port: int, started: threading.Event, stop: threading.Event) -> None:
-    everywhere = "0.0.0.0"  # all of loopback, for a minute
-    # If this thread waits for a CPU, the checks of 5,000 servers wait in the backlog: probes of regions need room, too.
-    async with await asyncio.start_server(_answer, everywhere, port, backlog=4096):
-        started.set()
-        while not stop.is_set():
-            await asyncio.sleep(0.1)
-
-
 @contextlib.contextmanager
-def servers(port: int) -> Iterator[None]:
-    """Answers HTTP on every loopback address, from a thread."""
-    started, stop = threading.Event(), threading.Event()
-    thread = threading.Thread(target=lambda: uvloop.run(_serve(port, started, stop)))
-    thread.start()
-    assert started.wait(10)
-    try:
-        yield
-    finally:
-        stop.set()
-        thread.join(10)
+def servers(folder: Path, port: int) -> Iterator[None]:
+    """Answers HTTP on every loopback address. nginx has a session of its own, for the same reason as RedisServer."""
+    command = nginx_of(folder, f"server {{ listen {port} backlog=4096; return 200 ok; }}")
+    with subprocess.Popen(command, start_new_session=True) as nginx:
+        try:
+            until(lambda: get(f"http://127.0.0.1:{port}/").status == 200, 20, "nginx")
+            yield
+        finally:
+            nginx.terminate()

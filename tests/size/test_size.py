@@ -20,7 +20,7 @@ LAST = size.RECORDS - 1
 @pytest.fixture
 def box(tmp_path):
     large = size.LargeCluster(tmp_path)
-    with size.servers(large.servers):
+    with size.servers(tmp_path, large.servers):
         yield large
 
 
