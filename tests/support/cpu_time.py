@@ -1,5 +1,6 @@
 """Whether a function's time grows faster than its input: by counted CPU time, so that other processes change little."""
 
+import gc
 import signal
 import time
 from collections.abc import Callable
@@ -38,6 +39,7 @@ def own_clock_s() -> float:
 def cpu_s(function: Callable[[], object]) -> float:
     """The CPU time of a call, which ends after LIMIT_S: `re` looks for signals while it matches."""
     before = signal.signal(signal.SIGVTALRM, _expire)
+    gc.disable()  # a collection takes a time that depends on other tests, and only long inputs would have one
     try:
         signal.setitimer(signal.ITIMER_VIRTUAL, LIMIT_S)
         started = time.thread_time()
@@ -49,6 +51,7 @@ def cpu_s(function: Callable[[], object]) -> float:
     finally:
         signal.setitimer(signal.ITIMER_VIRTUAL, 0)
         signal.signal(signal.SIGVTALRM, before)
+        gc.enable()
     return taken_s
 
 
