@@ -25,6 +25,8 @@ from tests.support.redis_server import SIGNER, RedisServer
 from tests.support.redis_topologies import cluster
 from tests.support.sandbox import patience
 
+pytestmark = pytest.mark.usefixtures("patient_redis")
+
 
 @pytest.fixture(autouse=True)
 def fast(monkeypatch):
@@ -263,7 +265,7 @@ async def test_the_redis_user_of_the_documents_may_do_all_of_it(tmp_path):
 
 async def test_a_redis_that_is_full_of_events_has_room_for_health():
     with RedisServer("--maxmemory", "4mb") as full:
-        events, store = RedisMessages(full.url, "test", "events", 10_000), RedisStore(full.url, SIGNER)
+        events, store = RedisMessages(full.url, "test", "events", 10_000), RedisStore(full.url, SIGNER, timeout_s=10)
         full_at = ""
         for number in range(1000):
             with contextlib.suppress(StoreUnavailable):

@@ -1,8 +1,10 @@
 """Whether a function's time grows faster than its input: by counted CPU time, so that other processes change little."""
 
+import gc
 import signal
 import time
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any, TypeVar
 
 LIMIT_S = 0.1  # of CPU time for one call
@@ -21,9 +23,23 @@ def _expire(*_: Any) -> None:
     raise TooSlow
 
 
+def own_clock_s() -> float:
+    """A monotonic clock that stands while this thread waits for a CPU: an upper bound by it holds on a busy machine."""
+    waits = Path("/proc/thread-self/schedstat")  # some kernels have none
+
+    def waited_s() -> float:
+        return int(waits.read_text().split()[1]) / 1e9 if waits.exists() else 0.0
+
+    while True:
+        before, now = waited_s(), time.monotonic()
+        if waited_s() == before:  # else it has waited between the two readings
+            return now - before
+
+
 def cpu_s(function: Callable[[], object]) -> float:
     """The CPU time of a call, which ends after LIMIT_S: `re` looks for signals while it matches."""
     before = signal.signal(signal.SIGVTALRM, _expire)
+    gc.disable()  # a collection takes a time that depends on other tests, and only long inputs would have one
     try:
         signal.setitimer(signal.ITIMER_VIRTUAL, LIMIT_S)
         started = time.thread_time()
@@ -35,6 +51,7 @@ def cpu_s(function: Callable[[], object]) -> float:
     finally:
         signal.setitimer(signal.ITIMER_VIRTUAL, 0)
         signal.signal(signal.SIGVTALRM, before)
+        gc.enable()
     return taken_s
 
 

@@ -43,7 +43,7 @@ from gslb.steering.policies.nearest import Nearest
 from gslb.steering.policies.weighted import Weighted
 from tests.support.zones import make_zone
 
-RELAXED = settings(deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture], database=None)
+RELAXED = settings(suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow], database=None)
 DE, US, IN = "4.1.2.0/24", "5.1.2.0/24", "6.1.2.0/24"  # by conftest.eighths
 WIRE_NAME = b"\3www\7example\3com\0"
 
@@ -685,8 +685,8 @@ def test_the_fast_path_says_what_the_slow_path_says(tools, chain, tables):
         fast = warm.respond(wire, "6.6.6.6", "udp", 1.0)
         slow = cold._slow(wire, "6.6.6.6", "udp", 1.0)
         assert fast[:4] == slow[:4]
-        one, other = dns.message.from_wire(fast), dns.message.from_wire(slow)
-        assert one.to_text() == other.to_text()
+        one = dns.message.from_wire(fast)
+        assert fast == slow or one.to_text() == dns.message.from_wire(slow).to_text()
         assert fast[12 : 12 + len(WIRE_NAME)] == wire[12 : 12 + len(WIRE_NAME)]
 
 
