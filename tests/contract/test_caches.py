@@ -35,7 +35,7 @@ CONFIGURED = {
     "gslb.geo.named_networks._table", "gslb.geo.centroids._rows", "gslb.geo.centroids.table",
     "gslb.requestlogs.line_format._iso_second", "gslb.proxy.connector._report_admin", "gslb.tls.loader._read_once",
     "gslb.config.compile.fingerprints._fields", "gslb.admin.static_page._files",
-    "gslb.dns.records.type_number", "gslb.dns.master_file._meaning",
+    "gslb.dns.records.type_number", "gslb.dns.master_file._meaning", "gslb.proxy.http2.connection._report_version",
 }  # fmt: skip
 
 

@@ -65,11 +65,16 @@ class Edges:
     def wait_for(self, *regions, within_s=SHORT_S + 15):
         return until(lambda: self.regions() == list(regions), within_s, f"the answers {regions}")
 
-    def used_at(self, edge, kind="files"):
-        """When the newest files, or the newest "geo database", came into use."""
-        events = get(f"{self.admin[edge]}/events").json()["events"]
+    def used_at(self, edge, since, kind="files"):
+        """When newer files, or a newer "geo database", came into use. The event comes after the new answers."""
         wanted = f"edge-{edge + 1}", kind, "in use"  # an edge has the events of the other one, too
-        return max(one["at"] for one in events if (one["node"], one["kind"], one["state"]) == wanted)
+
+        def newest():
+            events = get(f"{self.admin[edge]}/events").json()["events"]
+            return max((one["at"] for one in events if (one["node"], one["kind"], one["state"]) == wanted), default=0)
+
+        until(lambda: newest() > since, 10, "the event")
+        return newest()
 
 
 def everybody_in(country, latitude, longitude):
@@ -91,7 +96,7 @@ def test_one_edge_tries_a_change_and_an_operator_takes_it_back_everywhere(edges)
         assert told.returncode == 0, told.stderr
         assert "then edge-2 can use them" in told.stdout
         edges.wait_for("us-east", "us-east")
-        assert edges.used_at(0) < edges.used_at(1) > asked_at + SHORT_S
+        assert edges.used_at(0, asked_at) < edges.used_at(1, asked_at) > asked_at + SHORT_S
         assert edges.files(0) == edges.files(1) == {**edges.files(0), "refused": "", "waits": ""}
 
         assert box.gslb("reload", "--back", "--node", edges.admin[1]).returncode == 0
@@ -139,14 +144,14 @@ def test_a_change_with_a_problem_stops_at_the_first_edge(edges):
         asked_at = time.time()
         assert "no Redis tells how that goes" in box.gslb("reload").stdout
         edges.wait_for("ap-south", "ap-south")
-        assert edges.used_at(0) < edges.used_at(1) > asked_at + SHORT_S
+        assert edges.used_at(0, asked_at) < edges.used_at(1, asked_at) > asked_at + SHORT_S
 
         edges.send_to("eu-west", SHORT_S)  # control dies while the files wait: the next one waits, too
         control, asked_at = edges.status(1)["processes"][0]["pid"], time.time()
         assert ["waits" in client.ask(one, "/reload", method="POST") for one in edges.admin] == [False, True]
         os.kill(control, signal.SIGKILL)
         edges.wait_for("eu-west", "eu-west", within_s=SHORT_S + 20)
-        assert edges.used_at(1) > asked_at + SHORT_S
+        assert edges.used_at(1, asked_at) > asked_at + SHORT_S
 
 
 def test_a_new_geo_database_reaches_one_edge_first_and_none_that_starts_untried(edges):
@@ -160,7 +165,7 @@ def test_a_new_geo_database_reaches_one_edge_first_and_none_that_starts_untried(
         written_at = time.time()
         own.write_bytes(everybody_in("IN", 19.1, 72.9))
         edges.wait_for("ap-south", "ap-south")
-        first, second = (edges.used_at(edge, "geo database") for edge in (0, 1))
+        first, second = (edges.used_at(edge, written_at, "geo database") for edge in (0, 1))
         assert first < second > written_at + trial_s
         box.edit("gslb.yaml", "moves_max: 100%", "moves_max: 20%")
         assert box.gslb("reload", "--now").returncode == 0

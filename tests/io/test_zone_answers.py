@@ -25,7 +25,7 @@ from gslb.dns.wire import decode_name
 from gslb.dns.zone_builder import ZoneBuilder, wire_name
 from gslb.dns.zone_image import ZoneImage
 from gslb.geo.locate import Locator
-from gslb.model import Plan, SharedBytes, Status, World, Zone
+from gslb.model import Forwarding, Plan, SharedBytes, Status, World, Zone
 from tests.support import large_zone
 from tests.support.config_files import CLUSTER, FILES, changed, write
 from tests.support.counters import local_counters
@@ -109,8 +109,10 @@ def serving(folder: Path, zones: dict[str, str]) -> Iterator[socket.socket]:
                     break
             except OSError:
                 time.sleep(0.05)
-        yield sock
-        process.terminate()
+        try:
+            yield sock
+        finally:  # else a failed test waits for Knot until its timeout
+            process.terminate()
 
 
 def compare(responder: Responder, sock: socket.socket, asked: Sequence[tuple[str, str]]) -> Iterator[str]:
@@ -168,7 +170,8 @@ def test_the_zone_of_a_large_site_loads_at_the_first_run(tmp_path):
     assert not done.returncode, done.stdout
     plan = compile_plan(config, generation=1, region=None, geo=None)
     zone = plan.zones["example.com"]
-    plan = replace(plan, services={}, zones={zone.origin: replace(zone, serial=zone.file_serial)})
+    zones = {zone.origin: replace(zone, serial=zone.file_serial)}
+    plan = replace(plan, services={}, forwarding=Forwarding(), zones=zones)
     types = dict(ZoneImage(zone.image.data).types())
     asked = [(decode_name(name), type_name(kind)) for name, kinds in types.items() for kind in kinds]
     asked += [(f"x.{name}", "A") for name, _ in asked[::5]]

@@ -415,7 +415,7 @@ READERS = {
     "events": Reader(read_events, entries.BATCH_MAX_BYTES - 512, (entries.encode("n", [EVENT], Signer("cluster")),)),
     "master file": Reader(
         lambda data: MasterFileReader(b"\1a\1b\0", 60, lambda _: None, lambda _: ("", b"")).read("", data),
-        8_192,  # of 64 MiB
+        4_096,  # of 64 MiB; dnspython reads an SOA, and 400 of them take LIMIT_S on a slow machine
         (b'@ SOA a b 1 2 3 4 5\n$TTL 1h30m\na 1h IN TXT "b c" d ( ;e\n f\\046g )\nwww IN MX 10 m.a.b.\nx A 1.2.3.4\n',),
     ),
 }

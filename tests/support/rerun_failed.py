@@ -1,6 +1,6 @@
 """Runs the failed tests again, alone. `.ci/run` calls this after a failed `make test`.
 
-Tests of real processes, and those that compare CPU times, depend on real time, and four test processes share two
+Tests of real processes, and those that compare CPU times, depend on real time, and eight test processes share two
 cores. If at most RERUNS_MAX such tests fail in the full run but pass alone, CI passes and prints their names. Any other
 failure fails CI, and so does a run that was interrupted. `make test` itself reruns nothing.
 """
@@ -14,7 +14,7 @@ from pathlib import Path
 
 RERUNS_MAX = 8
 TIMED = (
-    "tests/chaos/", "tests/e2e/", "tests/io/", "tests/size/",
+    "tests/chaos/", "tests/e2e/", "tests/io/", "tests/size/", "tests/sessions/", "tests/judge/", "tests/bench/",
     "tests/repo/test_parser_time.py", "tests/repo/test_pattern_time.py",  # they compare CPU times
 )  # fmt: skip
 CACHE = Path(".pytest_cache/v")
