@@ -58,10 +58,10 @@ def cpu_s(function: Callable[[], object]) -> float:
 def grows_too_fast(make: Callable[[int], T], function: Callable[[T], object], size: int) -> bool:
     """Whether the time for an input of `make` grows faster than its size, from `size` on."""
     short, long = make(size), make(FACTOR * size)
-    few_s = min(cpu_s(lambda: function(short)) for _ in range(REPEATS))
-    if few_s >= LIMIT_S:
-        return True
-    for _ in range(REPEATS):
+    for _ in range(REPEATS):  # both again: the speed of a virtual machine changes severalfold between readings
+        few_s = min(cpu_s(lambda: function(short)) for _ in range(REPEATS))
+        if few_s >= LIMIT_S:
+            return True
         many_s = cpu_s(lambda: function(long))
         if many_s < LIMIT_S and many_s <= GROWTH_MAX * few_s:
             return False
