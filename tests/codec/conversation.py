@@ -41,7 +41,7 @@ class Conversation:
         self._streams = [1]  # of the peer's requests or of ours, and what a server has promised
         self._next_stream = 1 if is_server else 2
         self._coming = frames.PREFACE * is_server + frame(frames.SETTINGS, 0, 0)
-        self._last, self._received_bytes, self._malformed = b"", 0, 0
+        self._last, self._received_bytes, self._malformed = b"", 0, set[int]()
         self._unacknowledged, self._given, self._sent = Counter[int](), Counter[int](), Counter[int]()
         self.events = Counter[str]()
 
@@ -120,8 +120,8 @@ class Conversation:
             self.events[type(event).__name__] += 1
             if type(event) is DataReceived:
                 self._unacknowledged[event.stream_id] += len(event.data)
-            elif type(event) is StreamClosed:
-                self._malformed += event.error_code == PROTOCOL_ERROR
+            elif type(event) is StreamClosed and event.error_code == PROTOCOL_ERROR:
+                self._malformed.add(event.stream_id)
             for name, value in getattr(event, "headers", ()):
                 assert name and not SPLITS.search(name + value), f"a field that splits a message: {name!r}: {value!r}"
 
@@ -182,6 +182,8 @@ class Conversation:
                 assert data[at + 9 : at + 9 + size] == BODY[start : start + size], f"stream {stream} has wrong bytes"
                 self._sent[stream] += size
                 assert self._sent[stream] <= self._given[stream], f"stream {stream} has more bytes than it was given"
+            elif data[at + 3] == frames.RST_STREAM and data[at + 12] == PROTOCOL_ERROR:  # the peer's may come first
+                self._malformed.add(stream)
             is_opened |= (data[at + 3], stream) == (frames.WINDOW_UPDATE, 0)
             at += 9 + size
         assert at == len(data), "the last frame is incomplete"
@@ -198,7 +200,7 @@ class Conversation:
         self._codec.reset(1, 0)
         self._take()
         # ngh2 0.3.0 loses the last frame of a body that is shorter than its content-length.
-        whole = self._window_bytes - self._malformed * frames.FRAME_BYTES_MAX
+        whole = self._window_bytes - len(self._malformed) * frames.FRAME_BYTES_MAX
         for _ in range(4):
             if self._codec.is_over:
                 return
