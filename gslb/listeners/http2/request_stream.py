@@ -170,7 +170,7 @@ class RequestStream(StreamTransport):
         return data[head.end :]
 
     def _end_writing(self) -> None:
-        self._left, self._body, self._is_sent = 0, None, True
+        super()._end_writing()
         if not self._is_ended:
             self.connection.watched.add(self)
 

@@ -314,6 +314,7 @@ async def test_responses_that_wait_for_their_client_count_as_its_connections(htt
             reply = client.replies[client.request()]
             await until(lambda reply=reply: bool(reply.status) or reply.reset is not None)
         await until(lambda: sum(one.reset is not None for one in client.replies.values()) == 16)
+        assert running.proxy.active == 4
 
 
 async def test_a_stream_beyond_the_bound_of_connections_is_refused(http2, backend):
