@@ -96,8 +96,8 @@ def test_a_full_disk_stops_nothing_and_leaves_the_last_good_state_whole(hosts):
         for other in ("edge-2", "us-east"):
             hosts.cut("edge-1", other)
         hosts.node("edge-1")
-        until(lambda: hosts.answer("edge-1") == "eu-west", 10, "what was last kept is there")
-        assert '"stale": true' in hosts.status("edge-1")
+        until(lambda: '"stale": true' in hosts.status("edge-1"), 10, "what was last kept is there")
+        assert hosts.answer("edge-1") == "eu-west"
     finally:
         hosts.kill("edge-1")
         subprocess.run(["umount", "-l", str(folder)], check=True)

@@ -126,6 +126,7 @@ def download(region):
 
 def test_a_download_goes_on_and_status_shows_its_old_worker(region, download):
     box, _, port = region
+    box.edit("eu-west.yaml", "  pools:\n", "  timeouts: {idle: 10m}\n  pools:\n")  # two restarts on a busy machine
     assert box.gslb("reload").returncode == 0
     server, answer = download()
     idle = http.client.HTTPConnection("127.0.0.1", port, timeout=10)

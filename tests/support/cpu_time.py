@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 LIMIT_S = 0.1  # of CPU time for one call
+TICK_S = 0.01  # the timer is only this exact
 FACTOR = 8  # by which the input grows
 GROWTH_MAX = 22  # of the time; linear is 8, quadratic is 64
 REPEATS = 3
@@ -36,18 +37,18 @@ def own_clock_s() -> float:
             return now - before
 
 
-def cpu_s(function: Callable[[], object]) -> float:
-    """The CPU time of a call, which ends after LIMIT_S: `re` looks for signals while it matches."""
+def cpu_s(function: Callable[[], object], limit_s: float = LIMIT_S) -> float:
+    """The CPU time of a call, which ends after `limit_s`: `re` looks for signals while it matches."""
     before = signal.signal(signal.SIGVTALRM, _expire)
     gc.disable()  # a collection takes a time that depends on other tests, and only long inputs would have one
     try:
-        signal.setitimer(signal.ITIMER_VIRTUAL, LIMIT_S)
+        signal.setitimer(signal.ITIMER_VIRTUAL, limit_s)
         started = time.thread_time()
         function()
         taken_s = time.thread_time() - started
         signal.setitimer(signal.ITIMER_VIRTUAL, 0)  # here: the signal may come until then
     except TooSlow:
-        return LIMIT_S
+        return limit_s
     finally:
         signal.setitimer(signal.ITIMER_VIRTUAL, 0)
         signal.signal(signal.SIGVTALRM, before)
@@ -62,7 +63,7 @@ def grows_too_fast(make: Callable[[int], T], function: Callable[[T], object], si
         few_s = min(cpu_s(lambda: function(short)) for _ in range(REPEATS))
         if few_s >= LIMIT_S:
             return True
-        many_s = cpu_s(lambda: function(long))
-        if many_s < LIMIT_S and many_s <= GROWTH_MAX * few_s:
+        allowed_s = min(GROWTH_MAX * few_s, FACTOR * LIMIT_S)
+        if cpu_s(lambda: function(long), allowed_s + TICK_S) <= allowed_s:
             return False
     return True

@@ -184,6 +184,7 @@ def _accept(listening: socket.socket) -> socket.socket:
         channel, _ = listening.accept()
         if os.fork() == 0:
             signal.signal(signal.SIGCHLD, signal.SIG_DFL)
+            os.setsid()  # its own share of the CPUs, for the commands of one test
             listening.close()
             return channel
         channel.close()

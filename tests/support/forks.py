@@ -3,24 +3,35 @@
 With pytest-xdist each process collects all tests again: a tenth of the CPU time of `make test`. A fork takes one file
 after another, so the tests of a file share their fixtures. Tests that mostly wait run beside tests that mostly
 compute: else the processors are first overloaded by clusters, and then idle.
+
+Tests of real processes depend on real time. So, as with `make -l`, only three forks start such files at any load. The
+others start one only while few processes wait for a CPU: a slow or busy machine runs fewer clusters at a time.
 """
 
 from __future__ import annotations
 
+import contextlib
+import fcntl
 import os
+import signal
 import sys
+import termios
+import time
 import traceback
 import warnings
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from itertools import groupby
 from multiprocessing import Pipe
 from multiprocessing.connection import Connection, wait
+from pathlib import Path
 
 import pytest
 
 NUMBER = "GSLB_TEST_FORK"  # in the environment of a fork, from 0
 WAITING = ("chaos", "size", "e2e", "sessions", "judge", "bench", "io")  # folders, in their order: long tests first
-COMPUTING_FORKS = 2
+STEADY_FORKS, COMPUTING_FORKS = range(3), range(3, 5)  # by their numbers
+RUNNABLE_MAX = len(COMPUTING_FORKS) + 2 * (os.cpu_count() or 1)
+SAMPLES, SAMPLE_S = 20, 0.05
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -39,6 +50,25 @@ class Files:
     def __iter__(self) -> Iterator[list[pytest.Item]]:
         while number := os.read(self._left, 2):
             yield self._files[int.from_bytes(number)]
+
+    def at_low_load(self, lock: Path) -> Iterator[list[pytest.Item]]:
+        """The same, but each one only when the machine has room. One fork at a time looks, so they start in turn."""
+        files = iter(self)
+        while any(fcntl.ioctl(self._left, termios.FIONREAD, bytes(4))):
+            with lock.open("w") as turn:
+                fcntl.flock(turn, fcntl.LOCK_EX)
+                has_room = _runnable() <= RUNNABLE_MAX
+            if has_room and (tests := next(files, None)):
+                yield tests
+
+
+def _runnable() -> float:
+    """How many other processes want a CPU, in the mean of a second. The load average follows too slowly."""
+    total = 0
+    for _ in range(SAMPLES):
+        time.sleep(SAMPLE_S)
+        total += int(Path("/proc/loadavg").read_text().split()[3].partition("/")[0]) - 1
+    return total / SAMPLES
 
 
 class Reporter:
@@ -62,19 +92,28 @@ def pytest_runtestloop(session: pytest.Session) -> bool | None:
     config = session.config
     if not config.option.forks or config.option.collectonly or session.testsfailed:
         return None
-    config._tmp_path_factory.getbasetemp()  # one for all
-    queues, forks = _queues(session.items), {}
+    lock = config._tmp_path_factory.getbasetemp() / "forks.lock"  # one folder for all
+    waiting, computing = queues = _queues(session.items)
+    forks = {}
     for number in range(config.option.forks):
         receiving, sending = Pipe(duplex=False)
         if (pid := os.fork()) == 0:
             os.environ[NUMBER] = str(number)
             for other in (receiving, *forks):  # so that a fork ends if the first process is killed
                 other.close()
-            _run(session, queues[::-1] if number < COMPUTING_FORKS else queues, sending)
+            if number in COMPUTING_FORKS:
+                _run(session, (computing, waiting.at_low_load(lock)), sending)
+            os.setsid()  # Linux shares the CPUs among sessions: tests that compute must not delay these
+            _run(session, (waiting if number in STEADY_FORKS else waiting.at_low_load(lock), computing), sending)
         sending.close()
         forks[receiving] = pid
     try:
         ended = _show_reports(session, list(forks), queues)
+    except KeyboardInterrupt:
+        for pid in forks.values():  # the terminal doesn't reach other sessions
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(pid, signal.SIGINT)
+        raise
     finally:  # after Ctrl-C, too: they stop their clusters
         for receiving in forks:
             receiving.close()
@@ -95,7 +134,7 @@ def _queues(items: list[pytest.Item]) -> tuple[Files, Files]:
     return Files(waiting), Files([tests for tests, folder in zip(files, folders, strict=True) if folder not in WAITING])
 
 
-def _run(session: pytest.Session, queues: tuple[Files, Files], connection: Connection) -> None:
+def _run(session: pytest.Session, queues: Iterable[Iterable[list[pytest.Item]]], connection: Connection) -> None:
     """The life of a fork. It never returns: the end of the session belongs to the first process."""
     code, plugins = 1, session.config.pluginmanager
     try:

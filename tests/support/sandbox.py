@@ -22,6 +22,8 @@ from collections.abc import Callable, Iterator
 from functools import cache
 from pathlib import Path
 
+import dns.exception
+
 from gslb.admin import unix_socket
 from gslb.config.load import load
 from gslb.demo.clients import NoAnswer, ask, get
@@ -88,7 +90,7 @@ def until(condition: Callable[[], bool], deadline_s: float, what: str) -> float:
         try:
             if condition():
                 return waited
-        except (NoAnswer, OSError, KeyError) as error:
+        except (NoAnswer, OSError, KeyError, json.JSONDecodeError, dns.exception.Timeout) as error:  # not up yet
             last = error
         time.sleep(max(pause_s, min(6 * (time.monotonic() - polled), POLL_SLOW_MAX_S)))
         pause_s = min(1.3 * pause_s, POLL_MAX_S)
