@@ -10,6 +10,7 @@ import signal
 import sys
 import tempfile
 import threading
+import time
 from dataclasses import asdict
 from pathlib import Path
 from typing import Any
@@ -30,7 +31,7 @@ from gslb.config.schema.config import Config
 from gslb.demo.clients import LOCATIONS
 from gslb.demo.cluster import Cluster
 from gslb.demo.redis_server import redis_server
-from gslb.demo.rehearsal import Rehearsal, Step
+from gslb.demo.rehearsal import READY_S, Rehearsal, Step
 from gslb.errors import GslbError, NodeError
 from gslb.model import Region, host_of
 
@@ -69,8 +70,9 @@ def demo(once: bool, redis: str | None, directory: Path, as_json: bool) -> int:
         running.enter_context(cluster.running())
         if once:
             return _once(cluster, regions, service, as_json=as_json)
-        page = f"http://{edge_settings(config, edges[0]).admin}/#token={token}"
-        click.echo(f"Open this page, lose a region by a click, and watch its clients move:\n\n  {page}\n")
+        url = f"http://{edge_settings(config, edges[0]).admin}"
+        _wait_for_edge(cluster, url)
+        click.echo(f"Open this page, lose a region by a click, and watch its clients move:\n\n  {url}/#token={token}\n")
         return _live(cluster, config, regions, service)
 
 
@@ -94,6 +96,19 @@ def _once(cluster: Cluster, regions: dict[str, Region], service: str, *, as_json
 
 
 # ---------------------------------------------------------------- live
+def _wait_for_edge(cluster: Cluster, url: str) -> None:
+    """Waits until the page can be opened. Raises NodeError, with the edge's log, if the edge ends."""
+    click.echo("The cluster starts …\n")
+    edge, deadline = cluster.members[cluster.edges[0]], time.monotonic() + READY_S
+    while edge.running and time.monotonic() < deadline:
+        with contextlib.suppress(GslbError):
+            client.ask(url, "/status")
+            return
+        time.sleep(REFRESH_S)
+    if not edge.running:
+        raise NodeError(f"{edge.name} doesn't start:\n{cluster.log_tail(edge.name)}")
+
+
 def _things_to_try(cluster: Cluster, config: Config, regions: dict[str, Region], service: str) -> str:
     """Commands for the user to try, and what should happen."""
     edge = edge_settings(config, cluster.edges[0])

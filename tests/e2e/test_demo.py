@@ -51,7 +51,8 @@ def test_the_demo_prints_commands_that_do_what_it_says(sandbox):
             stdin=subprocess.DEVNULL, stdout=out, stderr=out, start_new_session=True,
         )  # fmt: skip
         try:
-            until(lambda: "Logs are in" in (sandbox.folder / "out").read_text(), 30, "the things to try")
+            until(lambda: "Logs are in" in (sandbox.folder / "out").read_text(), 60, "the things to try")
+            assert sandbox.status()["node"] == "edge-1"  # the page can be opened as soon as its address is printed
             text = (sandbox.folder / "out").read_text()
             sandbox.wait_ready()
             lines = [line.strip() for line in text.splitlines()]
