@@ -171,8 +171,10 @@ class Conversation:
 
     def _take(self) -> bool:
         """Returns whether the window of the connection was opened."""
-        data, at, is_opened = self._codec.take(), 0, False
-        self._note(self._codec.events())
+        was_idle, data, events = self._codec.is_idle, self._codec.take(), self._codec.events()
+        assert not (was_idle and (data or events or self._codec.is_over)), "an idle codec had something to do"
+        self._note(events)
+        at, is_opened = 0, False
         if data.startswith(frames.PREFACE):
             at = len(frames.PREFACE)
         while at < len(data):

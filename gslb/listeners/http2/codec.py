@@ -125,6 +125,14 @@ class Http2Codec:
             return True
 
     @property
+    def is_idle(self) -> bool:
+        """Whether it only waits for the peer: `take` would do nothing."""
+        try:
+            return self._connection.want_read and not self._connection.want_write and not self._resets
+        except NGH2Error:
+            return False
+
+    @property
     def streams_max(self) -> int:
         """How many requests at a time a server gets: what it has said, but from 1 to STREAMS_MAX."""
         try:

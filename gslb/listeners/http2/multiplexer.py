@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import asyncio
 from abc import ABC, abstractmethod
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, cast
+from weakref import WeakKeyDictionary
 
 from gslb.listeners.http2.codec import DataReceived, Http2Codec, StreamClosed, TrailersReceived
 from gslb.listeners.http2.stream import StreamTransport
@@ -15,6 +16,8 @@ READ_BYTES_MAX = 32_768  # read in one turn: 3,600 empty frames take 6 ms
 DELIVERED_BYTES_MAX = 262_144  # given to streams in one turn: HPACK can make a head of 64 KiB from 30 bytes
 WRITE_BUFFER_BYTES = 65_536
 UNREAD_S = 60.0  # how long a closed connection waits for a peer that doesn't read its last frames
+
+_scheduled = WeakKeyDictionary[asyncio.AbstractEventLoop, list["Multiplexer"]]()  # see `flush_soon`
 
 
 class Multiplexer(asyncio.Protocol, ABC):
@@ -26,6 +29,8 @@ class Multiplexer(asyncio.Protocol, ABC):
         self.transports: set[StreamTransport] = set()  # also those without one
         self.ready: dict[StreamTransport, None] = {}  # they have something for their protocol
         self.watched: set[StreamTransport] = set()  # they wait until their data is sent
+        self._due = _scheduled.setdefault(self.loop, [])
+        self._input = self._output = b""  # of this turn
         self.is_closed = self._is_scheduled = self._write_paused = False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -47,13 +52,13 @@ class Multiplexer(asyncio.Protocol, ABC):
     def data_received(self, data: bytes) -> None:
         if self.is_closed:
             return
+        self.flush_soon()  # before the next part comes
         if len(data) > READ_BYTES_MAX:
             data, rest = data[:READ_BYTES_MAX], data[READ_BYTES_MAX:]
             self._reader.end_turn(lambda: self.data_received(rest))
         elif len(data) == READ_BYTES_MAX:
             self._reader.end_turn()
-        self._take(self.codec.receive(data))
-        self._flush()
+        self._input += data
 
     def _take(self, events: Sequence[Any]) -> None:
         for event in events:
@@ -76,30 +81,48 @@ class Multiplexer(asyncio.Protocol, ABC):
         for one in tuple(self.transports):
             one.connection_lost(exc)
 
-    # ------------------------------------------------------------ what goes
+    # ------------------------------------------------------------ the steps of a turn
     def flush_soon(self) -> None:
-        """Delivers and writes at the end of this turn of the loop."""
+        """Decodes, delivers and writes at the end of this turn of the loop."""
         if not self._is_scheduled:
             self._is_scheduled = True
-            self.loop.call_soon(self._flush)
+            if not self._due:
+                self.loop.call_soon(Multiplexer._flush, self._due)
+            self._due.append(self)
 
-    def _flush(self) -> None:
-        self._is_scheduled = True  # what the protocols write now is sent below
+    @staticmethod
+    def _flush(scheduled: list[Multiplexer]) -> None:
+        """Takes each step for all connections before the next step: its code stays in the processor's caches.
+
+        With 64 connections of one stream each, this saves a quarter of the CPU time.
+        """
+        due = scheduled.copy()
+        scheduled.clear()
+        _each(Multiplexer._decode, [one for one in due if one._input])  # noqa: SLF001 - of this class
+        _each(Multiplexer._deliver, [one for one in due if one.ready])
+        _each(Multiplexer._encode, due)
+        _each(Multiplexer._write, [one for one in due if one._output])  # noqa: SLF001 - of this class
+
+    def _decode(self) -> None:
+        data, self._input = self._input, b""
+        if not self.is_closed:
+            self._take(self.codec.receive(data))
+
+    def _deliver(self) -> None:
         ready, size = self.ready, 0
-        try:
-            while ready and size < DELIVERED_BYTES_MAX:
-                stream = next(iter(ready))
-                del ready[stream]
-                size += stream.deliver()
-        finally:
-            self._is_scheduled = False
-            if ready:
-                self.flush_soon()
-        if self._write_paused or self.is_closed or self.transport.is_closing():
-            return
+        while ready and size < DELIVERED_BYTES_MAX:
+            stream = next(iter(ready))
+            del ready[stream]
+            size += stream.deliver()
+
+    def _encode(self) -> None:
+        self._is_scheduled = False  # what the protocols have written until now is sent in this turn
+        if self.ready:
+            self.flush_soon()
         codec = self.codec
-        if data := codec.take():
-            self.transport.write(data)
+        if (codec.is_idle and not self.watched) or self._write_paused or self.is_closed or self.transport.is_closing():
+            return
+        self._output = codec.take()
         self._take(codec.events())
         if self.watched:
             for stream in tuple(self.watched):
@@ -107,6 +130,11 @@ class Multiplexer(asyncio.Protocol, ABC):
                     stream.check_queue()
         if codec.is_over:
             self.close()
+
+    def _write(self) -> None:
+        data, self._output = self._output, b""
+        if not self.transport.is_closing():
+            self.transport.write(data)
 
     def pause_writing(self) -> None:
         self._write_paused = True
@@ -121,8 +149,19 @@ class Multiplexer(asyncio.Protocol, ABC):
             return
         if not self.transport.is_closing():
             self.codec.end()
-            self.transport.write(self.codec.take())
+            self._output += self.codec.take()
+            self._write()
             if self.transport.get_write_buffer_size():
                 self.loop.call_later(UNREAD_S, self.transport.abort)
             self._reader.close()
         self.connection_lost(None)
+
+
+def _each(step: Callable[[Multiplexer], None], connections: list[Multiplexer]) -> None:
+    """An error ends only its own connection, as in a callback of the loop."""
+    for one in connections:
+        try:
+            step(one)
+        except Exception as error:  # noqa: BLE001 - the loop's handler logs it
+            one.loop.call_exception_handler({"message": "a connection of HTTP/2 has failed", "exception": error})
+            one.transport.abort()

@@ -247,6 +247,28 @@ async def test_a_flood_of_resets_closes_the_connection(http2, backend):
     assert len(server.heads) < 1000
 
 
+@pytest.mark.parametrize("step", ["_decode", "_deliver", "_encode", "_write"])
+async def test_an_error_in_a_step_of_the_turn_ends_only_its_connection(http2, backend, monkeypatch, step):
+    running = await http2(await backend())
+    loop, original, errors, broken = asyncio.get_running_loop(), getattr(multiplexer.Multiplexer, step), [], []
+
+    def fail_once(connection):
+        if not broken:
+            broken.append(connection)
+            raise RuntimeError("a bug")
+        original(connection)
+
+    async with Http2Client(running.port) as first, Http2Client(running.port) as second:
+        assert [(await one.get()).status for one in (first, second)] == [200, 200]
+        monkeypatch.setattr(loop, "call_exception_handler", lambda context: errors.append(str(context["exception"])))
+        monkeypatch.setattr(multiplexer.Multiplexer, step, fail_once)
+        streams = {one: one.request() for one in (first, second)}  # both come in the same turn
+        await until(lambda: first.closed or second.closed)
+        (other,) = (one for one in streams if not one.closed)
+        assert (await other.reply(streams[other])).status == 200
+    assert errors == ["a bug"]
+
+
 async def test_an_idle_connection_is_closed(http2, backend):
     running = await http2(await backend(), timeouts=FAST)
     async with Http2Client(running.port) as client:
