@@ -113,7 +113,8 @@ def target() -> Iterator[Target]:
         take_updates(box)
         box.edit("gslb.yaml", "workers: 1", "workers: 2")
         box.edit("gslb.yaml", "interval: 1s, fast_interval: 300ms", "interval: 300ms, fast_interval: 100ms")
-        box.ports["9009"] = free_port()
+        box.ports["9009"], address = free_port(), f'"127.0.0.1:{box.ports["8101"]}"'
+        box.edit("eu-west.yaml", f"[{address}]", f"[{{address: {address}, http2: true}}]")
         box.edit("eu-west.yaml", "  pools:\n", POOL.replace("PORT", str(box.ports["9009"])))
         box.edit("eu-west.yaml", "    - {match: {}, pool: web}\n", ROUTES)
         (box.config / "ap-south.yaml").write_text(FAR.replace("PORT", str(free_port())))
