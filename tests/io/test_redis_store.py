@@ -5,6 +5,7 @@ import contextlib
 import json
 import re
 import time
+import tracemalloc
 
 import pytest
 from hypothesis import HealthCheck, given, settings
@@ -475,6 +476,20 @@ async def test_an_odd_answer_makes_that_redis_unavailable_and_nothing_else(serve
             assert await sessions.read([("web", "a")], 1) == [None]
         await quotas.close()
         await sessions.close()
+
+
+async def test_a_reply_gets_no_memory_for_the_length_that_it_claims(server):
+    """To free 800 MB would stop the process for half a second."""
+    async with OddServer(server, b"*99999999\r\n") as odd:
+        quotas, limit = RedisQuotas(odd.url, "test", "eu"), RateLimit("api", "client_ip", 10, 1.0, 10)
+        tracemalloc.start()
+        try:
+            with pytest.raises(StoreUnavailable):
+                await quotas.grant([(limit, QuotaRequest("api", b"x", 1, 0, 0))])
+            assert tracemalloc.get_traced_memory()[1] < 50_000_000, "run: pip uninstall hiredis"
+        finally:
+            tracemalloc.stop()
+            await quotas.close()
 
 
 # ---------------------------------------------------------------- sessions and health in one Redis
