@@ -44,7 +44,7 @@ def arguments() -> argparse.Namespace:
     choice("--products", products(), "products")
     choice("--losses", report.LOSSES, "losses")
     parser.add_argument("--ttl", type=int, default=10, help="of all answers, in seconds (%(default)s)")
-    parser.add_argument("--clients", type=int, help="for each cell (12; with --audit 24, as it names worst cases)")
+    parser.add_argument("--clients", type=int, default=12, help="for each cell (%(default)s)")
     parser.add_argument("--limit", type=float, default=5.0, help="seconds after which a client gives up a request")
     parser.add_argument("--patience", type=float, help="seconds after the loss for which clients are watched")
     parser.add_argument("--save", type=Path, metavar="FILE", help="write every figure to this file, as JSON")
@@ -86,7 +86,7 @@ def compare_products(asked: argparse.Namespace, kinds: Sequence[str]) -> int:
     earlier = report.from_json(asked.compare.read_text()) if asked.compare else None
     commands = {name: product.version for name, product in products().items()}
     chosen = {name: products()[name] for name in installed(asked.products, commands)}
-    plan = Plan(kinds, asked.clients or 12, asked.limit, patience_s=asked.patience or asked.ttl + 150.0)
+    plan = Plan(kinds, asked.clients, asked.limit, patience_s=asked.patience or asked.ttl + 150.0)
     rows: list[report.Row] = []
     for loss in asked.losses:
         rows += measure(plan, chosen, loss, asked.ttl)
@@ -101,7 +101,7 @@ def compare_products(asked: argparse.Namespace, kinds: Sequence[str]) -> int:
 
 
 def judge_audit(asked: argparse.Namespace, kinds: Sequence[str]) -> int:
-    plan = Plan(kinds, asked.clients or 24, asked.limit, patience_s=asked.patience or 480.0)
+    plan = Plan(kinds, asked.clients, asked.limit, patience_s=asked.patience or 480.0)
     verdicts = shapes.judge(plan, [shapes.SHAPES[int(line) - 1] for line in asked.shapes])
     facts = f"{plan.clients} clients for each cell, watched for at most {plan.patience_s:.0f} s."
     publish(shapes.as_markdown(verdicts, kinds), facts, ROOT / "docs/audit.md" if asked.docs else None)
