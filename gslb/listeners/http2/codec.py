@@ -69,7 +69,7 @@ class Http2Codec:
     acknowledged, also if its stream is closed.
     """
 
-    __slots__ = ("_connection", "_errors", "_frames", "_resets", "events", "queued_bytes")
+    __slots__ = ("_connection", "_errors", "_frames", "_resets", "events", "has_more", "queued_bytes")
 
     def __init__(self, *, is_server: bool = True) -> None:
         connection = self._connection = Connection(Role.SERVER if is_server else Role.CLIENT, _CONFIGURATION)
@@ -77,12 +77,16 @@ class Http2Codec:
         connection.set_local_window_size(CLIENT_WINDOW_BYTES if is_server else SERVER_WINDOW_BYTES)
         self.events, self.queued_bytes = connection.events, connection.queued_body_size
         self._frames = ClientFrames() if is_server else ServerFrames()
+        self.has_more = False
         self._errors, self._resets = 0, b""  # frames for streams that nghttp2 has forgotten
 
     # ------------------------------------------------------------ bytes
-    def receive(self, data: bytes) -> Sequence[object]:
-        """The events in `data`. If the peer has broken the protocol, `is_over` is true after the next `take`."""
-        data, found = self._frames.read(data)
+    def receive(self, data: bytes, heads_max: int = NUMBER_MAX) -> Sequence[object]:
+        """The events in `data`. If the peer has broken the protocol, `is_over` is true after the next `take`.
+
+        After `heads_max` heads it keeps the rest for the next call, and sets `has_more`.
+        """
+        data, found, self.has_more = self._frames.read(data, heads_max)
         try:
             at = 0
             for frame in found:

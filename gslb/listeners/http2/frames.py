@@ -51,7 +51,7 @@ class ServerFrames:
     def __init__(self) -> None:
         self._rest, self._skip = b"", 0
 
-    def read(self, data: bytes) -> tuple[bytes, list[BadFrame]]:
+    def read(self, data: bytes, heads_max: int) -> tuple[bytes, list[BadFrame], bool]:
         """As `ClientFrames.read`."""
         data, at = self._rest + data, self._skip
         size = len(data)
@@ -60,9 +60,11 @@ class ServerFrames:
             end = at + _HEAD_BYTES + (first >> 8)
             if end > size and first & 255 == _DATA and first >> 8 <= _FRAME_BYTES_MAX:
                 break
+            if first & 255 == _HEADERS and (heads_max := heads_max - 1) < 0:
+                break
             at = end
         self._rest, self._skip = data[at:], max(0, at - size)
-        return data[:at], []
+        return data[:at], [], heads_max < 0
 
 
 class ClientFrames:
@@ -76,13 +78,18 @@ class ClientFrames:
         self._open: dict[int, None] = {}  # streams on which the client may send, oldest first
         self._last = self._forgotten = 0  # the newest stream; up to `_forgotten`, any may be open
 
-    def read(self, data: bytes) -> tuple[bytes, list[BadFrame]]:
-        """The bytes that it has looked at, and what it has found in them. It keeps the start of a last frame."""
+    def read(self, data: bytes, heads_max: int) -> tuple[bytes, list[BadFrame], bool]:
+        """The bytes that it has looked at, what it has found in them, and whether it has over `heads_max` heads.
+
+        It keeps those, or the start of a last frame, for the next call.
+        """
         data, at, found = self._rest + data, self._skip, []
         size = len(data)
         while at + _HEAD_BYTES <= size:
             first, flags, stream = _HEAD.unpack_from(data, at)
             kind, end, stream = first & 255, at + _HEAD_BYTES + (first >> 8), stream & NUMBER_MAX
+            if kind == _HEADERS and (heads_max := heads_max - 1) < 0:
+                break
             if kind == _HEADERS and stream > self._last:
                 self._last = stream
                 if not flags & _END_STREAM:
@@ -108,7 +115,7 @@ class ClientFrames:
                     found.append(BadFrame(at, end, stream, FLOW_CONTROL_ERROR, number))
             at = end
         self._rest, self._skip = data[at:], max(0, at - size)
-        return data[:at], found
+        return data[:at], found, heads_max < 0
 
     def _remember(self, stream: int) -> None:
         self._open[stream] = None

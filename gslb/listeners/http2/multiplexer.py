@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
+from time import monotonic
 from typing import Any, cast
 from weakref import WeakKeyDictionary
 
@@ -12,8 +13,11 @@ from gslb.listeners.http2.codec import DataReceived, Http2Codec, StreamClosed, T
 from gslb.listeners.http2.stream import StreamTransport
 from gslb.listeners.socket_reader import SocketReader
 
-READ_BYTES_MAX = 32_768  # read in one turn: 3,600 empty frames take 6 ms
-DELIVERED_BYTES_MAX = 262_144  # given to streams in one turn: HPACK can make a head of 64 KiB from 30 bytes
+# A connection decodes for this long in one turn, and delivers for this long. A bound in bytes would not do: 30 of them
+# can open a stream, and HPACK can make a head of 64 KiB from them.
+STEP_S = 0.002
+PART_BYTES_MAX, PART_HEADS_MAX = 32_768, 8  # decoded between two looks at the clock: 3,600 empty frames take 6 ms
+UNDECODED = 1  # a reason to pause reading: see SocketReader
 WRITE_BUFFER_BYTES = 65_536
 UNREAD_S = 60.0  # how long a closed connection waits for a peer that doesn't read its last frames
 
@@ -23,6 +27,8 @@ _scheduled = WeakKeyDictionary[asyncio.AbstractEventLoop, list["Multiplexer"]]()
 class Multiplexer(asyncio.Protocol, ABC):
     """See the module."""
 
+    reads_to_end = False  # whether all that came before the connection's end is decoded, however long that takes
+
     def __init__(self, codec: Http2Codec) -> None:
         self.codec, self.loop = codec, asyncio.get_running_loop()
         self.streams: dict[int, StreamTransport] = {}  # by the number of their current stream
@@ -30,8 +36,8 @@ class Multiplexer(asyncio.Protocol, ABC):
         self.ready: dict[StreamTransport, None] = {}  # they have something for their protocol
         self.watched: set[StreamTransport] = set()  # they wait until their data is sent
         self._due = _scheduled.setdefault(self.loop, [])
-        self._input = self._output = b""  # of this turn
-        self.is_closed = self._is_scheduled = self._write_paused = False
+        self._input = self._output = b""
+        self.is_closed = self._has_input = self._is_scheduled = self._write_paused = False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast("asyncio.Transport", transport)
@@ -50,15 +56,12 @@ class Multiplexer(asyncio.Protocol, ABC):
 
     # ------------------------------------------------------------ what comes
     def data_received(self, data: bytes) -> None:
-        if self.is_closed:
-            return
-        self.flush_soon()  # before the next part comes
-        if len(data) > READ_BYTES_MAX:
-            data, rest = data[:READ_BYTES_MAX], data[READ_BYTES_MAX:]
-            self._reader.end_turn(lambda: self.data_received(rest))
-        elif len(data) == READ_BYTES_MAX:
-            self._reader.end_turn()
-        self._input += data
+        if not self.is_closed:
+            self._input += data
+            self._has_input = True
+            self.flush_soon()
+            if len(self._input) >= PART_BYTES_MAX:
+                self._reader.pause(UNDECODED)
 
     def _take(self, events: Sequence[Any]) -> None:
         for event in events:
@@ -98,26 +101,39 @@ class Multiplexer(asyncio.Protocol, ABC):
         """
         due = scheduled.copy()
         scheduled.clear()
-        _each(Multiplexer._decode, [one for one in due if one._input])  # noqa: SLF001 - of this class
+        _each(Multiplexer._decode, [one for one in due if one._has_input])  # noqa: SLF001 - of this class
         _each(Multiplexer._deliver, [one for one in due if one.ready])
         _each(Multiplexer._encode, due)
         _each(Multiplexer._write, [one for one in due if one._output])  # noqa: SLF001 - of this class
 
     def _decode(self) -> None:
-        data, self._input = self._input, b""
-        if not self.is_closed:
-            self._take(self.codec.receive(data))
+        codec, ends_at = self.codec, monotonic() + STEP_S
+        while not self.is_closed:
+            data = b""
+            if not codec.has_more:
+                data, self._input = self._input[:PART_BYTES_MAX], self._input[PART_BYTES_MAX:]
+            self._take(codec.receive(data, PART_HEADS_MAX))
+            if not (self._input or codec.has_more):
+                break
+            if monotonic() > ends_at and not (self.reads_to_end and self.transport.is_closing()):
+                self._reader.pause(UNDECODED)
+                return
+        self._has_input = False
+        if self._reader.paused:
+            self._reader.resume(UNDECODED)
 
     def _deliver(self) -> None:
-        ready, size = self.ready, 0
-        while ready and size < DELIVERED_BYTES_MAX:
+        ready, ends_at = self.ready, monotonic() + STEP_S
+        while ready:
             stream = next(iter(ready))
             del ready[stream]
-            size += stream.deliver()
+            stream.deliver()
+            if ready and monotonic() > ends_at:
+                return
 
     def _encode(self) -> None:
         self._is_scheduled = False  # what the protocols have written until now is sent in this turn
-        if self.ready:
+        if self.ready or self._has_input:
             self.flush_soon()
         codec = self.codec
         if (codec.is_idle and not self.watched) or self._write_paused or self.is_closed or self.transport.is_closing():

@@ -111,29 +111,29 @@ class RequestStream(StreamTransport):
             lines.append(CHUNKED_LINE)
         return method
 
-    def deliver(self) -> int:
+    def deliver(self) -> None:
         if not self.stream:
-            return 0
+            return
         if self._is_tunnel:
-            return self._deliver_tunnel()
-        if self._expected or self._unacknowledged or self._paused or self._payload or not self._is_ended:
-            return super().deliver()
-        head, self._head, self._is_read = self._head, b"", True  # the hot path: a request without a body
-        if head and not self._closing:
-            self._protocol.data_received(head)
-        return len(head)
+            self._deliver_tunnel()
+        elif self._expected or self._unacknowledged or self._paused or self._payload or not self._is_ended:
+            super().deliver()
+        else:  # the hot path: a request without a body
+            head, self._head, self._is_read = self._head, b"", True
+            if head and not self._closing:
+                self._protocol.data_received(head)
 
-    def _deliver_tunnel(self) -> int:
+    def _deliver_tunnel(self) -> None:
         """Until the server has switched protocols, the client's data would look like another request."""
         if self._left != UNTIL_CLOSE and not self._closing:
             head, self._head = self._head, b""
             if head:
                 self._protocol.data_received(head)
-            return len(head)
-        was_read, size = self._is_read, super().deliver()
+            return
+        was_read = self._is_read
+        super().deliver()
         if self._is_read and not was_read and not self._closing and not self._protocol.eof_received():
             self.close()
-        return size
 
     # ------------------------------------------------------------ responses
     def write(self, data: Any) -> None:

@@ -75,15 +75,15 @@ class StreamTransport(asyncio.Transport, ABC):
             self._last_chunk = write_head(b"0", write_lines(fields))
         self.receive(b"", end=True)
 
-    def deliver(self) -> int:
-        """Gives the protocol what has come, as HTTP/1.1, unless it is paused. Returns its size."""
+    def deliver(self) -> None:
+        """Gives the protocol what has come, as HTTP/1.1, unless it is paused."""
         if self._paused and not self._closing:
-            return 0
+            return
         if self._unacknowledged:
             self._acknowledge()
         # A message with a length would look complete, though its stream may still be reset.
         if self._closing or self._is_read or not (self._expected or self._is_ended):
-            return 0
+            return
         data, payload, self._head = self._head, self._payload, b""
         if payload:
             chunked = self._expected == CHUNKED
@@ -95,7 +95,6 @@ class StreamTransport(asyncio.Transport, ABC):
             self._end_reading()
         if data:
             self._protocol.data_received(data)
-        return len(data)
 
     def _end_reading(self) -> None:
         """The protocol is about to get the end of the message."""

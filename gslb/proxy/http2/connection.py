@@ -38,6 +38,8 @@ log = logging.getLogger("gslb.worker")
 class ServerConnection(Multiplexer):
     """See the module."""
 
+    reads_to_end = True  # a server may close right after its last responses
+
     def __init__(self, to: ServerConnections, keep_until: float) -> None:
         """`keep_until`: see Upstream."""
         super().__init__(Http2Codec(is_server=False))

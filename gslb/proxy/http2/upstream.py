@@ -88,11 +88,10 @@ class ResponseStream(StreamTransport):
         self._leave_stream(NO_ERROR)
         self._resume_writing()
 
-    def deliver(self) -> int:
-        size = super().deliver()
+    def deliver(self) -> None:
+        super().deliver()
         if self.connection.is_retired and not self.stream:
             self._lose()
-        return size
 
     # ------------------------------------------------------------ the end
     def _reset(self, error: int) -> None:

@@ -269,6 +269,24 @@ async def test_an_error_in_a_step_of_the_turn_ends_only_its_connection(http2, ba
     assert errors == ["a bug"]
 
 
+async def test_a_burst_of_streams_is_decoded_and_delivered_in_turn_with_others(http2, backend, monkeypatch):
+    """Without any time for a step, each turn takes the least: a part, and a request."""
+    monkeypatch.setattr(multiplexer, "STEP_S", -1.0)
+    server, turns, encode = await backend(), [], multiplexer.Multiplexer._encode
+
+    def note(connection):
+        turns.append((len(connection.streams), len(connection.ready)))
+        encode(connection)
+
+    running = await http2(server)
+    monkeypatch.setattr(multiplexer.Multiplexer, "_encode", note)
+    async with Http2Client(running.port) as client:
+        streams = [client.request(f"/{number}") for number in range(40)]
+        assert [(await client.reply(stream)).status for stream in streams] == [200] * 40
+    assert [turn for turn in turns if turn[0]][:2] == [(8, 7), (16, 14)]
+    assert len(server.heads) == 40
+
+
 async def test_an_idle_connection_is_closed(http2, backend):
     running = await http2(await backend(), timeouts=FAST)
     async with Http2Client(running.port) as client:

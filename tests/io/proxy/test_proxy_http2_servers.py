@@ -9,6 +9,7 @@ from dataclasses import replace
 import pytest
 from h2.errors import ErrorCodes
 
+from gslb.listeners.http2 import multiplexer
 from gslb.model import BreakerRule, Connections, Retries
 from gslb.proxy.http2.connection import RESETS_MAX
 from tests.support.http2_client import Http2Client, frame
@@ -193,6 +194,22 @@ async def test_what_a_server_has_not_processed_is_sent_again_whatever_its_method
         assert parsed(await talk(running.port, POST)).status == 200
     assert [one.body for one in calls[2:]] == [b"abc"] * 2
     assert running.count("gslb_http_upstream_errors_total", pool="web", reason="connect") == 0
+
+
+async def test_responses_that_come_with_the_end_of_the_connection_are_delivered(http2, backend, monkeypatch):
+    """With TLS, or after a reset, the end is seen in the same turn as the last data."""
+    calls = []
+    running = await http2(pool(await backend(serving(never, calls))))
+    async with Http2Client(running.port) as client:
+        streams = [client.request(method="POST") for _ in range(30)]
+        await until(lambda: len(calls) == 30)
+        monkeypatch.setattr(multiplexer, "STEP_S", -1.0)  # one part in each turn
+        (connection,) = running.proxy.pools["web"].connections["web-1"].shared
+        for call in calls:
+            call.h2.send_headers(call.stream, [(":status", "204")], end_stream=True)
+        connection.data_received(calls[0].h2.data_to_send())
+        connection.transport.abort()
+        assert [(await client.reply(one)).status for one in streams] == [204] * 30
 
 
 async def test_a_server_that_refuses_everything_is_left(start, backend):
