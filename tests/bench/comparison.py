@@ -44,12 +44,12 @@ def cpu_us(runs: dict[str, Run], rounds: int = ROUNDS) -> dict[str, list[float]]
     return {name: [one.cpu_us for one in samples] for name, samples in by_turns(runs, rounds).items()}
 
 
-def beside(what: str, ours: Run, theirs: dict[str, Run], bar: float | None) -> list[Row]:
+def beside(what: str, ours: Run, theirs: dict[str, Run], bar: float | None, rounds: int = ROUNDS) -> list[Row]:
     """CPU time per answer: one row for each peer, with the limit on the first. Runs alternate between the servers."""
     samples: dict[str, list[Sample]] = {}
 
     def measure() -> Row:
-        samples.update(by_turns({"gslb": ours, **theirs}))
+        samples.update(by_turns({"gslb": ours, **theirs}, rounds))
         return row(next(iter(theirs)), bar)
 
     def row(peer: str, bar: float | None) -> Row:

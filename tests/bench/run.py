@@ -111,19 +111,23 @@ def http_rows(options: Options, region: Node, edge: Node, others: Proxies, redir
 
 
 def http2_rows(options: Options, processes: Processes, cluster: Cluster, servers: Sequence[int]) -> Iterator[Row]:
-    """Small bodies over TLS and HTTP/2 beside nginx. Both speak HTTP/1.1 to the backends."""
+    """Small bodies over TLS and HTTP/2 beside nginx. Both speak HTTP/1.1 to the backends.
+
+    It takes many short runs: with three long ones, the ratio changed by half with the machine's speed.
+    """
     certificate, key = peers.certificate(processes, SERVICE)
     nginx, port = peers.nginx_http2(processes, servers, certificate, key), free_port()
     tls = {"certificates": [{"certificate": str(certificate), "key": str(key)}]}
     region = cluster.other_region("http2", more={"address": f"127.0.0.1:{port}", "tls": tls, "http2": True})
 
     def run(pids: Sequence[int], port: int, connections: int, streams: int) -> Run:
-        return lambda: load.h2load(pids, port, SERVICE, options.seconds, connections=connections, streams=streams)
+        return lambda: load.h2load(pids, port, SERVICE, 1, connections=connections, streams=streams)
 
     # At most 200 requests at a time: nginx keeps 256 connections to the backends, and more would cost it new ones.
     for what, connections, streams, bar in (("1 stream", 64, 1, 2.0), ("100 streams", 2, 100, 1.4)):
         ours, theirs = run(region.pids, port, connections, streams), run(nginx.pids, nginx.port, connections, streams)
-        yield from beside(f"HTTP/2 over TLS, small body, {what} a connection", ours, {"nginx": theirs}, bar)
+        name = f"HTTP/2 over TLS, small body, {what} a connection"
+        yield from beside(name, ours, {"nginx": theirs}, bar, rounds=5 * options.seconds)
     processes.stop(region.process)
 
 

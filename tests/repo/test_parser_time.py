@@ -59,7 +59,7 @@ from gslb.http.websocket import frames_end
 from gslb.listeners.http2 import messages
 from gslb.listeners.http2.codec import Http2Codec
 from gslb.listeners.http2.frames import PREFACE
-from gslb.listeners.http2.multiplexer import READ_BYTES_MAX
+from gslb.listeners.http2.multiplexer import PART_BYTES_MAX
 from gslb.model import CompressionRule, HeadEdits, RegionAddresses, Rewrite
 from gslb.patterns import PatternSet
 from gslb.requestlogs.line_format import escaped
@@ -376,12 +376,12 @@ READERS = {
     "WebSocket": Reader(read_frames, 65_536, (b"\x81\0\x81\5hello\x82\x7e\0\1a",)),
     "HTTP/2 of a server": Reader(
         lambda data: Http2Codec(is_server=False).receive(b"\0\0\0\4\0\0\0\0\0" + data),
-        READ_BYTES_MAX,
+        PART_BYTES_MAX,
         (b"\0\0\4\x08\0\0\0\0\0\0\0\0\1" + b"\0\0\2\0\0\0\0\0\1x",),  # WINDOW_UPDATE, a part of DATA
     ),
     "HTTP/2": Reader(
         lambda data: Http2Codec().receive(PREFACE + b"\0\0\0\4\0\0\0\0\0" + data),
-        READ_BYTES_MAX,
+        PART_BYTES_MAX,
         (HTTP2_POST + b"\0\0\1\0\0\0\0\0\1x" + b"\0\0\4\x08\0\0\0\0\1\0\0\0\1",),  # DATA, WINDOW_UPDATE
         tuple(
             lambda size, frame=frame: HTTP2_POST + frame * (size // len(frame))
