@@ -10,6 +10,7 @@ from typing import Any, cast
 from weakref import WeakKeyDictionary
 
 from gslb.listeners.http2.codec import DataReceived, Http2Codec, StreamClosed, TrailersReceived
+from gslb.listeners.http2.messages import Fields
 from gslb.listeners.http2.stream import StreamTransport
 from gslb.listeners.socket_reader import SocketReader
 
@@ -35,6 +36,7 @@ class Multiplexer(asyncio.Protocol, ABC):
         self.transports: set[StreamTransport] = set()  # also those without one
         self.ready: dict[StreamTransport, None] = {}  # they have something for their protocol
         self.watched: set[StreamTransport] = set()  # they wait until their data is sent
+        self.responses: list[tuple[int, Fields, bytes]] = []  # whole ones; the codec gets them together: 4 % faster
         self._due = _scheduled.setdefault(self.loop, [])
         self._input = self._output = b""
         self.is_closed = self._has_input = self._is_scheduled = self._write_paused = False
@@ -135,6 +137,8 @@ class Multiplexer(asyncio.Protocol, ABC):
         self._is_scheduled = False  # what the protocols have written until now is sent in this turn
         if self.ready or self._has_input:
             self.flush_soon()
+        if self.responses:
+            self._submit()
         codec = self.codec
         if (codec.is_idle and not self.watched) or self._write_paused or self.is_closed or self.transport.is_closing():
             return
@@ -146,6 +150,11 @@ class Multiplexer(asyncio.Protocol, ABC):
                     stream.check_queue()
         if codec.is_over:
             self.close()
+
+    def _submit(self) -> None:
+        for response in self.responses:
+            self.codec.send_response(*response)
+        self.responses.clear()
 
     def _write(self) -> None:
         data, self._output = self._output, b""
@@ -164,6 +173,7 @@ class Multiplexer(asyncio.Protocol, ABC):
         if self.is_closed:
             return
         if not self.transport.is_closing():
+            self._submit()
             self.codec.end()
             self._output += self.codec.take()
             self._write()

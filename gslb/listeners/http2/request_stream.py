@@ -142,7 +142,7 @@ class RequestStream(StreamTransport):
         if stream and self._is_read and not (self._left or self._is_sent or self._to_head or self._is_grpc) and data:
             status, fields, length, end, _ = connection.known_head(data)
             if status == 200 and len(data) - end == length > 0:
-                connection.codec.send_response(stream, fields, data[end:])
+                connection.responses.append((stream, fields, data[end:]))
                 connection.flush_soon()
                 self._is_sent = True
                 return
