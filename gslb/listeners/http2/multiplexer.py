@@ -13,6 +13,7 @@ from gslb.listeners.http2.codec import DataReceived, Http2Codec, StreamClosed, T
 from gslb.listeners.http2.messages import Fields
 from gslb.listeners.http2.stream import StreamTransport
 from gslb.listeners.socket_reader import SocketReader
+from gslb.tasks import Contained
 
 # A connection decodes for this long in one turn, and delivers for this long. A bound in bytes would not do: 30 of them
 # can open a stream, and HPACK can make a head of 64 KiB from them.
@@ -185,9 +186,10 @@ class Multiplexer(asyncio.Protocol, ABC):
 
 def _each(step: Callable[[Multiplexer], None], connections: list[Multiplexer]) -> None:
     """An error ends only its own connection, as in a callback of the loop."""
-    for one in connections:
-        try:
-            step(one)
-        except Exception as error:  # noqa: BLE001 - the loop's handler logs it
-            one.loop.call_exception_handler({"message": "a connection of HTTP/2 has failed", "exception": error})
-            one.transport.abort()
+    left = iter(connections)
+    while connections:
+        with Contained("a connection of HTTP/2"):  # once for all: it costs as much as a short step
+            for one in left:
+                step(one)
+            return
+        one.transport.abort()

@@ -250,7 +250,7 @@ async def test_a_flood_of_resets_closes_the_connection(http2, backend):
 @pytest.mark.parametrize("step", ["_decode", "_deliver", "_encode", "_write"])
 async def test_an_error_in_a_step_of_the_turn_ends_only_its_connection(http2, backend, monkeypatch, step):
     running = await http2(await backend())
-    loop, original, errors, broken = asyncio.get_running_loop(), getattr(multiplexer.Multiplexer, step), [], []
+    original, errors, broken = getattr(multiplexer.Multiplexer, step), [], []
 
     def fail_once(connection):
         if not broken:
@@ -260,7 +260,7 @@ async def test_an_error_in_a_step_of_the_turn_ends_only_its_connection(http2, ba
 
     async with Http2Client(running.port) as first, Http2Client(running.port) as second:
         assert [(await one.get()).status for one in (first, second)] == [200, 200]
-        monkeypatch.setattr(loop, "call_exception_handler", lambda context: errors.append(str(context["exception"])))
+        monkeypatch.setattr("gslb.tasks.failures.add", lambda _, error: errors.append(str(error)))
         monkeypatch.setattr(multiplexer.Multiplexer, step, fail_once)
         streams = {one: one.request() for one in (first, second)}  # both come in the same turn
         await until(lambda: first.closed or second.closed)
