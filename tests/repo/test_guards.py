@@ -5,7 +5,6 @@ replacement, and the tests that must then fail. If the text isn't in the file an
 same, and name it here.
 """
 
-import compileall
 import shutil
 import subprocess
 import sys
@@ -210,12 +209,10 @@ GUARDS = [
 
 @pytest.fixture(scope="session")
 def copy(tmp_path_factory):
-    """A copy of the code and the tests, with their byte code: to compile it takes most of the time of a run."""
+    """A copy of the code and the tests."""
     folder = tmp_path_factory.mktemp("guards")
-    for name in ("gslb", "tests/support"):
-        compileall.compile_dir(ROOT / name, quiet=1)
     for name in ("gslb", "tests", "regions", "data"):
-        shutil.copytree(ROOT / name, folder / name, ignore=shutil.ignore_patterns("*.pyc.*", "*.mmdb"))
+        shutil.copytree(ROOT / name, folder / name, ignore=shutil.ignore_patterns("__pycache__", "*.mmdb"))
     for name in ("pyproject.toml", "data/gslb-geo.mmdb"):
         (folder / name).symlink_to(ROOT / name)
     return folder
@@ -229,12 +226,12 @@ def test_a_test_fails_without_it(copy, guard):
     whole = file.read_text()
     try:
         file.write_text(whole.replace(guard.text, guard.replacement))
-        # It writes no byte code: a file may change twice within a second.
+        # Without the cache of byte code: a file may change twice within a second.
         words = [sys.executable, "-B", "-m", "pytest", "-q", "-x", "-p", "no:cacheprovider",
                      "--hypothesis-profile", "guards"]  # fmt: skip
         done = subprocess.run([*words, *guard.tests.split()], cwd=copy, capture_output=True, text=True, check=False)
     finally:
-        shutil.copy2(ROOT / guard.file, file)  # with its time, so that its byte code is valid again
+        file.write_text(whole)
     assert done.returncode == 1, done.stdout[-2000:] + done.stderr[-2000:]
     assert "1 failed" in done.stdout, done.stdout[-2000:]
 
