@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import Literal
 
 from gslb.listeners.http2.frames import PREFACE
+from tests.codec.frames import CONTINUATION, DATA, HEADERS, PING, PRIORITY, RST_STREAM, SETTINGS, WINDOW_UPDATE
 from tests.support.http2_client import frame
 
 Position = Literal["client", "server", "region", "store", "account"]
@@ -68,18 +69,17 @@ _CHUNKED = b"POST / HTTP/1.1\r\n" + _HOST + b"Transfer-Encoding: chunked\r\n\r\n
 _FORWARDED = b"Forwarded: " + b"for=1," * 5_000 + b"\r\nX-Forwarded-For: " + b"1," * 500 + b"\r\n"
 
 # ---------------------------------------------------------------- HTTP/2
-_DATA, _HEADERS, _PRIORITY, _RESET, _SETTINGS, _PING, _WINDOW, _CONTINUATION = 0, 1, 2, 3, 4, 6, 8, 9
 _WHOLE, _HEAD_ENDS = 5, 4  # flags
-_H2 = PREFACE + frame(_SETTINGS)
+_H2 = PREFACE + frame(SETTINGS)
 _GET_BLOCK, _POST_BLOCK = (method + b"\x86\x84\x01\x0fwww.example.com" for method in (b"\x82", b"\x83"))  # HPACK
-_UPLOAD = _H2 + frame(_HEADERS, 1, _POST_BLOCK, _HEAD_ENDS)
+_UPLOAD = _H2 + frame(HEADERS, 1, _POST_BLOCK, _HEAD_ENDS)
 _LARGE_FIELD = b"\x40\x01x\x7f\x81\x1e" + b"a" * 3_968  # it enters the table; then one byte names it
 
 
 def _streams(count: int, block: bytes = _GET_BLOCK, *, first: int = 1, reset: bool = False) -> bytes:
     """Requests, each on a stream of its own."""
     return b"".join(
-        frame(_HEADERS, stream, block, _WHOLE) + (frame(_RESET, stream, b"\0\0\0\x08") if reset else b"")
+        frame(HEADERS, stream, block, _WHOLE) + (frame(RST_STREAM, stream, b"\0\0\0\x08") if reset else b"")
         for stream in range(first, first + 2 * count, 2)
     )
 
@@ -93,13 +93,13 @@ def _http2() -> dict[str, Attack]:
         "heads of 40 KB from 30 bytes": (
             _H2 + _streams(1, _GET_BLOCK + _LARGE_FIELD) + _streams(1_000, _GET_BLOCK + b"\xbe" * 10, first=3), b"",
         ),
-        "a head without an end": (_H2 + frame(_HEADERS, 1, _GET_BLOCK), frame(_CONTINUATION, 1)),
-        "frames of one byte": (_UPLOAD, frame(_DATA, 1, b"a")),
-        "empty frames": (_UPLOAD, frame(_DATA, 1)),
-        "window updates": (_UPLOAD, frame(_WINDOW, 1, b"\0\0\0\1")),
-        "priorities": (_H2, frame(_PRIORITY, 3, b"\0\0\0\1\0")),
-        "settings": (_H2, frame(_SETTINGS)),
-        "pings": (_H2, frame(_PING, 0, bytes(8))),
+        "a head without an end": (_H2 + frame(HEADERS, 1, _GET_BLOCK), frame(CONTINUATION, 1)),
+        "frames of one byte": (_UPLOAD, frame(DATA, 1, b"a")),
+        "empty frames": (_UPLOAD, frame(DATA, 1)),
+        "window updates": (_UPLOAD, frame(WINDOW_UPDATE, 1, b"\0\0\0\1")),
+        "priorities": (_H2, frame(PRIORITY, 3, b"\0\0\0\1\0")),
+        "settings": (_H2, frame(SETTINGS)),
+        "pings": (_H2, frame(PING, 0, bytes(8))),
         "unknown frames": (_H2, frame(99)),
     }  # fmt: skip
     return {f"HTTP/2: {name}": Attack("client", "tcp", "8101", *sent) for name, sent in pairs.items()}

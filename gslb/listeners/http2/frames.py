@@ -79,9 +79,9 @@ class ClientFrames:
         self._last = self._forgotten = 0  # the newest stream; up to `_forgotten`, any may be open
 
     def read(self, data: bytes, heads_max: int) -> tuple[bytes, list[BadFrame], bool]:
-        """The bytes that it has looked at, what it has found in them, and whether it has over `heads_max` heads.
+        """The bytes that it has looked at, what it has found in them, and whether more HEADERS frames follow.
 
-        It keeps those, or the start of a last frame, for the next call.
+        It stops after `heads_max` of these, or before an incomplete frame, and keeps the rest for the next call.
         """
         data, at, found = self._rest + data, self._skip, []
         size = len(data)

@@ -192,4 +192,4 @@ def _each(step: Callable[[Multiplexer], None], connections: list[Multiplexer]) -
             for one in left:
                 step(one)
             return
-        one.transport.abort()
+        one.transport.abort()  # its step has failed; the next round takes the others
