@@ -115,9 +115,9 @@ class RedisStore(RedisEndpoint):
     """A Store: the reports in one Redis."""
 
     def __init__(
-        self, url: str, signer: Signer, *, timeout_s: float = TIMEOUT_S, client: Redis | None = None
+        self, url: str, signer: Signer, *, timeout_s: float | None = None, client: Redis | None = None
     ) -> None:
-        super().__init__(url, signer.cluster, timeout_s, client)
+        super().__init__(url, signer.cluster, timeout_s or TIMEOUT_S, client)
         self.ignored: Counter[str] = Counter()
         self.unsigned: dict[str, float] = {}
         self.full_at = -math.inf

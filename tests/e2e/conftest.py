@@ -4,6 +4,7 @@ import pytest
 
 from gslb.demo import clients
 from tests.support.sandbox import Sandbox, running
+from tests.support.small_sandbox import SmallSandbox
 
 clients.TIMEOUT_S = 5.0  # in place of 1 s: the machine may be busy
 
@@ -11,6 +12,11 @@ clients.TIMEOUT_S = 5.0  # in place of 1 s: the machine may be busy
 @pytest.fixture
 def sandbox(tmp_path):
     return Sandbox(tmp_path)
+
+
+@pytest.fixture
+def small(tmp_path):
+    return SmallSandbox(tmp_path)
 
 
 @pytest.fixture(scope="module")

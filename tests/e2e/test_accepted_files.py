@@ -12,41 +12,41 @@ pytestmark = [pytest.mark.e2e]
 NEAREST, ONE = "steering: [nearest] ", "steering: [{failover: {order: [us-east]}}] "
 
 
-def test_a_restart_takes_what_changes_little_and_else_what_was_in_use(sandbox):
+def test_a_restart_takes_what_changes_little_and_else_what_was_in_use(small):
     def restarted(region, refused):
-        until(lambda: sandbox.region_of() == region, 20, "an answer after the restart")
-        until(lambda: sandbox.status()["reloads"]["refused"] == refused, 20, "the outcome of the comparison")
+        until(lambda: small.region_of() == region, 20, "an answer after the restart")
+        until(lambda: small.status()["reloads"]["refused"] == refused, 20, "the outcome of the comparison")
 
-    with running(sandbox.cluster(), "edge-1"):
+    with running(small.cluster(), "edge-1"):
         restarted("eu-west", 0)
-    sandbox.edit(
+    small.edit(
         "gslb.yaml",
         "- {name: mail, type: A,",
         "- {name: new, type: A, data: 192.0.2.26}\n      - {name: mail, type: A,",
     )
-    with running(sandbox.cluster(), "edge-1"):
+    with running(small.cluster(), "edge-1"):
         restarted("eu-west", 0)
-        assert ask(sandbox.dns, "new.example.com", "A")[0] == ["192.0.2.26"]
-    cluster = sandbox.cluster()
-    sandbox.edit("gslb.yaml", NEAREST, ONE)
+        assert ask(small.dns, "new.example.com", "A")[0] == ["192.0.2.26"]
+    cluster = small.cluster()
+    small.edit("gslb.yaml", NEAREST, ONE)
     with running(cluster, "edge-1"):
         restarted("eu-west", 1)
-        first = sandbox.gslb("status", "--node", sandbox.admin).stdout.splitlines()[0]
+        first = small.gslb("status", "--node", small.admin).stdout.splitlines()[0]
         assert first.startswith("edge-1: the files are not in use: ") and "gslb reload --accept" in first
-        until(lambda: "config_refused" in [one["rule"] for one in sandbox.status()["alerts"]], 5, "an alert")
-        assert sandbox.gslb("reload", "--accept").returncode == 0
-        until(lambda: sandbox.region_of() == "us-east", 5, "the new chain")
-        assert "not in use" not in sandbox.gslb("status", "--node", sandbox.admin).stdout
+        until(lambda: "config_refused" in [one["rule"] for one in small.status()["alerts"]], 5, "an alert")
+        assert small.gslb("reload", "--accept").returncode == 0
+        until(lambda: small.region_of() == "us-east", 5, "the new chain")
+        assert "not in use" not in small.gslb("status", "--node", small.admin).stdout
 
-    sandbox.edit("gslb.yaml", ONE, "steering: [nearst] ")  # a mistake on the disk when the host reboots
+    small.edit("gslb.yaml", ONE, "steering: [nearst] ")  # a mistake on the disk when the host reboots
     with running(cluster, "edge-1"):
         restarted("us-east", 1)
-        assert "nearst" in sandbox.status()["configuration"]["refused"]
-        assert sandbox.gslb("reload", "--back", "--node", sandbox.admin).returncode == 0
-        until(lambda: sandbox.region_of() == "eu-west", 5, "the configuration before")
+        assert "nearst" in small.status()["configuration"]["refused"]
+        assert small.gslb("reload", "--back", "--node", small.admin).returncode == 0
+        until(lambda: small.region_of() == "eu-west", 5, "the configuration before")
     with running(cluster, "edge-1"):
         restarted("eu-west", 1)
         cluster.members["edge-1"].process.send_signal(signal.SIGUSR2)
-        until(lambda: sandbox.status()["restarts_refused"] == 1, 20, "a restart in place to be refused")
-    out = sandbox.gslb("edge", "--name", "edge-1", "--state-directory", str(sandbox.folder / "empty"))
+        until(lambda: small.status()["restarts_refused"] == 1, 20, "a restart in place to be refused")
+    out = small.gslb("edge", "--name", "edge-1", "--state-directory", str(small.folder / "empty"))
     assert out.returncode == 2 and "nearst" in out.stderr

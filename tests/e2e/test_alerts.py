@@ -11,9 +11,11 @@ import pytest
 
 from gslb.admin import client
 from gslb.demo.clients import get
+from tests.support.alert_services import Alertmanager
 from tests.support.certificates import Authority
 from tests.support.redis_server import RedisServer
-from tests.support.sandbox import Sandbox, running, until
+from tests.support.sandbox import running, until
+from tests.support.small_sandbox import SmallSandbox, wait_for_nodes
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
@@ -42,18 +44,24 @@ class Hook(ThreadingHTTPServer):
 
 
 @pytest.fixture(scope="module")
-def cluster(tmp_path_factory):
-    hook = Hook()
-    box = Sandbox(tmp_path_factory.mktemp("alerts"))
+def manager(tmp_path_factory):
+    with Alertmanager(tmp_path_factory.mktemp("alertmanager")) as manager:
+        yield manager
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory, manager):
+    hook, box = Hook(), SmallSandbox(tmp_path_factory.mktemp("alerts"))
+    box.set_constants("alerts.rules", MEET_S=5)
     box.edit(
         "gslb.yaml",
         "\nservices:",
         f"\nalerts:\n  receivers:\n    ops: {{webhook: 'http://127.0.0.1:{hook.server_port}/'}}\n"
+        f"    prometheus: {{alertmanager: ['{manager.url}']}}\n"
         "  rules:\n    region_lost: {keep: 1s}\n    capacity_short: {for: 2s, keep: 1s}\nservices:",
     )
     with running(box.cluster()) as members:
         box.wait_ready()
-        until(lambda: all(one["state"] == "up" for one in box.status()["regions"].values()), 15, "all up")
         yield box, members, hook
     hook.shutdown()
     hook.server_close()
@@ -63,12 +71,15 @@ def firing(box):
     return {one["rule"] for one in box.status()["alerts"] if one["state"] == "firing"}
 
 
-def test_a_lost_region_is_told_once_and_once_that_it_is_back(cluster):
+def test_a_lost_region_is_told_once_and_once_that_it_is_back(cluster, manager):
     box, members, hook = cluster
     before = len(hook.of("region_lost"))
     members.kill("eu-west-backends")
     until(lambda: hook.of("region_lost")[before:] == [("firing", "eu-west")], 10, "it is told")
     until(lambda: ("firing", "eu-west/web") in hook.of("servers_down"), 10, "without a store, its own node sends, too")
+    lost = "region_lost", "eu-west"
+    until(lambda: lost in manager.alerts(), 10, "Alertmanager shows it")
+    assert "region eu-west is down" in manager.alerts()[lost]["annotations"]["summary"]
     shown = box.gslb("alerts", "--node", box.admin)
     assert shown.returncode == 1
     assert "region eu-west is down" in " ".join(shown.stdout.split())
@@ -76,14 +87,13 @@ def test_a_lost_region_is_told_once_and_once_that_it_is_back(cluster):
     assert box.metric('gslb_alert_firing{rule="region_lost",subject="eu-west"}', "9470") == 1
     # Control dies and a new one goes on: nobody is told again.
     control = next(one["pid"] for one in box.status()["processes"] if one["role"] == "control")
-
-
     os.kill(control, signal.SIGKILL)
     until(lambda: box.status()["processes"][0]["pid"] not in {0, control}, 10, "another control")
     until(lambda: "region_lost" in firing(box), 10, "it goes on")
     members.start("eu-west-backends")
     until(lambda: hook.of("region_lost")[-1] == ("resolved", "eu-west"), 20, "that it is back")
     assert hook.of("region_lost")[before:] == [("firing", "eu-west"), ("resolved", "eu-west")]
+    until(lambda: lost not in manager.alerts(), 10, "Alertmanager knows it, too")
     until(lambda: "process_replaced" in firing(box), 5, "the control that died is worth a word, too")
 
 
@@ -116,13 +126,16 @@ def test_a_silence_of_a_rule_that_is_none_is_refused(cluster):
 
 
 def test_of_two_edges_one_tells_and_the_other_if_that_one_is_gone_and_a_silence_holds_on_both(tmp_path):
-    hook, box = Hook(), Sandbox(tmp_path)
+    hook, box = Hook(), SmallSandbox(tmp_path)
+    box.set_constants("alerts.deduplication", STEP_S=60, FRESH_S=6)  # no node sends because the one before it is slow
+    box.set_constants("node.control.causes", START_S=600)  # no region is lost before it has been up
+    box.set_constants("state.sync", REPORT_TTL_S=7)
     second = f"http://127.0.0.1:{box.add_edge('edge-2')['admin']}"
     box.edit(
         "gslb.yaml", "\nservices:",
         f"\nalerts:\n  receivers:\n    ops: {{webhook: 'http://127.0.0.1:{hook.server_port}/'}}\n"
         "  rules:\n    region_lost: {keep: 1s}\n    certificate_expiry: {for: 4s}\n"
-        "    capacity_short: {for: 1s}\nservices:",
+        "    capacity_short: {for: 1s}\n    node_lost: {for: 1s}\nservices:",
     )  # fmt: skip
     authority = Authority(tmp_path / "keys")  # every node sees the certificate of eu-west: it ends soon
     where = f"127.0.0.1:{box.ports['8101']}"
@@ -137,9 +150,12 @@ def test_of_two_edges_one_tells_and_the_other_if_that_one_is_gone_and_a_silence_
     def states(node):
         return [one["state"] for one in get(f"{node}/status").json()["regions"].values()]
 
-    with RedisServer() as redis, running(box.cluster(redis.url, edges=("edge-1", "edge-2"))) as members:
-        until(lambda: all(states(node) == ["up"] * 3 for node in (box.admin, second)), 20, "up")
-        until(lambda: "view of edge-2" in box.status()["regions"]["eu-west"]["evidence"], 15, "they hear each other")
+    edges = "edge-1", "edge-2"
+    with RedisServer() as redis, running(box.cluster(redis.url, edges=edges), *edges) as members:
+        wait_for_nodes(2, box.admin, second)
+        members.start()
+        until(lambda: all(states(node) == ["up"] * 2 for node in (box.admin, second)), 20, "up")
+        until(lambda: hook.of("certificate_expiry"), 20, "the certificate is told")
         before = len(hook.of("region_lost"))
         members.kill("eu-west-backends")
         until(lambda: all("region_lost" in str(alerts(node)) for node in (box.admin, second)), 15, "both see it")
@@ -161,9 +177,9 @@ def test_of_two_edges_one_tells_and_the_other_if_that_one_is_gone_and_a_silence_
         assert hook.of("region_lost")[before:] == [("firing", "eu-west"), ("resolved", "eu-west")]
         tellers = [said["node"] for said in hook.told if "region_lost" in str(said["alerts"])]
         assert (tellers[0], tellers[-1]) == ("edge-1", "edge-2")
-        assert [status for status, _ in hook.of("certificate_expiry")] == ["firing"], "one of five nodes sends it"
-        others = [f"http://127.0.0.1:{box.ports[port]}" for port in ("9472", "9473")]
-        assert all("certificate_expiry" in str(alerts(node)) for node in (second, *others))
+        assert [status for status, _ in hook.of("certificate_expiry")] == ["firing"], "one of four nodes sends it"
+        for node in (second, f"http://127.0.0.1:{box.ports['9472']}"):
+            assert "certificate_expiry" in str(alerts(node))
         client.ask(second, "/silence", method="POST", body={"rule": "latency", "for_s": 60, "why": "x", "author": "y"})
         until(lambda: hook.of("node_lost") == [("firing", "edge-1")], 40, "one of the others reports the killed edge")
         [lost] = [one for said in hook.told for one in said["alerts"] if one["rule"] == "node_lost"]

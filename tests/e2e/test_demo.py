@@ -3,19 +3,22 @@
 import json
 import os
 import signal
+import socket
 import subprocess
 import sys
 
 import pytest
 
+from gslb.demo import rehearsal
 from tests.support.sandbox import FORK_SERVER, until
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(150)]
+pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
 
-def test_the_rehearsal_holds_without_redis_and_reports_json(sandbox):
-    out = sandbox.gslb("demo", "--once", "--json", timeout_s=120)
-    assert out.returncode == 0, out.stdout + out.stderr
+def test_the_rehearsal_holds_without_redis_and_reports_json(small, monkeypatch):
+    monkeypatch.setattr(rehearsal, "POLL_S", 0.2)
+    out = small.gslb_here("demo", "--once", "--json")
+    assert out.exit_code == 0, out.stdout + out.stderr
     report = json.loads(out.stdout)
     assert report["ok"] is True and report["region"] == "eu-west"
     assert len(report["steps"]) == 6 and all(step["ok"] for step in report["steps"])
@@ -23,18 +26,19 @@ def test_the_rehearsal_holds_without_redis_and_reports_json(sandbox):
     assert 0 < lost["figures"]["dns_s"] <= 8 and 0 < lost["figures"]["front_door_s"] <= 8
 
 
-def test_a_step_that_fails_is_named(sandbox):
-    sandbox.edit("gslb.yaml", "steering: [nearest]", "steering: [failover]")  # Brazil no longer gets the nearest
-    out = sandbox.gslb("demo", "--once", "--json", timeout_s=120)
-    assert out.returncode == 1
+def test_a_step_that_fails_is_named(small, monkeypatch):
+    run = rehearsal.Rehearsal.run
+    monkeypatch.setattr(rehearsal.Rehearsal, "run", lambda self: small.wait_ready() or run(self))
+    monkeypatch.setattr(rehearsal, "READY_S", 1.0)  # the cluster is ready by then
+    small.edit("gslb.yaml", "steering: [nearest]", "steering: [failover]")  # Brazil no longer gets the nearest
+    out = small.gslb_here("demo", "--once", "--json")
+    assert out.exit_code == 1
     failed = [step for step in json.loads(out.stdout)["steps"] if not step["ok"]]
     assert len(failed) == 1
     assert "Brazil gets eu-west; nearest is us-east, which the edge sees as up, " in failed[0]["detail"]
 
 
 def test_a_busy_port_is_named(sandbox):
-    import socket
-
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", sandbox.ports["8102"]))
         taken.listen()

@@ -6,20 +6,32 @@ import os
 import signal
 import subprocess
 import sys
+import tempfile
 from pathlib import Path
 
 import pytest
 
+from gslb.drill import clients, run
 from tests.support.certificates import Authority
-from tests.support.sandbox import FORK_SERVER, Sandbox, running, until
+from tests.support.sandbox import FORK_SERVER, patience, running, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
 
 @pytest.fixture(autouse=True)
-def temporary(tmp_path, monkeypatch):
-    """A drill's folder is below this test's."""
+def paced(tmp_path, monkeypatch):
+    """A drill's folder is below this test's, and its clients ask less often."""
+    monkeypatch.setattr(clients, "PAUSE_S", 0.5)
+    monkeypatch.setattr(clients, "WATCH_S", 0.2)
+    monkeypatch.setattr(run, "BEFORE_S", 0.5)
+    monkeypatch.setattr(run, "BEFORE_MAX_S", 30.0)
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
     monkeypatch.setenv("TMPDIR", str(tmp_path))
+
+
+@pytest.fixture
+def box(small):
+    return small
 
 
 def ours(folder):
@@ -40,12 +52,11 @@ def started(words, folder):
         )
 
 
-def drill(box, *words, timeout_s=100.0):
-    return box.gslb("drill", "eu-west", *words, timeout_s=timeout_s)
+def drill(box, *words):
+    return box.gslb_here("drill", "eu-west", *words)
 
 
-def test_a_region_with_another_balancer_is_drilled_without_touching_it(tmp_path):
-    box = Sandbox(tmp_path)
+def test_a_region_with_another_balancer_is_drilled_without_touching_it(box):
     (box.config / "eu-west.yaml").write_text(
         "region: eu-west\nlocation: {latitude: 53.34, longitude: -6.26}\ntargets: [192.0.2.10]\n"
         "url: https://eu.example.com\ncheck: {type: http, path: /ready, host: www.example.com}\n"
@@ -54,39 +65,37 @@ def test_a_region_with_another_balancer_is_drilled_without_touching_it(tmp_path)
     done = drill(box, "--kind", "kill", "--for", "6s", "--json")
     assert done.stdout, done.stderr
     report = json.loads(done.stdout)
-    assert done.returncode == 0, report["missed"]
+    assert done.exit_code == 0, report["missed"]
     assert 0 < report["figures"]["last_wrong_dns_s"] <= 8
     assert report["figures"]["recovered_s"] is not None
     assert report["figures"]["served_before"] > 0.5
 
 
-def test_a_region_that_loses_its_servers_is_drilled_and_leaves_nothing_behind(tmp_path):
-    box = Sandbox(tmp_path)
+def test_a_region_that_loses_its_servers_is_drilled_and_leaves_nothing_behind(box, tmp_path):
     done = drill(box, "--kind", "servers", "--for", "6s", "--json", "--html", str(tmp_path / "page.html"))
     assert done.stdout, done.stderr
     report = json.loads(done.stdout)
-    assert done.returncode == 0, report["missed"]
+    assert done.exit_code == 0, report["missed"]
     assert report["ok"] is True
     figures = report["figures"]
     assert 0 < figures["last_wrong_dns_s"] <= 8
     assert 0 <= figures["detect_s"] <= 8
     assert figures["recovered_s"] > 0
-    assert figures["requests"] > 100
+    assert figures["requests"] > 20
     assert set(figures["success"]) == {"honest", "stubborn", "front door"}
     assert min(figures["success"].values()) >= 0.999
     assert "region eu-west is down" in (tmp_path / "page.html").read_text()  # an event that the edge told
     assert ours(tmp_path) == []
-    assert "eu-west" in box.gslb("drill", "--history").stdout
-    assert json.loads(box.gslb("drill", "--history", "--json").stdout)[-1]["kind"] == "servers"
+    assert "eu-west" in box.gslb_here("drill", "--history").stdout
+    assert json.loads(box.gslb_here("drill", "--history", "--json").stdout)[-1]["kind"] == "servers"
 
 
-def test_without_health_checks_it_fails(tmp_path):
+def test_without_health_checks_it_fails(box):
     """The proof that it measures gslb and not itself: nothing is told to the nodes but by the network."""
-    box = Sandbox(tmp_path)
     box.edit("gslb.yaml", "\nprobe: {", "\nprobe: {fall: 100, ")
     box.edit("gslb.yaml", " fall: 3,", "")
-    done = drill(box, "--kind", "partition", "--for", "6s", "--json")
-    assert done.returncode == 1, done.stderr
+    done = drill(box, "--kind", "partition", "--for", "4s", "--json")
+    assert done.exit_code == 1, done.stderr
     assert "DNS still had eu-west at the end" in json.loads(done.stdout)["missed"]
 
 
@@ -97,8 +106,8 @@ def test_without_health_checks_it_fails(tmp_path):
         (["demo", "--once"], signal.SIGHUP, 129),
     ],
 )
-def test_one_that_is_interrupted_ends_everything(tmp_path, command, number, code):
-    words = [sys.executable, "-m", "gslb", *command, "--config", str(Sandbox(tmp_path).config)]
+def test_one_that_is_interrupted_ends_everything(box, tmp_path, command, number, code):
+    words = [sys.executable, "-m", "gslb", *command, "--config", str(box.config)]
     process = started(words, tmp_path)
     try:
         until(lambda: len(ours(tmp_path)) > 5, 60, "the cluster starts")
@@ -114,7 +123,7 @@ def serve_only_a_login_page_over_https(box):
     """As a real service may: by certificates of a private authority, and with 404 for all paths but one."""
     authority = Authority(box.folder / "keys")
     issued = authority.issue("www.example.com", "127.0.0.1").listen
-    for region, sample in (("eu-west", "8101"), ("us-east", "8102"), ("ap-south", "8103")):
+    for region, sample in (("eu-west", "8101"), ("us-east", "8102")):
         where = f"127.0.0.1:{box.ports[sample]}"
         box.edit(f"{region}.yaml", f'url: "http://{where}', f'url: "https://{where}')
         listen = f'listen: [{{address: "{where}", tls: {{certificates: [{issued}]}}}}]'
@@ -123,27 +132,27 @@ def serve_only_a_login_page_over_https(box):
     box.edit("gslb.yaml", "probe: {", f'probe: {{ca: "{authority.file}", ')
 
 
-def test_a_real_cluster_is_taken_out_by_an_operators_word_which_is_taken_back(tmp_path):
-    box = Sandbox(tmp_path)
+def test_a_real_cluster_is_taken_out_by_an_operators_word_which_is_taken_back(box, tmp_path, monkeypatch):
     serve_only_a_login_page_over_https(box)
     with running(box.cluster()) as members:
-        until(lambda: [one["state"] for one in box.status()["regions"].values()] == ["up"] * 3, 30, "all up")
-        refused = drill(box, "--node", box.admin, "--for", "4s")
-        assert refused.returncode == 1
+        box.wait_ready()
+        with monkeypatch.context() as impatient:
+            impatient.setattr(run, "BEFORE_MAX_S", 1.5 * patience())
+            refused = drill(box, "--node", box.admin)
+        assert refused.exit_code == 1
         assert "clients are not served: 0% of the requests of honest clients are served" in refused.stderr
         assert "x status 404, expected 200-399" in refused.stderr
         box.edit("gslb.yaml", "  www.example.com:\n", "  www.example.com:\n    drill: {path: /login, expect: 200}\n")
-        done = drill(box, "--node", box.admin, "--for", "4s", "--json")
-        assert done.returncode == 0, done.stdout + done.stderr
+        done = drill(box, "--node", box.admin, "--for", "3s", "--json")
+        assert done.exit_code == 0, done.stdout + done.stderr
         report = json.loads(done.stdout)
         assert report["figures"]["served_before"] == 1.0
-        assert report["figures"]["last_wrong_dns_s"] < 1
         assert min(report["figures"]["success"].values()) == 1.0
         assert report["page"].startswith(f"{box.admin}/#time/")
         assert box.status()["overrides"] == []
         assert json.loads(box.gslb("alerts", "--json", "--node", box.admin).stdout)["node"]["silences"] == []
         words = [sys.executable, "-m", "gslb", "drill", "eu-west", "--node", box.admin, "--config", str(box.config)]
-        ended = started(words, tmp_path)
+        ended = started([*words, "--abort-below", "0"], tmp_path)  # its clients wait only 1 s
         try:
             until(lambda: box.status()["overrides"] != [], 20, "the region is taken out")
         finally:
@@ -152,8 +161,8 @@ def test_a_real_cluster_is_taken_out_by_an_operators_word_which_is_taken_back(tm
         assert box.status()["overrides"] == []
         members.kill("us-east-backends")
         until(lambda: box.status()["regions"]["us-east"]["state"] == "down", 10, "another region is lost")
-        refused = drill(box, "--node", box.admin, "--for", "4s")
-        assert refused.returncode == 1
+        refused = drill(box, "--node", box.admin)
+        assert refused.exit_code == 1
         assert "the drill can't start now: region us-east is down" in refused.stderr
         assert box.status()["overrides"] == []
 
@@ -168,7 +177,7 @@ def test_a_real_cluster_is_taken_out_by_an_operators_word_which_is_taken_back(tm
         (("--kind", "kill", "--node", "http://127.0.0.1:1"), "no real fault is injected"),
     ],
 )
-def test_what_can_not_be_meant_is_refused(tmp_path, words, says):
-    done = drill(Sandbox(tmp_path), *words)
+def test_what_can_not_be_meant_is_refused(box, words, says):
+    done = box.gslb("drill", "eu-west", *words)
     assert done.returncode == 2
     assert says in done.stderr

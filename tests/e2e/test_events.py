@@ -8,13 +8,19 @@ import time
 import pytest
 
 from gslb.demo.clients import get
-from tests.support.sandbox import until
+from tests.support.sandbox import running, until
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(120)]
+pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
 
-def test_orders_states_and_dead_processes_are_events(shared):
-    box, _ = shared
+@pytest.fixture
+def box(sandbox):
+    with running(sandbox.cluster(), "edge-1"):
+        until(lambda: all(one["ready"] for one in sandbox.status()["processes"]), 20, "the edge")
+        yield sandbox
+
+
+def test_orders_states_and_dead_processes_are_events(box):
     address = f"http://127.0.0.1:{box.ports['9470']}/events"
 
     def event(kind, subject, state):

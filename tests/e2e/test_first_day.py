@@ -16,75 +16,80 @@ def log_lines(cluster, name, text):
     return [line for line in cluster.log_tail(name, 1000).splitlines() if text in line]
 
 
-def test_servers_without_a_configured_check_are_missed_and_the_log_says_which_and_why(sandbox):
-    file = sandbox.config / "eu-west.yaml"
+def test_servers_without_a_configured_check_are_missed_and_the_log_says_which_and_why(small):
+    file = small.config / "eu-west.yaml"
     file.write_text(re.sub(r"\n *health: .*", "", file.read_text()))
-    with running(sandbox.cluster()) as cluster:
-        sandbox.wait_ready()
+    with running(small.cluster()) as cluster:
+        small.wait_ready()
         cluster.kill("eu-west-backends")
-        until(lambda: sandbox.region_of() != "eu-west" != sandbox.front_region(), LOST_S, "away from eu-west")
+        until(lambda: small.region_of() != "eu-west" != small.front_region(), LOST_S, "away from eu-west")
         down = log_lines(cluster, "eu-west", "server web/web-1 is down")
         assert len(down) == 1
         assert re.match(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ WARNING ", down[0])
         assert 'why="no connection: Connection refused"' in down[0]
         cluster.start("eu-west-backends")
         until(lambda: log_lines(cluster, "eu-west", "server web/web-1 is up") != [], 15, "web-1 is up again")
-        until(lambda: sandbox.region_of() == "eu-west", 30, "eu-west again")
+        until(lambda: small.region_of() == "eu-west", 30, "eu-west again")
 
 
-def test_why_a_region_is_down_is_said_everywhere_and_a_private_authority_can_be_trusted(sandbox):
-    authority = Authority(sandbox.folder / "keys")
-    where = f"127.0.0.1:{sandbox.ports['8101']}"
+def test_why_a_region_is_down_is_said_everywhere_and_a_private_authority_can_be_trusted(small):
+    authority = Authority(small.folder / "keys")
+    where = f"127.0.0.1:{small.ports['8101']}"
     tls = f"tls: {{certificates: [{authority.issue('127.0.0.1').listen}]}}"
-    sandbox.edit("eu-west.yaml", f'url: "http://{where}', f'url: "https://{where}')
-    sandbox.edit("eu-west.yaml", f'listen: ["{where}"]', f'listen: [{{address: "{where}", {tls}}}]')
+    small.edit("eu-west.yaml", f'url: "http://{where}', f'url: "https://{where}')
+    small.edit("eu-west.yaml", f'listen: ["{where}"]', f'listen: [{{address: "{where}", {tls}}}]')
+    small.set_constants("node.control.causes", START_S=0)
+
+    def alerts():
+        return [one for one in small.status()["alerts"] if one["subject"] == "eu-west"]
 
     def region():
-        return sandbox.status()["regions"]["eu-west"]
+        return small.status()["regions"]["eu-west"]
 
-    with running(sandbox.cluster()) as cluster:
+    with running(small.cluster(), "eu-west", "eu-west-backends", "us-east", "us-east-backends") as cluster:
+        until(lambda: all(one["ready"] for one in small.status("9471")["processes"]), 20, "eu-west listens")
+        cluster.start("edge-1")
         until(lambda: region()["state"] == "down", 20, "eu-west is down")
-        until(lambda: sandbox.status()["alerts"] != [], 20, "an alert")
-        [alert] = sandbox.status()["alerts"]
+        until(alerts, 20, "an alert")
+        [alert] = alerts()
         [logged] = log_lines(cluster, "edge-1", "control region eu-west is down")
         for text in (region()["why"], logged, alert["text"]):
             assert "from here: TLS failed: this node doesn't know the authority of its certificate" in text
-        shown = sandbox.gslb("status", "--node", sandbox.admin).stdout
+        shown = small.gslb("status", "--node", small.admin).stdout
         assert " ".join(shown.split()).count("know the authority of its certificate") == 1
-        sandbox.edit("gslb.yaml", "probe: {", f'probe: {{ca: "{authority.file}", ')
-        assert sandbox.gslb("reload").returncode == 0
+        small.edit("gslb.yaml", "probe: {", f'probe: {{ca: "{authority.file}", ')
+        assert small.gslb("reload").returncode == 0
         until(lambda: region()["state"] == "up", 20, "eu-west is trusted")
 
 
-def test_two_services_that_have_lost_different_regions_are_both_served(sandbox):
+def test_two_services_that_have_lost_different_regions_are_both_served(small):
     """The regions were both taken for lost, and clients of both services got a 503."""
     for region, host in (("eu-west", "api.example.com"), ("us-east", "www.example.com")):
         route = f"    - {{match: {{host: {host}}}, pool: lost}}\n"
-        sandbox.edit(f"{region}.yaml", "    - {match: {}", route + "    - {match: {}")
+        small.edit(f"{region}.yaml", "    - {match: {}", route + "    - {match: {}")
         servers = f"[{{id: lost-1, host: 127.0.0.1, port: {free_port()}}}]"
-        sandbox.edit(f"{region}.yaml", "  pools:\n", f"  pools:\n    lost: {{servers: {servers}}}\n")
-    with running(sandbox.cluster(), "edge-1", "eu-west", "us-east", "eu-west-backends", "us-east-backends"):
+        small.edit(f"{region}.yaml", "  pools:\n", f"  pools:\n    lost: {{servers: {servers}}}\n")
+    with running(small.cluster()):
         def served():
             return [
-                get(f"http://127.0.0.1:{sandbox.ports[port]}/", host=host).status
+                get(f"http://127.0.0.1:{small.ports[port]}/", host=host).status
                 for port, host in (("8101", "api.example.com"), ("8102", "www.example.com"))
             ]
 
         until(lambda: served() == [200, 200], 20, "each region sends these requests to the other one")
-        until(lambda: {name for name, one in sandbox.status()["regions"].items() if one["state"] == "up"} >=
-              {"eu-west", "us-east"}, 10, "both are up")  # fmt: skip
+        small.wait_ready()
         assert served() == [200, 200]
 
 
-def test_two_applications_behind_the_front_door_have_urls_of_their_own(sandbox):
-    port = sandbox.ports["8101"]
-    sandbox.edit("eu-west.yaml", "    - {match: {}, pool: web}",
+def test_two_applications_behind_the_front_door_have_urls_of_their_own(small):
+    port = small.ports["8101"]
+    small.edit("eu-west.yaml", "    - {match: {}, pool: web}",
                  "    - {match: {host: api.example.com}, respond: {status: 418}}\n"
                  "    - {match: {host: www.example.com}, pool: web}")  # fmt: skip
-    sandbox.edit("gslb.yaml", "  www.example.com:\n", f"  www.example.com:\n    urls: {{eu-west: 'http://localhost:{port}'}}\n")
-    with running(sandbox.cluster(), "edge-1", "eu-west", "eu-west-backends"):
-        until(lambda: sandbox.front_region() == "eu-west", 20, "the front door")
-        where = get(f"{sandbox.front}/page", host="www.example.com").headers["location"]
+    small.edit("gslb.yaml", "  www.example.com:\n", f"  www.example.com:\n    urls: {{eu-west: 'http://localhost:{port}'}}\n")
+    with running(small.cluster(), "edge-1", "eu-west", "eu-west-backends"):
+        until(lambda: small.front_region() == "eu-west", 20, "the front door")
+        where = get(f"{small.front}/page", host="www.example.com").headers["location"]
         assert where == f"http://localhost:{port}/page"
         until(lambda: get(where).status == 200, 10, "the application of this service")
         assert get(f"http://127.0.0.1:{port}/page").status == 418, "that of the region's url is the first one"

@@ -13,6 +13,7 @@ from tests.support.sandbox import running, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 CONTROL_MAX_BYTES = 200 << 20
+SHARE = 4  # the test writes a quarter of the reports that control would read, and counts its growth four times
 START_S, READ_S = 40.0, 120.0  # on a busy machine
 
 
@@ -31,24 +32,27 @@ def largest(node):
     return json.dumps(whole)
 
 
-def test_control_stays_small_whatever_is_in_the_store(sandbox):
-    nodes = [f"n{number}" for number in range(NODES_MAX)]
-    cluster = sandbox.cluster()
+def peak_bytes(pid):
+    return int(re.search(r"VmHWM:\s+(\d+) kB", Path(f"/proc/{pid}/status").read_text())[1]) << 10
+
+
+def test_control_stays_small_whatever_is_in_the_store(small):
+    def control():
+        return next(one["pid"] for one in small.status()["processes"] if one["role"] == "control")
+
+    nodes, report = [f"n{number:04}" for number in range(NODES_MAX // SHARE)], largest("NODE_")
+    small.set_constants("state.sync", UNSIGNED_S=3600)  # on a busy machine, it takes minutes to read them all
+    cluster = small.cluster()
     cluster.key = ""  # without signatures, the reports of everybody count
     with RedisServer() as redis, Redis.from_url(redis.url) as client:
-        sandbox.edit("gslb.yaml", "redis: []", f"redis: ['{redis.url}']")
-        sandbox.edit("gslb.yaml", "edges:\n  edge-1: {}\n", "")  # nor is any name unknown
-        client.zadd("gslb:example:view", dict.fromkeys(nodes, 9e15))
-        for node in nodes:
-            client.set(f"gslb:example:view:{node}", largest(node))
+        small.edit("gslb.yaml", "redis: []", f"redis: ['{redis.url}']")
+        small.edit("gslb.yaml", "edges:\n  edge-1: {}\n", "")  # nor is any name unknown
         with running(cluster, "edge-1"):
-
-            def control():
-                return next(one["pid"] for one in sandbox.status()["processes"] if one["role"] == "control")
-
-            until(control, START_S, "the edge")
+            until(lambda: small.status()["store"][0]["up"], START_S, "the edge")
             first = control()
-            until(lambda: len(sandbox.status()["store"][0]["unsigned"]) >= NODES_MAX, READ_S, "all reports are read")
+            before = peak_bytes(first)
+            client.mset({f"gslb:example:view:{node}": report.replace("NODE_", node) for node in nodes})
+            client.zadd("gslb:example:view", dict.fromkeys(nodes, 9e15))
+            until(lambda: {*small.status()["store"][0]["unsigned"]} >= {*nodes}, READ_S, "all reports are read")
             assert control() == first
-            peak = re.search(r"VmHWM:\s+(\d+) kB", Path(f"/proc/{first}/status").read_text())
-            assert int(peak[1]) << 10 < CONTROL_MAX_BYTES
+            assert before + SHARE * (peak_bytes(first) - before) < CONTROL_MAX_BYTES

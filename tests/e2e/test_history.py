@@ -11,19 +11,22 @@ import pytest
 
 from gslb.demo.clients import get
 from tests.support.redis_server import RedisServer
-from tests.support.sandbox import Sandbox, running, until
+from tests.support.sandbox import running, until
+from tests.support.small_sandbox import SmallSandbox
 from tests.support.wrong_clock import set_clock_of
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
-EDGES = ("edge-1", "edge-2", "edge-3")
-REGIONS = ("eu-west", "us-east")
+EDGES = ("edge-1", "edge-2")
 REQUESTS = 20
 
 
 def test_who_drained_it(tmp_path):
-    box, clock = Sandbox(tmp_path), tmp_path / "clock"
-    urls = {"edge-1": box.admin}
-    urls |= {name: f"http://127.0.0.1:{box.add_edge(name)['admin']}" for name in EDGES[1:]}
+    box, clock = SmallSandbox(tmp_path, tables=True), tmp_path / "clock"
+    box.set_constants("node.worker.dns_plane", NETWORKS_INTERVAL_S=0.5)
+    box.set_constants("node.cluster.client_map", FIRST_S=1)
+    box.set_constants("node.history.traffic_history", MINUTE_S=5)
+    ports = {"edge-1": box.ports["9470"], "edge-2": box.add_edge("edge-2")["admin"], "us-east": box.ports["9472"]}
+    urls = {name: f"http://127.0.0.1:{port}" for name, port in ports.items()}
 
     def ask(node, *words):
         """What the command prints. On a busy machine a node may answer too late: then it is run again."""
@@ -43,9 +46,8 @@ def test_who_drained_it(tmp_path):
         cluster = box.cluster(redis.url, edges=EDGES)
         set_clock_of(cluster, "edge-2", clock)
         clock.write_text("+1h\n")
-        with running(cluster, *EDGES, *REGIONS, *(f"{one}-backends" for one in REGIONS)):
-            states = box.status
-            until(lambda: {states()["regions"][one]["state"] for one in REGIONS} == {"up"}, 30, "the regions are up")
+        with running(cluster):
+            box.wait_ready()
 
             def is_known():  # who asked in the first seconds, before the tables of client subnets are ready, isn't
                 assert {box.region_of(f"141.{net}.0.0/24") for net in range(20, 60)} == {"eu-west"}
@@ -59,14 +61,14 @@ def test_who_drained_it(tmp_path):
             problem = "clock of edge-2 is"
             until(lambda: problem in get(f"{urls['edge-2']}/status").body.decode(), 30, "edge-2 knows its clock")
             ask("edge-2", "drain", "eu-west", "--why", "new disks", "--author", "ada")
-            for node in ("edge-1", "edge-3"):
+            for node in ("edge-1", "us-east"):
                 until(lambda node=node: lines(node), 20, f"{node} knows it")
             moved = "clients of eu-west moved to us-east"
             until(lambda: moved in ask("edge-1", "history"), 30, "it is known where the clients are")
             cluster.kill("edge-2")
             redis.stop()
             redis.start()
-            for node in ("edge-1", "edge-3"):
+            for node in ("edge-1", "us-east"):
                 line = lines(node, "--from", "10m", "--of", "eu-west")[-1]
                 assert re.fullmatch(r"\d\d:\d\d:\d\d  edge-2 +override: drain eu-west by \w+ for ada: new disks", line)
                 answer = json.loads(ask(node, "history", "--json", "--of", "eu-west"))
@@ -80,7 +82,7 @@ def test_who_drained_it(tmp_path):
 
             until(lambda: "missing: edge-2 (" in screen(), 30, "any node says who is missing")
             assert re.search(r"drain eu-west by \w+ for ada: new disks, since .*, without an end; ", screen())
-            ask("edge-3", "undrain", "eu-west")
+            ask("us-east", "undrain", "eu-west")
             removed = "override removed: eu-west"
             until(lambda: removed in ask("edge-1", "history"), 20, "news by the new Redis")
 
@@ -88,4 +90,4 @@ def test_who_drained_it(tmp_path):
                 answer = get(f"{urls['edge-1']}/history?from=10m").json()
                 return sum(one["requests"] for one in answer["traffic"] if one["region"] == "eu-west") >= REQUESTS
 
-            until(counted, 70, "the minute is over, and edge-1 has the sums of eu-west")
+            until(counted, 30, "the minute is over, and edge-1 has the sums of eu-west")

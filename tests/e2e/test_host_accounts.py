@@ -92,10 +92,10 @@ def test_a_proxy_on_the_host_opens_nothing_to_the_world(edge, tmp_path):
     assert [one["action"] for one in box.status()["overrides"]] == ["drain"]
 
 
-def test_the_socket_survives_a_restart_and_the_end_of_control(edge):
+def test_the_socket_survives_the_end_of_control(edge):
+    """And a restart in place: see test_restart.py."""
     box, cluster, path = edge
     made = unix_socket.facts(path)
-    assert box.gslb("restart", "--node", box.admin).returncode == 0
     (control,) = (one["pid"] for one in box.status()["processes"] if one["role"] == "control")
     os.kill(control, 9)
     until(lambda: box.gslb("drain", "eu-west", "--node", box.admin).returncode == 0, 20, "the next control")
@@ -114,8 +114,10 @@ def test_a_node_whose_socket_was_removed_serves_on_and_has_one_after_a_restart(e
     os.kill(control, 9)
     until(lambda: box.status()["processes"][0]["pid"] != control, 20, "the next control")
     assert "this node has no Unix socket" in box.gslb("drain", "eu-west", "--node", box.admin).stdout
+    before = box.status()["incarnation"]
     cluster.members["edge-1"].process.send_signal(signal.SIGUSR2)
-    until(lambda: box.gslb("drain", "eu-west", "--node", box.admin).returncode == 0, 30, "the new program")
+    until(lambda: box.status()["incarnation"] > before, 30, "the new program")
+    assert box.gslb("drain", "eu-west", "--node", box.admin).returncode == 0
 
 
 def test_while_a_node_is_down_another_account_can_not_take_its_orders(sandbox, monkeypatch):
@@ -151,13 +153,13 @@ def test_while_a_node_is_down_another_account_can_not_take_its_orders(sandbox, m
     assert "no command was sent" in done.stdout + done.stderr
 
 
-def test_who_holds_connections_to_the_admin_address_stops_neither_failover_nor_the_operator(sandbox):
-    with running(sandbox.cluster()) as cluster, contextlib.ExitStack() as held:
-        sandbox.wait_ready(40)
-        for _ in range(600):
-            half = held.enter_context(socket.create_connection(("127.0.0.1", sandbox.ports["9470"]), 10))
+def test_who_holds_connections_to_the_admin_address_stops_neither_failover_nor_the_operator(small):
+    with running(small.cluster()) as cluster, contextlib.ExitStack() as held:
+        small.wait_ready(40)
+        for _ in range(300):
+            half = held.enter_context(socket.create_connection(("127.0.0.1", small.ports["9470"]), 10))
             half.sendall(b"POST /overrides HTTP/1.1\r\nHost: 127.0.0.1\r\n")
-        assert sandbox.metric('gslb_process_open_fds{index="0",role="control"}', "9470") < 200
-        assert sandbox.gslb("weight", "ap-south", "50%", "--node", sandbox.admin).returncode == 0
+        assert small.metric('gslb_process_open_fds{index="0",role="control"}', "9470") < 200
+        assert small.gslb("weight", "us-east", "50%", "--node", small.admin).returncode == 0
         cluster.kill("eu-west-backends")
-        until(lambda: sandbox.region_of() != "eu-west", 10, "answers without the lost region")
+        until(lambda: small.region_of() != "eu-west", 10, "answers without the lost region")

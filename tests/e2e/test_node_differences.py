@@ -6,51 +6,58 @@ import pytest
 
 from tests.e2e.test_alerts import Hook
 from tests.support.redis_server import RedisServer
-from tests.support.sandbox import Sandbox, running, until
+from tests.support.sandbox import running, until
+from tests.support.small_sandbox import SmallSandbox, wait_for_nodes
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 NODES = {"edge-1": "9470", "eu-west": "9471", "us-east": "9472"}
-TRIAL_S = 2
 
 
 def test_a_node_with_another_cookie_key_is_named_and_a_rolling_reload_is_not(tmp_path):
-    hook, box = Hook(), Sandbox(tmp_path)
+    hook, box = Hook(), SmallSandbox(tmp_path)
+    box.set_constants("node.monitor.node_monitor", COMPARE_S=0.3)
+    box.set_constants("alerts.deduplication", STEP_S=60)  # no node sends because the one before it is slow
     key = box.config / "cookie.key"
     key.write_text("a" * 32)
     box.edit(
         "gslb.yaml", "\nservices:",
         f"\nalerts:\n  receivers: {{ops: {{webhook: 'http://127.0.0.1:{hook.server_port}/'}}}}\n"
-        "  rules: {node_differs: {for: 10s, keep: 1s}}\n"
-        f"reload: {{trial: {TRIAL_S}s}}\nsecrets: {{cookie: {{file: cookie.key}}}}\nservices:",
+        "  rules: {node_differs: {for: 0s, keep: 1s}}\n"
+        "reload: {trial: 1h}\nsecrets: {cookie: {file: cookie.key}}\nservices:",
     )  # fmt: skip
 
     def reload(node):
         done = box.gslb("reload", "--node", f"http://127.0.0.1:{box.ports[NODES[node]]}")
         assert done.returncode == 0, done.stdout + done.stderr
 
+    def told():
+        return [one for said in hook.told for one in said["alerts"] if one["subject"] == "cookie"]
+
     def problems():
         return [box.status(port)["node_problems"] for port in NODES.values()]
 
     with RedisServer() as redis, running(box.cluster(redis.url), *NODES):
-        until(lambda: all(box.status(port)["store"][0]["up"] for port in NODES.values()), 20, "all share the store")
+        wait_for_nodes(len(NODES), *(f"http://127.0.0.1:{box.ports[port]}" for port in NODES.values()))
         box.edit("gslb.yaml", "ttl: 1h", "ttl: 2h")
+        reload("edge-1")
+        since_s = box.status()["uptime_s"]
+        until(lambda: box.status()["uptime_s"] > since_s + 2, 10, "comparisons while the others have the old files")
+        assert problems() == [[], [], []]
+        box.edit("gslb.yaml", "trial: 1h", "trial: 0s")
         for node in NODES:
             reload(node)
-        versions = {box.status(port)["configuration"]["version"] for port in NODES.values()}
-        until(lambda: len({box.status(port)["configuration"]["version"] for port in NODES.values()}) == 1, 20,
-              f"all use the new files, not {versions}")  # fmt: skip
-        assert hook.of("node_differs") == []
+        until(lambda: problems() == [[], [], []], 20, "all use the new files")
 
         key.write_text("b" * 32)
         reload("eu-west")
-        until(lambda: hook.of("node_differs") == [("firing", "cookie")], 30, "one node sends it")
-        [text] = [one["text"] for said in hook.told for one in said["alerts"] if one["rule"] == "node_differs"]
+        until(told, 30, "one node sends it")
+        [text] = [one["text"] for one in told()]
         assert text.startswith("the cookie key of eu-west/demo differs from that of 2 other nodes")
         assert text in " ".join(box.gslb("status", "--node", box.admin).stdout.split())
 
         key.write_text("a" * 32)
         reload("eu-west")
-        until(lambda: hook.of("node_differs")[1:] == [("resolved", "cookie")], 30, "it is over")
+        until(lambda: [one["status"] for one in told()] == ["firing", "resolved"], 30, "it is over")
         until(lambda: problems() == [[], [], []], 30, "all nodes see that")
     hook.shutdown()
     hook.server_close()
@@ -58,7 +65,9 @@ def test_a_node_with_another_cookie_key_is_named_and_a_rolling_reload_is_not(tmp
 
 def test_a_disk_that_is_nearly_full_is_an_alert_until_there_is_room(tmp_path):
     """The state directory is a real, small file system."""
-    box = Sandbox(tmp_path)
+    box = SmallSandbox(tmp_path)
+    box.set_constants("node.monitor.node_monitor", COMPARE_S=0.3)
+    box.set_constants("node.monitor.host_resources", INTERVAL_S=0.3)
     box.edit("gslb.yaml", "\nservices:", "\nalerts: {rules: {running_out: {for: 1s, keep: 1s}}}\nservices:")
     folder = box.folder / "run/state/edge-1"
     folder.mkdir(parents=True)
@@ -67,7 +76,7 @@ def test_a_disk_that_is_nearly_full_is_an_alert_until_there_is_room(tmp_path):
         pytest.skip("mounting a file system needs root")
 
     def texts():
-        return [one["text"] for one in box.status()["alerts"] if one["rule"] == "running_out"]
+        return [one["text"] for one in box.status()["alerts"] if one["rule"] == "running_out" and "disk" in one["text"]]
 
     try:
         with running(box.cluster(), "edge-1"):

@@ -18,7 +18,8 @@ from gslb.state.signatures import Signer
 from gslb.state.sync import StoreSync, open_store
 from tests.support.dynamic_updates import take_updates, texts
 from tests.support.redis_server import RedisServer
-from tests.support.sandbox import Sandbox, running, until
+from tests.support.sandbox import running, until
+from tests.support.small_sandbox import SmallSandbox
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 SHARED = "0123456789abcdef" * 4
@@ -31,7 +32,7 @@ class Hosts:
     """A folder with files for each node, as on hosts of their own. edge-1 and eu-west run."""
 
     def __init__(self, folder, redis, *, own_keys):
-        self.box, self.redis = Sandbox(folder), redis
+        self.box, self.redis = SmallSandbox(folder, ap_south=True), redis
         take_updates(self.box)
         self.box.add_edge("edge-2")
         self.pairs = {name: _make_pair() for name in NODES}

@@ -10,12 +10,9 @@ from gslb.admin.client import operator
 from gslb.demo.clients import get
 from tests.support.redis_server import RedisServer
 from tests.support.sandbox import running, until
+from tests.support.small_sandbox import wait_for_nodes
 
 pytestmark = [pytest.mark.e2e]
-
-
-def cluster_of(box):
-    return json.loads(box.gslb("status", "--json").stdout)
 
 
 def history(box):
@@ -24,57 +21,65 @@ def history(box):
 
 def causes(box):
     """Those about edge-2, by their rules."""
-    return {one["rule"]: one for one in cluster_of(box)["causes"] if one["place"] == "edge-2"}
+    return {one["rule"]: one for one in get(f"{box.admin}/cluster").json()["causes"] if one["place"] == "edge-2"}
 
 
-def test_an_edge_that_is_stopped_is_a_cause_and_an_event(sandbox):
-    sandbox.add_edge("edge-2")
+def test_an_edge_that_is_stopped_is_a_cause_and_an_event(small):
+    small.add_edge("edge-2")
     edges = "edge-1", "edge-2"
-    with RedisServer() as redis, running(sandbox.cluster(redis.url, edges=edges), *edges) as cluster:
-        until(lambda: cluster_of(sandbox)["nodes"][0] == 2, 20, "both edges")
+    with RedisServer() as redis, running(small.cluster(redis.url, edges=edges), *edges) as cluster:
+        wait_for_nodes(2, small.admin)
         process = cluster.members["edge-2"].process
         process.send_signal(signal.SIGTERM)
         assert process.wait(20) == 0
         text = f"edge-2 was stopped by {operator()}; only edge-1 is left"
-        until(lambda: text in " ".join(sandbox.gslb("status").stdout.split()), 20, text)
-        assert "edge-2 (stopped since" in " ".join(sandbox.gslb("status").stdout.split())
-        assert sandbox.gslb("reload", "--node", sandbox.admin).stdout.startswith("edge-1: ")
-        found = causes(sandbox)["node_missing"]
+        until(lambda: text in " ".join(small.gslb("status").stdout.split()), 20, text)
+        assert "edge-2 (stopped since" in " ".join(small.gslb("status").stdout.split())
+        assert small.gslb("reload", "--node", small.admin).stdout.startswith("edge-1: ")
+        found = causes(small)["node_missing"]
         assert (found["level"], found["command"]) == ("ticket", "gslb history --of edge-2")
 
         cluster.start("edge-2")
-        until(lambda: "node_missing" not in causes(sandbox), 20, "edge-2 to be back")
-        until(lambda: history(sandbox).count("edge-2 starts with ") == 2, 20, "both starts in the history")
-        assert re.search(rf"edge-2 stops: no new clients.* by {operator()}", history(sandbox))
+        until(lambda: "node_missing" not in causes(small), 20, "edge-2 to be back")
+        until(lambda: history(small).count("edge-2 starts with ") == 2, 20, "both starts in the history")
+        assert re.search(rf"edge-2 stops: no new clients.* by {operator()}", history(small))
 
 
 @pytest.mark.slow
-def test_after_redis_was_added_the_edge_that_still_runs_without_it_is_named(sandbox):
+def test_after_redis_was_added_the_edge_that_still_runs_without_it_is_named(small):
     """A reload, then a restart, as one does it: the second edge starts with the old files, as the first one tries."""
-    other = f"http://127.0.0.1:{sandbox.add_edge('edge-2')['admin']}"
-    sandbox.edit("gslb.yaml", "cluster: example ", "reload: {trial: 20s}\ncluster: example ")
-    with RedisServer() as redis, running(sandbox.cluster(edges=("edge-1", "edge-2")), "edge-1", "edge-2"):
-        until(lambda: sandbox.gslb("status", "--node", other).returncode == 0, 20, "the edges")
-        sandbox.edit("gslb.yaml", "redis: []", f"redis: ['{redis.url}']")
-        told = sandbox.gslb("reload")
+    other = f"http://127.0.0.1:{small.add_edge('edge-2')['admin']}"
+    small.set_constants("node.cluster.node_presence", SETTLED_S=1, SURE_S=1)
+    small.edit("gslb.yaml", "cluster: example ", "reload: {trial: 1h}\ncluster: example ")
+    cluster = small.cluster(edges=("edge-1", "edge-2"))
+
+    def start_again(edge):
+        cluster.members[edge].process.terminate()
+        assert cluster.members[edge].process.wait(30) == 0
+        cluster.start(edge)
+
+    with RedisServer() as redis, running(cluster, "edge-1", "edge-2"):
+        wait_for_nodes(1, small.admin, other)
+        small.edit("gslb.yaml", "redis: []", f"redis: ['{redis.url}']")
+        told = small.gslb("reload")
         assert "no Redis tells how that goes: this node waits until" in told.stdout, told.stdout + told.stderr
         assert "  needs a restart: state.redis changed\n" in told.stdout
         assert "  needs a restart after that: state.redis changed\n" in told.stdout
-        told = sandbox.gslb("restart", "--node", other)
+        told = small.gslb_here("restart", "--node", other)
         assert "every worker serves, with the old files\nedge-2: the new files wait: edge-1 tries" in told.stdout
         assert "edge-2: needs a restart after that: state.redis\n" in told.stdout
 
-        assert sandbox.gslb("restart", "--node", sandbox.admin).returncode == 0
-        until(lambda: "node_missing" in causes(sandbox), 40, "edge-1 to miss edge-2")
-        found = causes(sandbox)["node_missing"]
+        start_again("edge-1")
+        until(lambda: "node_missing" in causes(small), 40, "edge-1 to miss edge-2")
+        found = causes(small)["node_missing"]
         assert found["text"] == "edge-2 isn't heard by edge-1: it doesn't run, or doesn't use their Redis"
         assert found["command"] == f"gslb status --node {other}"
-        until(lambda: "edge-2: needs a restart: state.redis" in sandbox.gslb(*found["command"].split()[1:]).stdout, 20,
-              "the answer to that")  # fmt: skip
+        assert small.gslb("reload", "--now", "--node", other).returncode == 0  # in place of the trial's end
+        assert "edge-2: needs a restart: state.redis" in small.gslb(*found["command"].split()[1:]).stdout
         alone = json.loads(get(f"{other}/cluster").body)["alone"]
         assert alone == "it uses the Redis in its files only after a restart"
-        assert sandbox.gslb("restart", "--node", other).returncode == 0
-        until(lambda: "node_missing" not in causes(sandbox), 20, "edge-2 to join the cluster")
+        start_again("edge-2")
+        until(lambda: "node_missing" not in causes(small), 20, "edge-2 to join the cluster")
 
 
 def test_a_cause_that_is_over_has_its_end_in_the_history_before_its_alert_is_resolved(sandbox):

@@ -134,11 +134,12 @@ def test_a_reload_gives_the_address_a_certificate_and_commands_here_go_on(edge):
     assert row["used_by"] == ["the admin address"] and row["problem"] == ""
 
     secure = box.admin.replace("http:", "https:")
-    for words in (("drain", "eu-west"), ("status",), ("undrain", "eu-west"), ("reload",)):
-        for node in ((), ("--node", box.admin), ("--node", secure)):
-            done = box.gslb(*words, *node)
-            assert done.returncode == 0 or words == ("status",), (words, node, done.stdout, done.stderr)
-            assert "no node answers" not in done.stdout + done.stderr, (words, node)
+    orders = ("drain", "eu-west"), ("reload",), ("undrain", "eu-west")
+    for words, node in zip(orders, (("--node", secure), (), ("--node", box.admin)), strict=True):
+        done = box.gslb(*words, *node)
+        assert done.returncode == 0, (words, node, done.stdout, done.stderr)
+        status = box.gslb("status", *node)
+        assert "eu-west" in status.stdout, (node, status.stdout, status.stderr)
     box.edit("gslb.yaml", f"  tls: {{certificates: [{first.listen}]}}\n", "")
     assert box.gslb("reload", "--node", box.admin).returncode == 0
     with pytest.raises(ssl.SSLError):

@@ -10,7 +10,8 @@ import pytest
 from gslb.admin import client
 from gslb.demo.clients import get
 from tests.support.redis_server import RedisServer
-from tests.support.sandbox import Sandbox, running, until
+from tests.support.sandbox import running, until
+from tests.support.small_sandbox import SmallSandbox
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
@@ -18,7 +19,7 @@ pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 @pytest.fixture(scope="module")
 def whole(tmp_path_factory):
     """A whole cluster of one edge, without Redis."""
-    box = Sandbox(tmp_path_factory.mktemp("overrides"))
+    box = SmallSandbox(tmp_path_factory.mktemp("overrides"), ap_south=True)
     box.edit("gslb.yaml", "\nservices:", "\nsafety:\n  - {keep_up: 1}\n  - {min_capacity: 30%}\nservices:")
     with running(box.cluster()) as cluster:
         box.wait_ready()
@@ -168,20 +169,20 @@ def test_what_can_not_be_meant_is_told(whole, words, status, text):
     assert box.status()["overrides"] == []
 
 
-def test_one_node_is_told_and_tells_the_others_and_remembers(sandbox):
-    with RedisServer() as redis, running(sandbox.cluster(redis.url)) as cluster:
-        sandbox.wait_ready()
-        done = sandbox.gslb("drain", "eu-west", "--why", "x", "--node", admin(sandbox, "9472"))  # another region's node
+def test_one_node_is_told_and_tells_the_others_and_remembers(small):
+    with RedisServer() as redis, running(small.cluster(redis.url)) as cluster:
+        small.wait_ready()
+        done = small.gslb("drain", "eu-west", "--why", "x", "--node", admin(small, "9472"))  # another region's node
         assert done.returncode == 0, done.stdout
-        until(lambda: sandbox.region_of() != "eu-west", 5, "the edge has heard")
-        until(lambda: sandbox.status("9471")["draining"], 5, "the region itself has heard")
+        until(lambda: small.region_of() != "eu-west", 5, "the edge has heard")
+        until(lambda: small.status("9471")["draining"], 5, "the region itself has heard")
         redis.stop()
         for member in ("edge-1", "eu-west"):
             cluster.kill(member)
             cluster.start(member)
-        until(lambda: bool(sandbox.status()["overrides"]), 20, "the edge remembers, alone")
-        until(lambda: sandbox.region_of() in {"us-east", "ap-south"}, 10, "an answer elsewhere")
-        until(lambda: sandbox.status("9471")["draining"], 20, "the region remembers, alone")
+        until(lambda: bool(small.status()["overrides"]), 20, "the edge remembers, alone")
+        until(lambda: small.region_of() == "us-east", 10, "an answer elsewhere")
+        until(lambda: small.status("9471")["draining"], 20, "the region remembers, alone")
 
 
 def test_a_region_keeps_the_share_of_its_clients_that_it_is_given(whole):

@@ -1,6 +1,7 @@
 """`gslb plan` tells what new files would change; a reload that changes too much for clients needs consent."""
 
 import contextlib
+import itertools
 import json
 import os
 import shutil
@@ -13,8 +14,16 @@ from gslb.geo.database import Database
 from tests.support.mmdb_tree import tree_of
 from tests.support.sandbox import running, until
 from tests.support.small_geo import small_geo
+from tests.support.small_sandbox import SmallSandbox
 
 pytestmark = [pytest.mark.e2e]
+
+
+@pytest.fixture
+def sandbox(tmp_path):
+    box = SmallSandbox(tmp_path, ap_south=True)
+    box.set_constants("node.plans.plans", FILES_LOOK_S=0.3)
+    return box
 
 
 def test_what_new_files_would_change(sandbox):
@@ -110,11 +119,14 @@ def test_a_reload_that_changes_too_much_needs_consent(sandbox):
         assert done()["refused"] == 1  # by the new control
 
 
-def test_the_networks_that_asked_lately_count_in_a_comparison(sandbox):
+def test_the_networks_that_asked_lately_count_in_a_comparison(tmp_path):
     """All who ask are in Germany, which has 3% of the addresses."""
+    sandbox = SmallSandbox(tmp_path, ap_south=True, tables=True)
+    sandbox.set_constants("node.worker.dns_plane", NETWORKS_INTERVAL_S=0.3)
     database = Database(small_geo())
     blocks = ((block, *database.lookup(block << 16, 4)) for block in range(1 << 8, 224 << 8))
-    german = [block for block, place, length in blocks if place and place.country == "DE" and length <= 16][:200]
+    found = (block for block, place, length in blocks if place and place.country == "DE" and length <= 16)
+    german = [*itertools.islice(found, 200)]
     old = shutil.copytree(sandbox.config, sandbox.folder / "old")
     with running(sandbox.cluster(), "edge-1") as cluster:
         until(lambda: sandbox.region_of() == "eu-west", 20, "the edge")
@@ -140,7 +152,7 @@ def test_the_networks_that_asked_lately_count_in_a_comparison(sandbox):
 
 def test_a_geo_database_that_moves_everybody_needs_consent(sandbox):
     own = sandbox.folder / "own.mmdb"
-    shutil.copy2(small_geo(), own)  # with its time, so that the cached tables fit
+    shutil.copy(small_geo(), own)
     sandbox.edit("gslb.yaml", str(small_geo()), str(own))
     everywhere = [{"country": {"iso_code": "IN"}, "location": {"latitude": 19.1, "longitude": 72.9}}]
     with running(sandbox.cluster(), "edge-1"):

@@ -15,11 +15,12 @@ from gslb.demo.clients import NoAnswer, get
 from gslb.demo.cluster import ProcessGroup
 from tests.support.redis_server import RedisServer
 from tests.support.sandbox import free_port, running, until
+from tests.support.small_sandbox import SmallSandbox, wait_for_nodes
 
 pytestmark = [pytest.mark.e2e]
 
-TRIAL_S = 5
-PAUSE_S = 0.1  # between requests to a node: servers that are lost are so for seconds
+TRIAL_S = 4
+PAUSE_S = 0.3  # between requests to a node: servers that are lost are so for seconds
 NODES = "ap-south/demo", "eu-west/demo", "eu-west/second"
 TYPO = "path: /health,", "path: /healtz,"
 
@@ -27,9 +28,11 @@ TYPO = "path: /health,", "path: /healtz,"
 class Regions:
     """Three region nodes in two regions, with a Redis; clients ask them all the time."""
 
-    def __init__(self, box, redis):
-        self.box = box
-        box.edit("gslb.yaml", "cluster: example ", f"reload: {{trial: {TRIAL_S}s}}\ncluster: example ")
+    def __init__(self, folder, redis, trial_s):
+        self.box = box = SmallSandbox(folder, ap_south=True)
+        box.set_constants("node.control.reloads", LOOK_S=0.3, NEWS_MAX_S=0.3)
+        box.set_constants("node.control.file_uses", SETTLED_S=0)  # `running` waits until they hear each other
+        box.edit("gslb.yaml", "cluster: example ", f"reload: {{trial: {trial_s}s}}\ncluster: example ")
         for region in ("ap-south", "eu-west"):
             box.edit(f"{region}.yaml", TYPO[0], f"{TYPO[0]} body: ok,")  # else the demo's servers pass any check
         self.second = box.folder / "second"
@@ -45,22 +48,19 @@ class Regions:
         command = self.cluster.members["eu-west"].command
         replaced = {"demo": "second", str(box.config): str(self.second)}
         self.cluster.members["second"] = ProcessGroup("second", [replaced.get(word, word) for word in command])
-        self.answers = Counter()
 
     @contextlib.contextmanager
-    def running(self, served=NODES):
+    def running(self):
         with running(self.cluster, "ap-south", "ap-south-backends", "eu-west", "eu-west-backends", "second"):
-            until(lambda: all(self.status(node)["uptime_s"] > 5 for node in NODES), 30, "nodes that know each other")
+            wait_for_nodes(len(NODES), *(f"http://127.0.0.1:{admin}" for _, admin in self.ports.values()))
             self.copy()
             assert self.reload("eu-west/second", "--now").returncode == 0  # it keeps its ports until a restart
             until(lambda: len({self.files(node)["version"] for node in NODES}) == 1, 10, "the same files on all nodes")
-            with self._clients():
-                yield
-        assert {one for one in self.answers if one[0] in served} == {(node, 200) for node in served}, self.answers
+            yield self
 
     @contextlib.contextmanager
-    def _clients(self):
-        stopped = threading.Event()
+    def clients(self, served=NODES):
+        stopped, answers = threading.Event(), Counter()
 
         def ask(node):
             while not stopped.wait(PAUSE_S):
@@ -68,9 +68,9 @@ class Regions:
                     answer = get(f"http://127.0.0.1:{self.ports[node][0]}/", host="www.example.com").status
                 except NoAnswer as error:
                     answer = str(error)
-                self.answers[node, answer] += 1
+                answers[node, answer] += 1
 
-        threads = [threading.Thread(target=ask, args=(node,)) for node in NODES]
+        threads = [threading.Thread(target=ask, args=(node,)) for node in served]
         for thread in threads:
             thread.start()
         try:
@@ -79,6 +79,7 @@ class Regions:
             stopped.set()
             for thread in threads:
                 thread.join()
+        assert {*answers} == {(node, 200) for node in served}, answers
 
     def edit(self, old, new):
         for region in ("ap-south", "eu-west"):
@@ -101,12 +102,17 @@ class Regions:
         return self.status(node)["configuration"]
 
 
+@pytest.fixture(scope="module")
+def shared_regions(tmp_path_factory):
+    with RedisServer() as redis, Regions(tmp_path_factory.mktemp("regions"), redis, TRIAL_S).running() as regions:
+        yield regions
+
+
 @pytest.fixture
-def regions(sandbox):
-    with RedisServer() as redis:
-        regions = Regions(sandbox, redis)
-        with regions.running():
-            yield regions
+def regions(shared_regions):
+    """A test must leave them with good files."""
+    with shared_regions.clients():
+        yield shared_regions
 
 
 def test_a_typo_in_a_check_reaches_no_client(regions):
@@ -127,19 +133,6 @@ def test_a_typo_in_a_check_reaches_no_client(regions):
         assert regions.files(node)["refused"] == ""
 
 
-def test_an_operator_can_accept_a_mistake_for_one_region_at_most(sandbox):
-    with RedisServer() as redis:
-        regions = Regions(sandbox, redis)
-        with regions.running(served=("eu-west/demo", "eu-west/second")):
-            regions.edit(*TYPO)
-            first, *others = NODES
-            assert regions.reload(first, "--accept").returncode == 0
-            until(lambda: "down" in json.dumps(regions.status(first)["servers"]), 20, "a server that is down")
-            for node in others:
-                regions.reload(node, "--accept")
-                until(lambda node=node: "of web have no server" in regions.files(node)["refused"], 10, "a refusal")
-
-
 def test_a_mistake_in_one_region_stops_the_change_in_all(regions):
     box = regions.box
     good = (box.config / "ap-south.yaml").read_text()
@@ -158,13 +151,17 @@ def test_a_mistake_in_one_region_stops_the_change_in_all(regions):
         told = regions.reload("ap-south/demo")
         assert " with these files, clients have no server any more" in told.stdout, (name, told.stdout)
     regions.copy()
-    for node in ("eu-west/demo", "eu-west/second"):
-        assert "ap-south/demo doesn't take these files" in regions.reload(node).stdout
+    for node in NODES[1:]:
+        regions.reload(node)
+        until(lambda node=node: "ap-south/demo doesn't take these files" in regions.files(node)["refused"], 10, node)
+    (box.config / "ap-south.yaml").write_text(good)
+    regions.copy()
+    assert [regions.reload(node).returncode for node in NODES] == [0, 0, 0]
 
 
 def test_one_node_of_a_region_goes_first_and_one_region_before_the_others(regions):
     old, users, waits = regions.files(NODES[0])["version"], [[]], set()
-    regions.edit("path: /health,", "path: /health?all,")
+    regions.edit("interval: 1s", "interval: 900ms")
 
     def all_use_them():
         files = {node: regions.files(node) for node in NODES}
@@ -183,36 +180,47 @@ def test_one_node_of_a_region_goes_first_and_one_region_before_the_others(region
     assert ("eu-west/second", "eu-west/demo tries these files next until …") in waits
 
 
-def test_a_node_takes_back_files_that_it_started_with_if_its_servers_are_down_with_them(sandbox):
+def test_an_operator_can_accept_a_mistake_for_one_region_at_most(tmp_path):
+    first, *others = NODES
+    with RedisServer() as redis, Regions(tmp_path, redis, 3600).running() as regions, regions.clients(others):
+        regions.edit(*TYPO)
+        assert regions.reload(first, "--accept").returncode == 0
+        until(lambda: "down" in json.dumps(regions.status(first)["servers"]), 20, "a server that is down")
+        for node in others:
+            regions.reload(node, "--accept")
+            until(lambda node=node: "of web have no server" in regions.files(node)["refused"], 10, "a refusal")
+
+
+def test_a_node_takes_back_files_that_it_started_with_if_its_servers_are_down_with_them(small):
     """No Redis, and nobody could try these files before: the node was stopped when they came."""
 
     def files():
-        return sandbox.status("9471")["configuration"]
+        return small.status("9471")["configuration"]
 
     def page():
-        return get(f"http://127.0.0.1:{sandbox.ports['8101']}/", host="www.example.com").status
+        return get(f"http://127.0.0.1:{small.ports['8101']}/", host="www.example.com").status
 
-    sandbox.edit("eu-west.yaml", TYPO[0], f"{TYPO[0]} body: ok,")
-    with running(sandbox.cluster(), "eu-west", "eu-west-backends") as cluster:
+    small.edit("eu-west.yaml", TYPO[0], f"{TYPO[0]} body: ok,")
+    with running(small.cluster(), "eu-west", "eu-west-backends") as cluster:
         until(lambda: page() == 200, 20, "a page")
         good = files()["version"]
         cluster.members["eu-west"].process.terminate()
         cluster.members["eu-west"].process.wait(20)
-        sandbox.edit("eu-west.yaml", *TYPO)
+        small.edit("eu-west.yaml", *TYPO)
         cluster.start("eu-west")
         until(lambda: files()["refused"], 30, "the node to take them back")
         until(lambda: page() == 200, 5, "a page again")
         assert files()["version"] == good
-        again = sandbox.gslb("reload")  # as a tool would do that finds the same files there
+        again = small.gslb("reload")  # as a tool would do that finds the same files there
         assert again.returncode == 2
         assert "this node has taken back these files by itself" in again.stdout
-        assert sandbox.gslb("reload", "--back").returncode == 0  # so that all others do the same
+        assert small.gslb("reload", "--back").returncode == 0  # so that all others do the same
         assert f"{operator()} has taken back this configuration" in files()["refused"]
 
-        sandbox.edit("eu-west.yaml", "interval: 1s", "interval: 900ms")  # these are other files, with the same mistake
-        assert "clients have no server any more" in sandbox.gslb("reload").stdout
-        sandbox.edit("eu-west.yaml", *reversed(TYPO))
-        assert sandbox.gslb("reload").returncode == 0
+        small.edit("eu-west.yaml", "interval: 1s", "interval: 900ms")  # these are other files, with the same mistake
+        assert "clients have no server any more" in small.gslb("reload").stdout
+        small.edit("eu-west.yaml", *reversed(TYPO))
+        assert small.gslb("reload").returncode == 0
         assert files()["version"] != good
 
         cluster.kill("eu-west-backends")  # servers that really die take no files back

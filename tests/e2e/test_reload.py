@@ -1,6 +1,7 @@
 """HUP and `gslb reload` reload every node; a broken configuration changes nothing and is told."""
 
 import os
+import shutil
 import signal
 
 import pytest
@@ -8,62 +9,65 @@ import pytest
 from gslb.demo.clients import get
 from tests.support.sandbox import running, until
 from tests.support.small_geo import small_geo
+from tests.support.small_sandbox import SmallSandbox
 
 pytestmark = [pytest.mark.e2e]
 
 
 def generations(box):
-    return [box.status(port)["plan_generation"] for port in ("9470", "9471", "9472", "9473")]
+    return [box.status(port)["plan_generation"] for port in ("9470", "9471", "9472")]
 
 
-def test_reload_broken_files_and_hup(sandbox):
-    with running(sandbox.cluster()) as cluster:
-        sandbox.wait_ready()
-        before = generations(sandbox)
+def test_reload_broken_files_and_hup(small):
+    with running(small.cluster()) as cluster:
+        small.wait_ready()
+        before = generations(small)
 
         # broken: told with file and line, nothing changes
-        sandbox.edit("gslb.yaml", "steering: [nearest]", "steering: [nearst]")
-        out = sandbox.gslb("reload")
+        small.edit("gslb.yaml", "steering: [nearest]", "steering: [nearst]")
+        out = small.gslb("reload")
         assert out.returncode == 2
         assert "gslb.yaml:" in out.stderr and "nearst" in out.stderr and "nearest" in out.stderr
-        out = sandbox.gslb("reload", "--node", sandbox.admin)
+        out = small.gslb("reload", "--node", small.admin)
         assert out.returncode == 2 and "nearst" in out.stdout + out.stderr
         leader = cluster.members["edge-1"].process
         leader.send_signal(signal.SIGHUP)
-        until(lambda: sandbox.status()["reloads"]["refused"] >= 2, 10, "HUP with broken files to be refused")
-        assert generations(sandbox) == before
-        assert sandbox.region_of() == "eu-west" and sandbox.front_region() == "eu-west"
+        until(lambda: small.status()["reloads"]["refused"] >= 2, 10, "HUP with broken files to be refused")
+        assert generations(small) == before
+        assert small.region_of() == "eu-west" and small.front_region() == "eu-west"
 
         # mended and changed: every node takes it
-        sandbox.edit("gslb.yaml", "cluster: example ", "reload: {moves_max: 100%}\ncluster: example ")
-        sandbox.edit("gslb.yaml", "steering: [nearst]", "steering: [{failover: {order: [ap-south]}}]")
-        out = sandbox.gslb("reload")
+        small.edit("gslb.yaml", "cluster: example ", "reload: {moves_max: 100%}\ncluster: example ")
+        small.edit("gslb.yaml", "steering: [nearst]", "steering: [{failover: {order: [us-east]}}]")
+        out = small.gslb("reload")
         assert out.returncode == 0, out.stdout + out.stderr
-        assert all(now > then for now, then in zip(generations(sandbox), before, strict=True))
-        until(lambda: sandbox.region_of() == "ap-south" and sandbox.front_region() == "ap-south", 5, "the new chain")
+        assert all(now > then for now, then in zip(generations(small), before, strict=True))
+        until(lambda: small.region_of() == "us-east" and small.front_region() == "us-east", 5, "the new chain")
 
         # a new control continues with what was accepted, though the files are broken again
-        sandbox.edit("gslb.yaml", "steering: [{failover", "steering: [{failoover")
-        before = generations(sandbox)
-        control = next(one["pid"] for one in sandbox.status()["processes"] if one["role"] == "control")
+        small.edit("gslb.yaml", "steering: [{failover", "steering: [{failoover")
+        before = generations(small)
+        control = next(one["pid"] for one in small.status()["processes"] if one["role"] == "control")
         os.kill(control, signal.SIGKILL)
         until(lambda: all(one["pid"] != control and one["ready"] and one["plan_generation"] > before[0]
-                          for one in sandbox.status()["processes"]), 20, "the Plan of a new control")
-        assert sandbox.region_of() == "ap-south"
-        sandbox.edit("gslb.yaml", "steering: [{failoover", "steering: [{failover")
+                          for one in small.status()["processes"]), 20, "the Plan of a new control")
+        assert small.region_of() == "us-east"
+        small.edit("gslb.yaml", "steering: [{failoover", "steering: [{failover")
 
         # HUP
-        sandbox.edit("gslb.yaml", "[{failover: {order: [ap-south]}}]", "[nearest]")
-        before = generations(sandbox)
+        small.edit("gslb.yaml", "[{failover: {order: [us-east]}}]", "[nearest]")
+        before = generations(small)
         for name in ("edge-1", "eu-west"):
             cluster.members[name].process.send_signal(signal.SIGHUP)
-        until(lambda: sandbox.region_of() == "eu-west", 10, "the chain of before")
-        until(lambda: generations(sandbox)[1] > before[1], 10, "HUP to reload a region")
+        until(lambda: small.region_of() == "eu-west", 10, "the chain of before")
+        until(lambda: generations(small)[1] > before[1], 10, "HUP to reload a region")
 
 
-def test_a_geo_database_that_is_overwritten_in_place_changes_nothing(sandbox):
+def test_a_geo_database_that_is_overwritten_in_place_changes_nothing(tmp_path):
+    sandbox = SmallSandbox(tmp_path, ap_south=True, tables=True)
     own = sandbox.folder / "own.mmdb"
-    own.write_bytes(small_geo().read_bytes())
+    shutil.copy2(small_geo(), own)  # with its time, so that the cached tables fit
+    sandbox.set_constants("node.plans.plans", FILES_LOOK_S=0.3)
     sandbox.edit("gslb.yaml", str(small_geo()), str(own))
 
     def steers():

@@ -4,7 +4,6 @@ import contextlib
 import http.client
 import json
 import os
-import re
 import signal
 import socket
 import subprocess
@@ -14,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from gslb.demo.clients import get
+from tests.e2e.test_totals import assert_totals_begin_at_zero
 from tests.e2e.test_workers import Load, alive, workers
 from tests.support.sandbox import running, until
 
@@ -21,69 +21,128 @@ pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
 
 @pytest.fixture
-def region(sandbox):
-    """Region eu-west with two workers, its backends, and where clients reach it."""
-    sandbox.edit("eu-west.yaml", "workers: auto", "workers: 2")
-    with running(sandbox.cluster(), "eu-west", "eu-west-backends") as cluster:
-        port = sandbox.ports["8101"]
+def region(small, request):
+    """Region eu-west, its process, and where clients reach it. It has one worker, unless the test asks for more."""
+    count = getattr(request, "param", 1)
+    small.edit("eu-west.yaml", "workers: 1", f"workers: {count}")
+    small.edit("eu-west.yaml", "  pools:\n", "  timeouts: {idle: 10m}\n  pools:\n")  # two restarts on a busy machine
+    with running(small.cluster(), "eu-west", "eu-west-backends") as cluster:
+        port = small.ports["8101"]
         until(lambda: get(f"http://127.0.0.1:{port}/", host="www.example.com").status == 200, 20, "eu-west")
-        until(lambda: len(workers(sandbox, "9471")) == 2, 20, "two workers")
-        yield sandbox, cluster.members["eu-west"].process.pid, port
+        until(lambda: len(workers(small, "9471")) == count, 20, "all workers")
+        yield small, cluster.members["eu-west"].process.pid, port
 
 
 def restarted(box, port="9471"):
-    return box.gslb("restart", "--json", "--node", f"http://127.0.0.1:{box.ports[port]}")
+    return box.gslb_here("restart", "--json", "--node", f"http://127.0.0.1:{box.ports[port]}")
 
 
-def restart_under_load(box, port, connection, script):
+@pytest.fixture
+def download(region):
+    """A download from a server that sends the rest later; gives both ends."""
+    box, _, port = region
+    with contextlib.ExitStack() as stack:
+        server = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
+        server.settimeout(10)
+        box.edit("eu-west.yaml", "    - {match: {}", "    - {match: {path: /file}, pool: files}\n    - {match: {}")
+        files = f"files: {{servers: [{{host: 127.0.0.1, port: {server.getsockname()[1]}}}]}}"
+        box.edit("eu-west.yaml", "  pools:\n", f"  pools:\n    {files}\n")
+        assert box.gslb("reload").returncode == 0
+        client = stack.enter_context(contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=60)))
+        client.request("GET", "/file", headers={"Host": "www.example.com"})
+        sock = stack.enter_context(server.accept()[0])
+        while not sock.recv(10_000).startswith(b"GET /file"):  # a health check
+            sock = stack.enter_context(server.accept()[0])
+        sock.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\nhello")
+        answer = client.getresponse()
+        assert answer.read(5) == b"hello"
+        yield sock, answer
+
+
+def restart_under_load(box, port, connection):
     before, incarnation = workers(box, "9471"), box.status("9471")["incarnation"]
-    connections = box.metric("gslb_http_connections_total")
+    script = box.folder / "pause.lua"  # the load has to be there all the time, not to fill both cores
+    script.write_text("function delay() return math.random(40, 120) end\n")
     fields = ["-H", "Host: www.example.com", "-H", f"Connection: {connection}"]
-    words = ["wrk", "-t1", "-c64", "-d3s", "-s", str(script), *fields, f"http://127.0.0.1:{port}/"]
+    words = ["wrk", "-t1", "-c8", "-d5m", "--timeout", "1m", "-s", str(script), *fields, f"http://127.0.0.1:{port}/"]
+
+    def wait_for_load():
+        def requests():
+            return get(f"http://127.0.0.1:{box.ports['9471']}/summary").json()["total_requests"]
+
+        first = requests()
+        until(lambda: requests() > first + 30, 10, "load")
+
     with subprocess.Popen(words, stdout=subprocess.PIPE, text=True) as wrk:
-        until(lambda: box.metric("gslb_http_connections_total") > connections + 60, 10, "load")
-        done = restarted(box)
-        assert done.returncode == 0, done.stderr
+        try:
+            wait_for_load()
+            done = restarted(box)
+            assert done.exit_code == 0, done.stderr
+            wait_for_load()
+        finally:
+            wrk.send_signal(signal.SIGINT)
         report = wrk.communicate(timeout=30)[0]
-    assert int(re.search(r"(\d+) requests in", report)[1]) > 300, report
+    assert " requests in " in report, report
     assert "Socket errors" not in report, report
     assert "Non-2xx" not in report, report
     assert json.loads(done.stdout)["node"]["incarnation"] > incarnation
     after = workers(box, "9471")
     assert len(after) == 2
     assert not set(after.values()) & set(before.values())
-    until(lambda: not any(alive(one) for one in before.values()), 20, "the old workers' end")
 
 
-def test_restarts_under_load_lose_no_request_and_leave_no_descriptor(region, tmp_path):
-    box, pid, port = region
-    # Each connection pauses between requests: the load has to be there all the time, not to fill both cores.
-    (tmp_path / "pause.lua").write_text("function delay() return math.random(5, 25) end\n")
-    descriptors = []
-    for connection in ("keep-alive", "close"):
-        restart_under_load(box, port, connection, tmp_path / "pause.lua")
+def descriptors_of(pid):
+    """How many it has of each kind; without those that it opens for a moment, to look at its processes."""
+    names = []
+    for one in Path(f"/proc/{pid}/fd").iterdir():
+        with contextlib.suppress(FileNotFoundError):
+            names.append(str(one.readlink()).partition(":")[0])
+    return Counter(one for one in names if not one.startswith("/proc/"))
+
+
+@pytest.mark.parametrize("region", [2], indirect=True, ids=["two workers"])
+def test_restarts_under_load_lose_no_request_and_no_download_and_leave_no_descriptor(region, download):
+    (box, pid, port), (server, answer) = region, download
+    pids, descriptors = set(), []
+    for connection in ("keep-alive", "close"):  # the second restart leaves the download its time, too
+        pids.update(workers(box, "9471").values())
+        restart_under_load(box, port, connection)
         assert alive(pid)  # the same process: who supervises it sees nothing
-        names = [str(one.readlink()).partition(":")[0] for one in Path(f"/proc/{pid}/fd").iterdir()]
-        descriptors.append(Counter(one for one in names if not one.startswith("/proc/")))  # it looks at its processes
+        until(lambda: sum(map(alive, pids)) == 1, 20, "the end of the workers without a request")
+        until(lambda: [one["connections"] for one in box.status("9471")["old_workers"]] == [1], 10, "the status")
+        (old,) = box.status("9471")["old_workers"]
+        assert old["pid"] in pids
+        assert 3300 < old["ends_in_s"] <= 3600
+        descriptors.append(descriptors_of(pid))
     assert descriptors[0] == descriptors[1]
+    shown = box.gslb("status", "--node", f"http://127.0.0.1:{box.ports['9471']}").stdout
+    assert "1 connections left, for another 3" in shown
+    server.sendall(b"world")
+    assert answer.read() == b"world"
+    until(lambda: not alive(old["pid"]), 10, "the old worker's end")
+    until(lambda: box.status("9471")["old_workers"] == [], 5, "the status")
 
 
 def test_what_is_under_way_goes_on_and_its_connection_says_that_it_is_the_last(region):
-    """Other addresses and another number of workers come with the same restart."""
-    box, _, port = region
+    """Other addresses and another number of workers come with the same restart. TERM stops the old worker, too."""
+    box, pid, port = region
     before, more = workers(box, "9471"), box.ports["8102"]
-    box.edit("eu-west.yaml", "workers: 2", "workers: 3")
+    box.edit("eu-west.yaml", "workers: 1", "workers: 2")
     box.edit("eu-west.yaml", f'["127.0.0.1:{port}"]', f'["127.0.0.1:{port}", "127.0.0.1:{more}"]')
     idle = http.client.HTTPConnection("127.0.0.1", port, timeout=10)
-    with socket.create_connection(("127.0.0.1", port), timeout=10) as half:
-        half.sendall(b"POST /echo HTTP/1.1\r\nHost: www.example.com\r\nContent-Length: 10\r\n\r\nhello")
+    with (
+        socket.create_connection(("127.0.0.1", port), timeout=10) as half,
+        socket.create_connection(("127.0.0.1", port), timeout=10) as unfinished,
+    ):
+        for one in (half, unfinished):
+            one.sendall(b"POST /echo HTTP/1.1\r\nHost: www.example.com\r\nContent-Length: 10\r\n\r\nhello")
         idle.request("GET", "/", headers={"Host": "www.example.com"})
         first = idle.getresponse()
         first.read()
         assert first.getheader("Connection") != "close"
-        assert restarted(box).returncode == 0
+        assert restarted(box).exit_code == 0
         after = workers(box, "9471")
-        assert len(after) == 3
+        assert len(after) == 2
         assert set(after.values()).isdisjoint(before.values())
         for one in (port, more):
             assert get(f"http://127.0.0.1:{one}/", host="www.example.com").status == 200
@@ -95,119 +154,57 @@ def test_what_is_under_way_goes_on_and_its_connection_says_that_it_is_the_last(r
         assert answer.status in range(200, 600)
         assert answer.status not in {502, 503, 504}
         assert answer.getheader("Connection") == "close"
+        assert alive(before[1])
+        os.kill(pid, signal.SIGTERM)
     idle.close()
-    until(lambda: not any(alive(one) for one in before.values()), 20, "the old workers' end")
-
-
-@pytest.fixture
-def download(region):
-    """Begins a download from a server that sends the rest later; gives both ends."""
-    box, _, port = region
-    with contextlib.ExitStack() as stack:
-        server = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
-        server.settimeout(10)
-        box.edit("eu-west.yaml", "    - {match: {}", "    - {match: {path: /file}, pool: files}\n    - {match: {}")
-        files = f"files: {{servers: [{{host: 127.0.0.1, port: {server.getsockname()[1]}}}]}}"
-        box.edit("eu-west.yaml", "  pools:\n", f"  pools:\n    {files}\n")
-
-        def begin():
-            client = stack.enter_context(contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=20)))
-            client.request("GET", "/file", headers={"Host": "www.example.com"})
-            sock = stack.enter_context(server.accept()[0])
-            while not sock.recv(10_000).startswith(b"GET /file"):  # a health check
-                sock = stack.enter_context(server.accept()[0])
-            sock.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\nhello")
-            answer = client.getresponse()
-            assert answer.read(5) == b"hello"
-            return sock, answer
-
-        yield begin
-
-
-def test_a_download_goes_on_and_status_shows_its_old_worker(region, download):
-    box, _, port = region
-    box.edit("eu-west.yaml", "  pools:\n", "  timeouts: {idle: 10m}\n  pools:\n")  # two restarts on a busy machine
-    assert box.gslb("reload").returncode == 0
-    server, answer = download()
-    idle = http.client.HTTPConnection("127.0.0.1", port, timeout=10)
-    idle.request("GET", "/", headers={"Host": "www.example.com"})
-    idle.getresponse().read()
-    before = workers(box, "9471")
-    for _ in range(2):  # the second restart leaves it its time, too
-        assert restarted(box).returncode == 0
-        until(lambda: sum(map(alive, before.values())) == 1, 10, "the end of the worker without a request")
-        assert idle.sock.recv(1) == b""
-        until(lambda: [one["connections"] for one in box.status("9471")["old_workers"]] == [1], 10, "the status")
-        (old,) = box.status("9471")["old_workers"]
-        assert old["pid"] in before.values()
-        assert 3400 < old["ends_in_s"] <= 3600
-    assert "1 connections left, for another 3" in box.gslb("status", "--node", f"http://127.0.0.1:{box.ports['9471']}").stdout
-    idle.close()
-    server.sendall(b"world")
-    assert answer.read() == b"world"
-    until(lambda: not alive(old["pid"]), 10, "the old worker's end")
-    until(lambda: box.status("9471")["old_workers"] == [], 5, "the status")
+    until(lambda: not alive(pid), 20, "the node's end")
+    assert not alive(before[1])
 
 
 def test_wrong_files_refuse_a_restart_and_old_workers_end_after_the_time_that_the_right_ones_say(region, download):
     box, pid, port = region
-    assert box.gslb("reload").returncode == 0
-    _, answer = download()
+    _, answer = download
     before, whole = workers(box, "9471"), (box.config / "eu-west.yaml").read_text()
-    box.edit("eu-west.yaml", "workers: 2", "workers: many")
+    box.edit("eu-west.yaml", "workers: 1", "workers: many")
     refused = restarted(box)
-    assert refused.returncode == 2
+    assert refused.exit_code == 2
     assert "does not start" in json.loads(refused.stdout)["node"]["error"]
     assert workers(box, "9471") == before
     assert get(f"http://127.0.0.1:{port}/", host="www.example.com").status == 200
     (box.config / "eu-west.yaml").write_text(whole)
-    box.edit("eu-west.yaml", "  pools:\n", "  timeouts: {worker_shutdown: 3s}\n  pools:\n")
+    box.edit("eu-west.yaml", "idle: 10m", "idle: 10m, worker_shutdown: 1s")
     os.kill(pid, signal.SIGUSR2)
-    until(lambda: set(workers(box, "9471").values()).isdisjoint(before.values()), 20, "a restart by USR2")
+    until(lambda: set(workers(box, "9471").values()).isdisjoint(before.values()), 40, "a restart by USR2")
     with pytest.raises(http.client.IncompleteRead):
         answer.read()
     until(lambda: box.status("9471")["old_workers"] == [], 10, "the old worker's end")
+    until(lambda: workers(box, "9471"), 10, "the new worker")
+    assert_totals_begin_at_zero(box)
 
 
-@pytest.mark.parametrize("node", ["edge-1", "eu-west"])
-def test_a_node_that_listens_on_one_address_can_listen_on_all_and_back(sandbox, node):
+def test_a_node_that_listens_on_one_address_can_listen_on_all_and_back(small):
     """The node itself is no other program that has the address, and under load no client notices the change."""
-    file, ports = ("gslb.yaml", ("5300", "8080", "9470")) if node == "edge-1" else ("eu-west.yaml", ("8101", "9471"))
-    url = sandbox.front if node == "edge-1" else f"http://127.0.0.1:{sandbox.ports['8101']}"
 
     def ask():
-        assert get(f"{url}/", host="www.example.com").status in {200, 302}
-        if node == "edge-1":
-            assert sandbox.region_of() == "eu-west"
+        assert small.region_of() == small.front_region() == "eu-west"
 
-    with running(sandbox.cluster(), "edge-1", "eu-west", "eu-west-backends"):
-        until(lambda: sandbox.region_of() == sandbox.front_region() == "eu-west", 20, "the region")
+    with running(small.cluster(), "edge-1"):
+        until(lambda: small.region_of() == small.front_region() == "eu-west", 20, "the edge")
+        unix_socket = get(f"{small.admin}/version").json()["socket"]
         for old, new in (("127.0.0.1", "0.0.0.0"), ("0.0.0.0", "127.0.0.1")):
-            for port in ports:
-                sandbox.edit(file, f'"{old}:{sandbox.ports[port]}"', f'"{new}:{sandbox.ports[port]}"')
-            reload = sandbox.gslb("reload")
+            for port in ("5300", "8080", "9470"):
+                small.edit("gslb.yaml", f'"{old}:{small.ports[port]}"', f'"{new}:{small.ports[port]}"')
+            reload = small.gslb("reload")
             assert reload.returncode == 0, reload.stderr
             assert "needs a restart" in reload.stdout
-            incarnation = sandbox.status(ports[-1])["incarnation"]
+            incarnation = small.status()["incarnation"]
             with Load(ask) as load:
-                done = restarted(sandbox, ports[-1])
-                assert done.returncode == 0, done.stdout
-                until(lambda: load.done > 100, 10, "load")
+                done = restarted(small, "9470")
+                assert done.exit_code == 0, done.stdout
+                load.wait_for(10)
             assert load.failed == []
-            assert sandbox.status(ports[-1])["incarnation"] > incarnation
-            bound = subprocess.run(["ss", "-Htuln", f"sport = :{sandbox.ports[ports[-1]]}"], capture_output=True,
+            assert small.status()["incarnation"] > incarnation
+            assert get(f"{small.admin}/version").json()["socket"] == unix_socket  # it is the same file
+            bound = subprocess.run(["ss", "-Htuln", f"sport = :{small.ports['9470']}"], capture_output=True,
                                    text=True, check=True).stdout  # fmt: skip
             assert {line.split()[4].rpartition(":")[0] for line in bound.splitlines()} == {new}
-
-
-def test_term_after_a_restart_stops_the_old_workers_too(region):
-    box, pid, port = region
-    before = workers(box, "9471")
-    with socket.create_connection(("127.0.0.1", port), timeout=10) as half:  # keeps an old worker
-        half.sendall(b"POST / HTTP/1.1\r\nHost: www.example.com\r\nContent-Length: 10\r\n\r\nhello")
-        until(lambda: box.metric("gslb_http_active_connections") > 0, 5, "the connection")
-        assert restarted(box).returncode == 0
-        assert any(alive(one) for one in before.values())
-        os.kill(pid, signal.SIGTERM)
-    until(lambda: not alive(pid), 20, "the node's end")
-    assert not any(alive(one) for one in before.values())

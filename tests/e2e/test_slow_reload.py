@@ -11,6 +11,7 @@ import pytest
 from gslb.admin import client
 from gslb.cli import node
 from tests.support.sandbox import running, until
+from tests.support.small_sandbox import SmallSandbox
 
 pytestmark = [pytest.mark.e2e]
 
@@ -48,8 +49,9 @@ class SlowFile:
 
 
 @pytest.fixture
-def box(sandbox):
+def box(tmp_path):
     """An edge sends all clients to ap-south."""
+    sandbox = SmallSandbox(tmp_path, ap_south=True)
     sandbox.edit("gslb.yaml", "steering: [nearest]", chain("ap-south"))
     sandbox.edit("gslb.yaml", "cluster: example ", "reload: {moves_max: 100%}\ncluster: example ")
     return sandbox

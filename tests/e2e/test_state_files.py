@@ -34,19 +34,20 @@ def spoil(folder):
             file.write_bytes(b"\x80\x05garbage" * 100)
 
 
-def test_no_file_stops_a_start_and_a_full_disk_is_reported(sandbox):
+def test_no_file_stops_a_start_and_a_full_disk_is_reported(small):
+    small.set_constants("node.control.state_files", RETRY_S=0.5)
     nodes = ("edge-1", "eu-west", "eu-west-backends")
-    url = f"http://127.0.0.1:{sandbox.ports['8101']}/"
+    url = f"http://127.0.0.1:{small.ports['8101']}/"
 
     def served():
-        return sandbox.region_of() == "eu-west" and get(url, host="www.example.com").status == 200
+        return small.region_of() == "eu-west" and get(url, host="www.example.com").status == 200
 
-    with running(sandbox.cluster(), *nodes):
+    with running(small.cluster(), *nodes):
         until(served, 20, "answers")
-    folders = sorted((sandbox.folder / "run/state").iterdir())
+    folders = sorted((small.folder / "run/state").iterdir())
     for folder in folders:
         spoil(folder)
-    with running(sandbox.cluster(), *nodes) as cluster:
+    with running(small.cluster(), *nodes) as cluster:
         until(served, 20, "answers in spite of the files")
         logs = cluster.log_tail("edge-1", 400) + cluster.log_tail("eu-west", 400)
         assert {name for name in PARTS if f"/{name} is broken" in logs} == UNUSABLE
@@ -54,35 +55,32 @@ def test_no_file_stops_a_start_and_a_full_disk_is_reported(sandbox):
         edge = next(folder for folder in folders if folder.name == "edge-1")
         obstacle = edge / ".alerts.new"  # in place of a full disk: this file can't be written now
         obstacle.mkdir()
-        assert sandbox.gslb("alerts", "silence", "flapping", "--for", "1h").returncode == 0
-        until(lambda: "state_unsaved" in [one["rule"] for one in sandbox.status()["alerts"]], 10, "an alert")
-        assert sandbox.status()["unsaved"].keys() == {"alerts"}
+        assert small.gslb("alerts", "silence", "flapping", "--for", "1h").returncode == 0
+        until(lambda: "state_unsaved" in [one["rule"] for one in small.status()["alerts"]], 10, "an alert")
+        assert small.status()["unsaved"].keys() == {"alerts"}
         obstacle.rmdir()
-        until(lambda: sandbox.status()["unsaved"] == {}, 20, "it to be saved after all")
+        until(lambda: small.status()["unsaved"] == {}, 20, "it to be saved after all")
         assert b"flapping" in (edge / "alerts").read_bytes()
 
 
-def test_a_node_without_a_usable_disk_starts_and_says_so(sandbox):
+def test_a_node_without_a_usable_disk_starts_and_says_so(small):
     """Nobody can make a folder in /proc, not even root."""
-    sandbox.edit("gslb.yaml", "directory: ../.gslb", "directory: /proc/gslb")
-    words = [sys.executable, "-m", "gslb", "edge", "--name", "edge-1", "--config", str(sandbox.config)]
-    with (
-        running(sandbox.cluster(), "eu-west", "eu-west-backends"),
-        (sandbox.folder / "log").open("w+") as log,
-    ):
+    small.edit("gslb.yaml", "directory: ../.gslb", "directory: /proc/gslb")
+    words = [sys.executable, "-m", "gslb", "edge", "--name", "edge-1", "--config", str(small.config)]
+    with (small.folder / "log").open("w+") as log:
         edge = FORK_SERVER.popen(
             words, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=os.environ, start_new_session=False
         )
         try:
-            until(lambda: sandbox.region_of() == "eu-west", 20, "answers")
-            until(lambda: "state_unsaved" in [one["rule"] for one in sandbox.status()["alerts"]], 10, "an alert")
-            assert "the state is in memory" in sandbox.status()["unsaved"]["/proc/gslb/edge-1"]
-            assert sandbox.gslb("alerts", "silence", "flapping", "--for", "1h", "--node", sandbox.admin).returncode == 0
-            done = sandbox.gslb("restart", "--node", sandbox.admin)
-            assert done.returncode == 0, done.stderr
-            until(lambda: sandbox.region_of() != "", 10, "answers after a restart in place")
+            until(lambda: small.region_of() == "eu-west", 20, "answers")
+            until(lambda: "state_unsaved" in [one["rule"] for one in small.status()["alerts"]], 10, "an alert")
+            assert "the state is in memory" in small.status()["unsaved"]["/proc/gslb/edge-1"]
+            assert small.gslb("alerts", "silence", "flapping", "--for", "1h", "--node", small.admin).returncode == 0
+            done = small.gslb_here("restart", "--node", small.admin)
+            assert done.exit_code == 0, done.stderr
+            until(lambda: small.region_of() != "", 10, "answers after a restart in place")
         finally:
             edge.terminate()
             edge.wait(30)
-            print((sandbox.folder / "log").read_text())
-    assert (sandbox.folder / "log").read_text().count("ERROR state can't save /proc/gslb") <= 3  # once for each program
+            print((small.folder / "log").read_text())
+    assert (small.folder / "log").read_text().count("ERROR state can't save /proc/gslb") <= 3  # once for each program

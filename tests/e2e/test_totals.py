@@ -4,12 +4,11 @@ import os
 import re
 import signal
 import threading
-import time
 
 import pytest
 
 from gslb.demo.clients import NoAnswer, get
-from tests.e2e.test_workers import Load, alive, workers
+from tests.e2e.test_workers import Load, workers
 from tests.support.sandbox import running, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
@@ -33,11 +32,10 @@ class Scrapes:
         return found | {"summary": get(f"{self.admin}/summary").json()["total_requests"]}
 
     def _run(self):
-        while not self._stop.is_set():
+        while not self._stop.wait(0.05):
             try:
                 now = self.read()
             except (NoAnswer, KeyError, ValueError):  # control is being replaced
-                time.sleep(0.05)
                 continue
             self.fallen += [(name, self.last[name], now[name]) for name in now if now[name] < self.last.get(name, 0)]
             self.last |= now
@@ -56,35 +54,35 @@ def by_server(totals):
     return sum(value for name, value in totals.items() if name in {"web-1", "web-2", "web-3"})
 
 
-def test_totals_never_fall_and_are_exact_while_processes_die_and_pools_come_and_go(sandbox):
-    sandbox.edit("eu-west.yaml", "workers: auto", "workers: 2")
-    url = f"http://127.0.0.1:{sandbox.ports['8101']}/"
-    with running(sandbox.cluster(), "eu-west", "eu-west-backends") as cluster:
+def test_totals_never_fall_and_are_exact_while_processes_die_and_pools_come_and_go(small):
+    small.edit("eu-west.yaml", "workers: 1", "workers: 2")
+    url = f"http://127.0.0.1:{small.ports['8101']}/"
+    with running(small.cluster(), "eu-west", "eu-west-backends") as cluster:
         until(lambda: get(url, host="www.example.com").status == 200, 20, "eu-west")
-        until(lambda: len(workers(sandbox, "9471")) == 2, 20, "two workers")
-        control = next(one["pid"] for one in sandbox.status("9471")["processes"] if one["role"] == "control")
+        until(lambda: len(workers(small, "9471")) == 2, 20, "two workers")
+        control = next(one["pid"] for one in small.status("9471")["processes"] if one["role"] == "control")
 
         def ask():
             assert get(url, host="www.example.com").status == 200
 
         others = []  # requests besides those of the load
-        with Scrapes(sandbox) as scrapes:
+        with Scrapes(small) as scrapes:
             before = scrapes.read()
-            with Load(ask, pause_s=0.005) as load:
+            with Load(ask, pause_s=0.01) as load:
 
                 def go_on():
                     done, scraped = load.done, scrapes.count
-                    until(lambda: load.done > done + 50 and scrapes.count > scraped + 2, 30, "load and scrapes")
+                    until(lambda: load.done > done + 20 and scrapes.count > scraped + 2, 30, "load and scrapes")
 
                 go_on()
-                os.kill(workers(sandbox, "9471")[1], signal.SIGKILL)
+                os.kill(workers(small, "9471")[1], signal.SIGKILL)
                 go_on()
                 os.kill(control, signal.SIGKILL)
                 go_on()
-                without = (sandbox.config / "eu-west.yaml").read_text()
-                pool = f"    more: {{servers: [{{id: one, host: 127.0.0.1, port: {sandbox.ports['9001']}}}]}}\n"
-                sandbox.edit("eu-west.yaml", "  pools:\n", f"  pools:\n{pool}")
-                sandbox.edit("eu-west.yaml", "  routes:", "  routes:\n    - {match: {path: /more}, pool: more}\n    #")
+                without = (small.config / "eu-west.yaml").read_text()
+                pool = f"    more: {{servers: [{{id: one, host: 127.0.0.1, port: {small.ports['9001']}}}]}}\n"
+                small.edit("eu-west.yaml", "  pools:\n", f"  pools:\n{pool}")
+                small.edit("eu-west.yaml", "  routes:", "  routes:\n    - {match: {path: /more}, pool: more}\n    #")
                 os.kill(cluster.members["eu-west"].process.pid, signal.SIGHUP)
 
                 def asked_more():
@@ -93,11 +91,11 @@ def test_totals_never_fall_and_are_exact_while_processes_die_and_pools_come_and_
 
                 until(asked_more, 20, "requests to a new pool")
                 go_on()
-                (sandbox.config / "eu-west.yaml").write_text(without)
+                (small.config / "eu-west.yaml").write_text(without)
                 os.kill(cluster.members["eu-west"].process.pid, signal.SIGHUP)
                 until(lambda: "more" not in get(f"{scrapes.admin}/summary").json()["pools"], 20, "the pool's end")
                 go_on()
-                os.kill(workers(sandbox, "9471")[2], signal.SIGKILL)
+                os.kill(workers(small, "9471")[2], signal.SIGKILL)
                 go_on()
             after = scrapes.read()
         assert scrapes.fallen == []
@@ -112,28 +110,22 @@ def test_totals_never_fall_and_are_exact_while_processes_die_and_pools_come_and_
         assert abs(after["summary"] - before["summary"] - load.done - len(others)) <= lost
 
 
-@pytest.mark.parametrize("how", ["restart", "stop and start"])
-def test_totals_begin_at_zero_after_a_restart(sandbox, how):
-    sandbox.edit("eu-west.yaml", "workers: auto", "workers: 1")
-    url = f"http://127.0.0.1:{sandbox.ports['8101']}/"
-    with running(sandbox.cluster(), "eu-west", "eu-west-backends") as cluster:
-        until(lambda: get(url, host="www.example.com").status == 200, 20, "eu-west")
-        for _ in range(20):
-            assert get(url, host="www.example.com").status == 200
-        assert by_server(Scrapes(sandbox).read()) > 20
-        before = workers(sandbox, "9471")
-        if how == "restart":
-            assert sandbox.gslb("restart", "--node", Scrapes(sandbox).admin).returncode == 0
-        else:
-            process = cluster.members["eu-west"].process
-            process.terminate()
-            assert process.wait(20) == 0
+def assert_totals_begin_at_zero(box):
+    zero = Scrapes(box).read()
+    assert by_server(zero) == zero["summary"] == 0
+    for _ in range(5):
+        assert get(f"http://127.0.0.1:{box.ports['8101']}/", host="www.example.com").status == 200
+    now = Scrapes(box).read()
+    assert by_server(now) == now["summary"] == 5
+
+
+def test_totals_begin_at_zero_after_a_stop_and_a_start(small):
+    """After a restart in place, too: see test_restart.py."""
+    with running(small.cluster(), "eu-west-backends") as cluster:
+        until(lambda: get(f"http://127.0.0.1:{small.ports['9003']}/").status == 200, 20, "the servers")
+        for _ in range(2):
             cluster.start("eu-west")
-        until(lambda: workers(sandbox, "9471").get(1) not in {None, before[1]}, 30, "a new worker")
-        until(lambda: not alive(before[1]), 10, "the end of the old one, which still took clients")
-        zero = Scrapes(sandbox).read()
-        assert by_server(zero) == zero["summary"] == 0
-        for _ in range(5):
-            assert get(url, host="www.example.com").status == 200
-        now = Scrapes(sandbox).read()
-        assert by_server(now) == now["summary"] == 5
+            until(lambda: workers(small, "9471"), 20, "the worker")
+            assert_totals_begin_at_zero(small)
+            cluster.members["eu-west"].process.terminate()
+            assert cluster.members["eu-west"].process.wait(20) == 0

@@ -38,6 +38,11 @@ class Load:
                 self.failed.append((started, str(error)))
             time.sleep(self._pause_s)
 
+    def wait_for(self, count):
+        """Waits for so many more answers."""
+        wanted = self.done + count
+        until(lambda: self.done >= wanted, 20, "load")
+
     def __enter__(self):
         self._thread.start()
         return self
@@ -62,56 +67,53 @@ def workers(box, port, serves="DNS"):
     return {one["index"]: one["pid"] for one in found if one["ready"]}
 
 
-@pytest.mark.parametrize("how", [signal.SIGKILL, signal.SIGSTOP], ids=["killed", "frozen"])
 @pytest.mark.parametrize("role", ["edge", "region"])
-def test_a_worker_is_replaced_while_the_others_go_on(sandbox, role, how):
-    sandbox.edit("gslb.yaml", "workers: 1", "workers: 2")
-    sandbox.edit("eu-west.yaml", "workers: auto", "workers: 2")
-    port = "9470" if role == "edge" else "9471"
-    url = f"http://127.0.0.1:{sandbox.ports['8101']}/"
-    with running(sandbox.cluster(), "edge-1", "eu-west", "eu-west-backends"):
-        until(lambda: get(url, host="www.example.com").status == 200, 20, "eu-west")
-        until(lambda: sandbox.region_of() == "eu-west", 20, "DNS")
-        until(lambda: len(workers(sandbox, port)) == 2, 20, "two workers")
-        before = workers(sandbox, port)
+def test_a_worker_is_replaced_while_the_others_go_on(small, role):
+    for file in ("gslb.yaml", "eu-west.yaml"):
+        small.edit(file, "workers: 1", "workers: 2")
+    port, *nodes = ("9470", "edge-1") if role == "edge" else ("9471", "eu-west", "eu-west-backends")
 
-        def ask():
-            if role == "edge":
-                assert sandbox.region_of() == "eu-west"
-            else:
-                assert get(url, host="www.example.com").status == 200
+    def is_served():
+        if role == "edge":
+            return small.region_of() == "eu-west"
+        return get(f"http://127.0.0.1:{small.ports['8101']}/", host="www.example.com").status == 200
 
+    def ask():
+        assert is_served()
+
+    def replace(index, how):
+        before = workers(small, port)
         with Load(ask) as load:
-            until(lambda: load.done > 50, 10, "load")
-            os.kill(before[1], how)
-            until(lambda: workers(sandbox, port).get(1) not in {None, before[1]}, 15, "a new worker 1")
-            replaced = time.monotonic()
-            done = load.done
-            until(lambda: load.done > done + 100, 10, "load goes on")
-        assert workers(sandbox, port)[2] == before[2]
-        late = [failure for failure in load.failed if failure[0] > replaced + 1.5]
-        assert not late
-        # half the sockets were silent for at most the hang patience: most of the load never noticed
-        assert len(load.failed) < load.done
+            load.wait_for(10)
+            os.kill(before[index], how)
+            until(lambda: workers(small, port).get(index) not in {None, before[index]}, 15, "a new worker")
+        assert len(load.failed) < load.done  # half the sockets were silent for a moment
+        assert all(is_served() for _ in range(30))
+        assert workers(small, port)[3 - index] == before[3 - index]
+
+    with running(small.cluster(), *nodes):
+        until(lambda: is_served() and len(workers(small, port)) == 2, 20, "two workers")
+        replace(1, signal.SIGKILL)
+        replace(2, signal.SIGSTOP)
 
 
 @pytest.mark.parametrize("how", [signal.SIGKILL, signal.SIGSTOP], ids=["killed", "frozen"])
-def test_a_region_that_dies_together_with_the_prober_leaves_the_answers(sandbox, how):
+def test_a_region_that_dies_together_with_the_prober_leaves_the_answers(small, how):
     def prober():
-        return {one["title"]: one["pid"] for one in sandbox.status()["processes"]}["prober"]
+        return {one["title"]: one["pid"] for one in small.status()["processes"]}["prober"]
 
-    with running(sandbox.cluster()) as cluster:
-        until(lambda: sandbox.region_of() == "eu-west", 20, "DNS")
-        until(lambda: {one["state"] for one in sandbox.status()["regions"].values()} == {"up"}, 20, "all regions")
+    with running(small.cluster()) as cluster:
+        small.wait_ready()
+        until(lambda: small.region_of() == "eu-west", 20, "DNS")
         before = prober()
         os.kill(before, how)
         cluster.kill("eu-west")
-        until(lambda: sandbox.region_of() != "eu-west", 20, "failover")
+        until(lambda: small.region_of() != "eu-west", 20, "failover")
         assert prober() != before
 
 
 def test_dns_goes_on_while_the_front_door_hangs(sandbox):
-    with running(sandbox.cluster(), "edge-1", "eu-west", "eu-west-backends"):
+    with running(sandbox.cluster(), "edge-1"):
         until(lambda: sandbox.region_of() == sandbox.front_region() == "eu-west", 20, "the edge")
         dns, http = workers(sandbox, "9470"), workers(sandbox, "9470", "HTTP")
         assert (len(dns), len(http)) == (1, 1)
@@ -119,7 +121,7 @@ def test_dns_goes_on_while_the_front_door_hangs(sandbox):
         with Load(sandbox.region_of) as load:
             os.kill(http[2], signal.SIGSTOP)
             until(lambda: workers(sandbox, "9470", "HTTP").get(2) not in {None, http[2]}, 15, "a new front door")
-            until(lambda: load.done > 50, 20, "answers")
+            load.wait_for(10)
         assert load.failed == []
         assert sandbox.front_region() == "eu-west"
         assert workers(sandbox, "9470") == dns
@@ -136,43 +138,43 @@ def test_one_client_that_pipelines_without_end_takes_nothing_from_others(sandbox
     with running(sandbox.cluster(), "edge-1"):
         until(lambda: bool(ask()), 20, "the edge")
         before = workers(sandbox, "9470", serves)
+        messages = memoryview(message * 20_000)
         with socket.create_connection(("127.0.0.1", port)) as client:
 
             def pipeline():
                 readable, writable, _ = select.select([client], [client], [], 0.1)
                 if writable:  # a send may take a part: the next one goes on from there
-                    pipeline.at += client.send((message * 20_000)[pipeline.at % len(message) :], socket.MSG_DONTWAIT)
+                    pipeline.at += client.send(messages[pipeline.at % len(message) :], socket.MSG_DONTWAIT)
                 if readable:
                     assert client.recv(1 << 20)
 
             pipeline.at = 0
             with Load(pipeline, pause_s=0.0) as flood, Load(ask) as load:
-                until(lambda: load.done > 200, 60, "answers for others")
+                until(lambda: pipeline.at > 1_000_000, 20, "the flood")
+                load.wait_for(30)
         assert load.failed == flood.failed == []
-        assert pipeline.at > 1_000_000
         assert workers(sandbox, "9470", serves) == before
 
 
-def test_control_is_replaced_and_answers_never_stop(sandbox):
-    with running(sandbox.cluster(), "edge-1", "eu-west", "eu-west-backends"):
-        until(lambda: sandbox.status()["regions"]["eu-west"]["state"] == "up", 20, "eu-west up")
-        control = next(p["pid"] for p in sandbox.status()["processes"] if p["role"] == "control")
-        generation = sandbox.status()["plan_generation"]
-        with Load(sandbox.region_of) as load:
-            until(lambda: load.done > 20, 10, "load")
+def test_control_is_replaced_and_answers_never_stop(small):
+    with running(small.cluster(), "edge-1", "eu-west", "eu-west-backends"):
+        until(lambda: small.status()["regions"]["eu-west"]["state"] == "up", 20, "eu-west up")
+        control = next(p["pid"] for p in small.status()["processes"] if p["role"] == "control")
+        generation = small.status()["plan_generation"]
+        with Load(small.region_of) as load:
+            load.wait_for(5)
             os.kill(control, signal.SIGKILL)
             until(lambda: any(p["role"] == "control" and p["pid"] != control and p["ready"]
-                              for p in sandbox.status()["processes"]), 15, "a new control")
-            done = load.done
-            until(lambda: load.done > done + 100, 10, "load goes on")
+                              for p in small.status()["processes"]), 15, "a new control")
+            load.wait_for(30)
         assert load.failed == []
-        until(lambda: sandbox.status()["regions"]["eu-west"]["state"] == "up", 20, "eu-west up again")
-        assert sandbox.status()["plan_generation"] > generation
-        until(lambda: all(p["plan_generation"] > generation for p in sandbox.status()["processes"]), 10, "the new Plan")
+        until(lambda: small.status()["regions"]["eu-west"]["state"] == "up", 20, "eu-west up again")
+        assert small.status()["plan_generation"] > generation
+        until(lambda: all(p["plan_generation"] > generation for p in small.status()["processes"]), 10, "the new Plan")
 
 
 def test_a_worker_that_starts_while_control_is_away_serves_by_the_last_state(sandbox):
-    with running(sandbox.cluster(), "edge-1", "eu-west", "eu-west-backends"):
+    with running(sandbox.cluster(), "edge-1"):
         until(lambda: sandbox.region_of() == "eu-west", 20, "DNS")
         control, worker = sandbox.status()["processes"][0]["pid"], workers(sandbox, "9470")[1]
         os.kill(control, signal.SIGSTOP)

@@ -1,6 +1,8 @@
-"""Python imports this at its start: see wrong_clock.py."""
+"""Python imports this at its start: see wrong_clock.py and small_sandbox.py."""
 
+import json
 import os
+import sys
 import time
 from pathlib import Path
 
@@ -17,4 +19,13 @@ def _time() -> float:
     return _clock() + float(text.rstrip("dhms")) * UNITS_S.get(text[-1], 1)
 
 
+def _set_constants() -> None:
+    """In each child of a node. The fork server has imported the modules."""
+    for constant, value in json.loads(os.environ.get("GSLB_TEST_CONSTANTS", "{}")).items():
+        module, _, name = constant.partition(":")
+        if module in sys.modules:
+            setattr(sys.modules[module], name, value)
+
+
 time.time = _time
+os.register_at_fork(after_in_child=_set_constants)

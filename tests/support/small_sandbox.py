@@ -1,0 +1,74 @@
+"""A sandbox for tests that aren't about the size of a cluster or about timeouts: few processes, and much patience."""
+
+from __future__ import annotations
+
+import json
+import pkgutil
+import re
+from functools import partial
+from pathlib import Path
+from typing import Any
+from unittest.mock import patch
+
+from click.testing import CliRunner, Result
+
+from gslb.cli.main import cli
+from gslb.demo.clients import get
+from gslb.demo.cluster import Cluster
+from tests.support.fork_server import ForkedProcess
+from tests.support.sandbox import FORK_SERVER, Sandbox, until
+
+
+class SmallSandbox(Sandbox):
+    """eu-west and us-east with one worker each, and no autoscaling. No probe, check or Redis times out.
+
+    An edge builds no tables of client subnets, unless `tables`: that takes two CPU seconds for each new configuration.
+    """
+
+    def __init__(self, folder: Path, *, ap_south: bool = False, tables: bool = False) -> None:
+        super().__init__(folder)
+        if not ap_south:
+            (self.config / "ap-south.yaml").unlink()
+            self.edit("gslb.yaml", ", ap-south]", "]")
+        for file in self.config.iterdir():
+            text = re.sub(r"timeout: \d+ms", "timeout: 5s", file.read_text()).partition("      scaling:")[0]
+            file.write_text(text.replace("workers: auto", "workers: 1"))
+        self._constants: dict[str, float] = {}
+        if not tables:
+            self.set_constants("node.plans.prefix_table_builder", TIMEOUT_S=0)
+        self.set_constants("state.redis", TIMEOUT_S=10)
+        self.set_constants("state.sync", EXCHANGE_MAX_S=20)
+        self.set_constants("history.redis_messages", TIMEOUT_S=10)
+
+    def set_constants(self, module: str, **values: float) -> None:
+        """Changes times that no file can set, in this module of gslb: for nodes that start later, but not in place."""
+        for name, value in values.items():
+            assert hasattr(pkgutil.resolve_name(f"gslb.{module}"), name), name
+            self._constants[f"gslb.{module}:{name}"] = value
+
+    def _launch(self, command: list[str], *, env: dict[str, str], **options: Any) -> ForkedProcess:
+        return FORK_SERVER.popen(command, env=env | {"GSLB_TEST_CONSTANTS": json.dumps(self._constants)}, **options)
+
+    def cluster(self, *redis: str, edges: tuple[str, ...] = ("edge-1",)) -> Cluster:
+        cluster = super().cluster(*redis, edges=edges)
+        cluster.launch = self._launch
+        return cluster
+
+    def gslb_here(self, *words: str) -> Result:
+        """Runs a long command in this process, where it is more patient, and a test can pace its clients."""
+        forking = partial(Cluster, launch=self._launch)
+        with (
+            patch("gslb.cli.demo.Cluster", forking), patch("gslb.drill.cluster.Cluster", forking),
+            patch("gslb.cli.node.RESTART_MAX_S", 240.0), patch("gslb.admin.client.TIMEOUT_S", 30.0),
+        ):  # fmt: skip
+            return CliRunner().invoke(cli, [*words, "--config", str(self.config)], catch_exceptions=False)
+
+    def wait_ready(self, deadline_s: float = 20.0) -> None:
+        """Waits until the edge sees every region up."""
+        up = ["up"] * (len([*self.config.glob("*.yaml")]) - 1)
+        until(lambda: [one["state"] for one in self.status()["regions"].values()] == up, deadline_s, "all regions")
+
+
+def wait_for_nodes(count: int, *admin_urls: str) -> None:
+    """Waits until each of these nodes hears so many, itself included."""
+    until(lambda: all(get(f"{url}/cluster").json()["nodes"][0] == count for url in admin_urls), 30, f"{count} nodes")
