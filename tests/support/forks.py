@@ -101,9 +101,9 @@ def pytest_runtestloop(session: pytest.Session) -> bool | None:
             os.environ[NUMBER] = str(number)
             for other in (receiving, *forks):  # so that a fork ends if the first process is killed
                 other.close()
+            os.setsid()  # Linux shares the CPUs among sessions: a fork that computes must not delay the others
             if number in COMPUTING_FORKS:
                 _run(session, (computing, waiting.at_low_load(lock)), sending)
-            os.setsid()  # Linux shares the CPUs among sessions: tests that compute must not delay these
             _run(session, (waiting if number in STEADY_FORKS else waiting.at_low_load(lock), computing), sending)
         sending.close()
         forks[receiving] = pid
