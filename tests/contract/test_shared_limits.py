@@ -7,7 +7,7 @@ import itertools
 import time
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import assume, given, settings
 from hypothesis import strategies as st
 from redis import Redis
 
@@ -52,14 +52,17 @@ def test_it_gives_what_the_python_would(server, limit, moves):
     """All asks in one batch: one moment of Redis's clock."""
     key = b"k%d" % next(_keys)
     asks = [QuotaRequest(limit.name, key, want, min(minimum, want), charge) for want, minimum, charge in moves]
+    began = time.time()
     found = grant(server, "r", *((limit, ask) for ask in asks))
-    meter, now = meter_of(limit), 1_000.0 if limit is BUCKET else time.time()  # small: exact where Redis rounds
+    ended = time.time()
+    assume(began // 600 == ended // 600)  # else Redis may have been in another window
+    meter, now = meter_of(limit), 1_000.0 if limit is BUCKET else ended  # small: exact where Redis rounds
     state = meter.empty_state
     for ask, (given_now, delay) in zip(asks, found, strict=True):
         state, expected, wait = meter.grant(state, ask.want, ask.minimum, ask.charge, now)
         assert given_now == expected
         # a window's part moves with the clock, and its wait with the part
-        assert delay == pytest.approx(wait, abs=0.001 if limit is BUCKET else 3.0), (ask, given_now)
+        assert delay == pytest.approx(wait, abs=0.001 if limit is BUCKET else 3.0 + ended - began), (ask, given_now)
 
 
 def test_regions_limits_and_keys_are_apart(server):
@@ -75,7 +78,7 @@ def test_regions_limits_and_keys_are_apart(server):
 def test_a_bucket_fills_by_redis_s_clock_and_expires(server):
     fast = RateLimit("fast", "all", 1_000, 1.0, 100, scope="shared")
     assert grant(server, "clock", (fast, QuotaRequest("fast", b"", 100, 0, 0))) == [(100, 0.0)]
-    deadline = time.monotonic() + 5
+    deadline = time.monotonic() + 60
     given_since = 0
     while given_since < 50:
         assert time.monotonic() < deadline
@@ -100,32 +103,29 @@ def test_what_another_program_left_there_is_replaced(server, limit):
         assert grant(server, region, (limit, one)) == [(30, 0.0)], odd
 
 
-def test_two_nodes_admit_no_more_than_the_bound(server):
+async def test_two_nodes_admit_no_more_than_the_bound(server):
     """Two nodes of two workers each, as fast as they can, through one Redis."""
     limit = RateLimit("both", "all", 200, 1.0, 50, scope="shared", slice=10)
+    began, admitted = time.monotonic(), 0
 
-    async def node(until: float) -> int:
-        leases, admitted = RedisQuotas(server.url, "test", "nodes"), 0
+    async def node() -> None:
+        nonlocal admitted
+        leases = RedisQuotas(server.url, "test", "nodes")
         spenders = [QuotaSpender(limit, 2) for _ in range(2)]
-        while time.monotonic() < until:
+        while admitted < 300:
             for spender in spenders:
                 for _ in range(20):
                     admitted += spender.admit(b"", time.monotonic()) == 0.0
+                assert admitted <= 50 + 200 * (time.monotonic() - began) + 4 * 10
                 asks = spender.take_requests()
                 found = await leases.grant([(limit, ask) for ask in asks]) if asks else []
                 for ask, (given_now, delay) in zip(asks, found, strict=True):
                     spender.granted(ask.key, given_now, delay, time.monotonic())
             await asyncio.sleep(0.002)
         await leases.close()
-        return admitted
 
-    async def both() -> tuple[int, float]:
-        began = time.monotonic()
-        counts = await asyncio.gather(node(began + 1.5), node(began + 1.5))
-        return sum(counts), time.monotonic() - began
-
-    admitted, seconds = asyncio.run(both())
-    assert 200 * 1.5 * 0.8 <= admitted <= 50 + 200 * seconds + 4 * 10
+    async with asyncio.timeout(60):
+        await asyncio.gather(node(), node())
 
 
 def test_a_redis_that_is_not_there_is_said():

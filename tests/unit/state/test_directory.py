@@ -149,13 +149,13 @@ def test_it_rises_at_every_start_and_on_demand(tmp_path):
 
 
 def test_a_lost_directory_does_not_go_back(tmp_path):
-    made = StateDirectory(tmp_path / "a", "edge-1")
+    made, began = StateDirectory(tmp_path / "a", "edge-1"), int(time.time())
     for _ in range(5):
         before = made.raise_incarnation()
     made.close()
     # a start a second or more after the first: peers remember `before`, the store may not
     fresh = StateDirectory(tmp_path / "b", "edge-1")
-    assert fresh.raise_incarnation() + 5 >= before >= time.time() - 5
+    assert fresh.raise_incarnation() + 5 >= before >= began
     fresh.close()
 
 

@@ -36,6 +36,20 @@ class Doubtful(MemoryStore):
         return await super().publish(report, ttl_s)
 
 
+def simulate_time(patch):
+    """The loop's clock jumps to the next timer, and else goes a microsecond a turn: a busy machine changes nothing."""
+    loop, now = asyncio.get_running_loop(), 0.0
+    select = loop._selector.select
+
+    def jump(timeout_s):
+        nonlocal now
+        now += (timeout_s or 0.0) + 1e-6
+        return select(0)
+
+    patch.setattr(loop, "time", lambda: now)
+    patch.setattr(loop._selector, "select", jump)
+
+
 class Running:
     def __init__(self, *stores, **options):
         self.heard = []
@@ -46,6 +60,8 @@ class Running:
         }  # fmt: skip
 
     async def __aenter__(self):
+        self.patch = pytest.MonkeyPatch()
+        simulate_time(self.patch)
         self.sync = StoreSync(self.stores, Signer("c"), clock=asyncio.get_running_loop().time, **self.options)
         self.task = asyncio.create_task(self.sync.run())
         return self
@@ -55,6 +71,7 @@ class Running:
         with contextlib.suppress(asyncio.CancelledError):
             await self.task
         await self.sync.close()
+        self.patch.undo()
 
     async def rounds(self, store, count):
         wanted = len(store.asked) + count

@@ -1,6 +1,5 @@
 """Control's part in alerts: who gets them, and when; what silences, reloads, restarts and orders change."""
 
-import time
 from functools import partial
 from types import SimpleNamespace
 
@@ -25,6 +24,8 @@ US = Cause("region_lost", "us", "region us is down")
 class Node:
     """An edge's alerts by files that may change, with receivers that keep what they are given."""
 
+    began = 1000.0  # the monotonic clock stands
+
     def __init__(self, folder, receivers="{ops: {exec: [/bin/true]}}"):
         self.box, self.found, self.sent = Sandbox(folder), [LOST], []
         self.box.edit("gslb.yaml", "\nservices:", f"\nalerts:\n  receivers: {receivers}\nservices:")
@@ -36,7 +37,6 @@ class Node:
         self.start()
 
     def start(self):
-        self.began = time.monotonic()
         self.causes = CauseList(
             self.context, self.plans, lambda *_: [(1 / 0 for _ in "a source that fails"), self.found], LostNodes(15.0),
             lambda: self.taken_out,
@@ -68,8 +68,10 @@ class Node:
 
 
 @pytest.fixture
-async def make(tmp_path):
+async def make(tmp_path, monkeypatch):
     made = []
+    for module in ("control.alerts", "monitor.cause_list"):
+        monkeypatch.setattr(f"gslb.node.{module}.time", SimpleNamespace(monotonic=lambda: Node.began))
 
     def node(*settings):
         made.append(Node(tmp_path, *settings))
@@ -171,17 +173,16 @@ async def test_an_alertmanager_is_reminded_before_it_forgets_but_not_of_what_is_
     with Alertmanager(tmp_path, "3s") as manager:
         node = make(f'{{prometheus: {{alertmanager: "{manager.url}"}}}}')
         node.alerts.tick(node.began)
-        await until(manager.alerts, 10)
+        await until(manager.alerts)
         node.silence(3600.0)
         node.found.append(US)
-        await until(lambda: not manager.alerts(), 10)
+        await until(lambda: not manager.alerts())
         node.silence(0.0)
         node.found.remove(US)
         clock = node.context.unix_s
         node.context.unix_s = lambda at_ms=None: clock(at_ms) + REMIND_S
         node.alerts.tick(node.began + REMIND_S)
-        await until(manager.alerts, 10)
-        assert manager.alerts().keys() == {("region_lost", "eu")}
+        await until(lambda: manager.alerts().keys() == {("region_lost", "eu")})
 
 
 async def test_others_soon_hear_what_else_is_known_of_a_new_cause(make, monkeypatch):

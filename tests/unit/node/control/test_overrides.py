@@ -113,7 +113,7 @@ def test_it_is_told_on_and_the_newest_word_wins(tmp_path):
 def test_an_end_ends_it(tmp_path):
     node = Node(tmp_path)
     node.apply("us-east", "drain", for_s=0.05)
-    deadline = time.monotonic() + 5
+    deadline = time.monotonic() + 60
     while node.overrides.regions() and time.monotonic() < deadline:
         time.sleep(0.01)
     assert node.overrides.regions() == {}

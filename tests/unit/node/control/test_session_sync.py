@@ -63,7 +63,9 @@ async def test_sessions_by_our_cookie_need_no_table(control):
 
 async def test_a_session_is_as_old_after_a_restart_as_before(control, monkeypatch):
     """A record of another region that is newer counts more."""
-    first, began = control(records=True), time.time()
+    began = time.time()
+    monkeypatch.setattr(time, "time", lambda: began)
+    first = control(records=True)
     first._take(1, Sessions("web", ENTRIES))
     monkeypatch.setattr(time, "time", lambda: began + 50)
     await first.stop()
