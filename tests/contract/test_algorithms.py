@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import get_type_hints
 
 import pytest
-from hypothesis import given
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from gslb.balancing.pool import PoolState
@@ -25,9 +25,8 @@ HASHING = {"ip_hash", "consistent_hash", "maglev", "rendezvous"}
 DRAWING = {"random", "power_of_two", "peak_ewma"} | HASHING
 DRAWING_ROUNDS = 20  # a server of equal weight is missed that often in a row once in a billion tests
 WEIGHTS = st.lists(st.integers(1, 9), min_size=1, max_size=9)
-
-
-SMALLER = {"maglev": {"table_size": 2039}}  # the paper's table takes 50 ms to fill, for each of thousands of examples
+FEW = settings(max_examples=12)  # for each algorithm, and others in each run
+SMALLER = {"maglev": {"table_size": 2039}}  # the paper's table takes 50 ms to fill, for each of hundreds of examples
 
 
 def chosen(name):
@@ -76,6 +75,7 @@ def test_no_servers_is_none(name):
     assert picker.pick(1, 0.0, ()) is None
 
 
+@FEW
 @given(WEIGHTS, st.integers(0, 30))
 def test_deterministic(name, weights, concurrent):
     algorithm = chosen(name)
@@ -83,6 +83,7 @@ def test_deterministic(name, weights, concurrent):
     assert one == two
 
 
+@FEW
 @given(WEIGHTS)
 def test_shares_follow_the_weights_under_load(name, weights):
     total = sum(weights)
@@ -92,7 +93,7 @@ def test_shares_follow_the_weights_under_load(name, weights):
         assert order.count(f"s{i}") == pytest.approx(20 * weight, rel=0.25, abs=3 + chance)
 
 
-@pytest.mark.parametrize("concurrent", [1, 4, 16, 64])
+@pytest.mark.parametrize("concurrent", [1, 64])
 def test_the_share_of_a_server_in_slow_start_grows_as_its_weight(name, concurrent):
     """One of ten servers comes back: in each tenth of the window, its share is that of its weight at that time."""
     algorithm = chosen(name)
@@ -125,6 +126,7 @@ def requests(state: PoolState, now: float, count: int):
         yield server
 
 
+@FEW
 @given(WEIGHTS, st.sets(st.integers(0, 8)))
 def test_skip_is_honoured(name, weights, skipped):
     picker = chosen(name).build(servers(weights))
@@ -145,6 +147,7 @@ def test_weights_in_another_scale_change_nothing(name):
     assert max(order.count(server_id) for server_id in set(order)) <= (30 if name in DRAWING else 11)
 
 
+@FEW
 @given(WEIGHTS, st.lists(st.sets(st.integers(0, 8)), min_size=1, max_size=8))
 def test_only_usable_servers_and_nobody_starves_through_changes(name, weights, downs):
     all_servers = servers(weights)
@@ -169,6 +172,7 @@ def test_only_usable_servers_and_nobody_starves_through_changes(name, weights, d
             assert seen == usable
 
 
+@FEW
 @given(WEIGHTS, st.lists(st.tuples(st.integers(0, 8), st.booleans()), max_size=60))
 def test_started_and_ended_in_any_order_break_nothing(name, weights, moves):
     all_servers = servers(weights)

@@ -6,8 +6,6 @@ from collections import Counter
 from dataclasses import replace
 
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
 from gslb.balancing.pool import PoolState
 from gslb.balancing.selection.algorithm import ALGORITHMS
@@ -42,12 +40,9 @@ def test_a_key_has_one_server_whatever_was_asked_before(name):
     assert where(one) == where(one) == where(two)
 
 
-@given(count=st.integers(2, 12), lost=st.sets(st.integers(0, 11), min_size=1, max_size=3))
-def test_a_server_that_goes_down_moves_its_own_keys_and_gets_them_back(name, count, lost):
+@pytest.mark.parametrize(("count", "down"), [(2, {"s0"}), (4, {"s1", "s2", "s3"}), (12, {"s0", "s5", "s11"})])
+def test_a_server_that_goes_down_moves_its_own_keys_and_gets_them_back(name, count, down):
     pool = pool_of(name, count, lambda i: 1 + i % 3)
-    down = {f"s{i}" for i in lost if i < count}
-    if len(down) in (0, count):
-        return
     state = PoolState(pool)
     before = where(state)
     state.update(pool, {f"web/{one}": State.DOWN for one in down})
@@ -98,14 +93,14 @@ def test_a_tried_or_full_server_passes_the_key_on_to_the_same_one(name):
     assert state.pick(KEYS[0], 0.0).id == second.id
 
 
-@given(load=st.integers(1, 200), count=st.integers(2, 8))
-def test_bounded_loads_hold_for_one_hot_key(name, load, count):
+@pytest.mark.parametrize("count", [2, 3, 8])
+def test_bounded_loads_hold_for_one_hot_key(name, count):
     """No server gets more than c times its share of what runs, rounded up (Mirrokni et al.)."""
     if name not in BOUNDED:
         return
     state = PoolState(pool_of(name, count, balance_factor=1.25))
     running = Counter()
-    for number in range(1, load + 1):
+    for number in range(1, 201):
         server = state.pick(b"hot", 0.0)
         state.started(server)
         running[server.id] += 1

@@ -114,12 +114,13 @@ def test_is_a_documented_frozen_dataclass_that_needs_no_option(cls: type[Any]) -
     assert cls.__doc__ and __import__(cls.__module__, fromlist=["_"]).__doc__.startswith(f"`{cls.name}`:")
 
 
-@given(st.data(), networks, units)
-def test_keeps_some_of_some_and_notes_each(
-    cls: type[Any], data: st.DataObject, network: ClientNetwork, unit: int
+@given(st.data(), networks, networks, units, units)
+def test_keeps_some_notes_each_and_goes_by_the_view_and_the_unit_alone(
+    cls: type[Any], data: st.DataObject, network: ClientNetwork, elsewhere: ClientNetwork, unit: int, other_unit: int
 ) -> None:
     policy, everyone, candidates = data.draw(situations(cls))
-    sifted = policy.apply(candidates, policy.classify(network, everyone), Client(unit, network.location))
+    view = policy.classify(network, everyone)
+    sifted = policy.apply(candidates, view, Client(unit, network.location))
     assert sifted.candidates
     for order in (sifted.candidates, *sifted.alternatives):
         assert set(order) <= set(candidates) and len(set(order)) == len(order) > 0
@@ -129,6 +130,11 @@ def test_keeps_some_of_some_and_notes_each(
     assert all(note.stage == policy.name and note.why for note in sifted.notes)
     assert len(sifted.alternatives) <= ALTERNATIVES_MAX
     assert not sifted.alternatives or sifted.alternatives[0] == sifted.candidates
+    moved = policy.apply(candidates, view, Client(unit, elsewhere.location))
+    assert facts(moved) == facts(sifted), "the place enters through the view alone"
+    other = policy.apply(candidates, view, Client(other_unit, network.location))
+    assert other.hashed == sifted.hashed
+    assert other.hashed or other == sifted, "the unit matters only where `hashed` says so"
 
 
 @given(st.data(), networks, units)
@@ -142,42 +148,8 @@ def test_is_deterministic_and_travels(cls: type[Any], data: st.DataObject, netwo
         == policy.apply(candidates, view, Client(unit, network.location))
         == there.apply(candidates, there.classify(network, everyone), Client(unit, network.location))
     )
-
-
-@given(st.data(), networks)
-def test_a_view_is_hashable_and_small(cls: type[Any], data: st.DataObject, network: ClientNetwork) -> None:
-    policy, everyone, _ = data.draw(situations(cls))
-    view = policy.classify(network, everyone)
     hash(view)
     assert decode_view(encode_view(view)) == view
     assert len(pickle.dumps(view)) <= 200 + 40 * len(everyone)
-
-
-@given(st.data(), networks, networks, units)
-def test_place_enters_through_the_view_alone(
-    cls: type[Any], data: st.DataObject, network: ClientNetwork, elsewhere: ClientNetwork, unit: int
-) -> None:
-    policy, everyone, candidates = data.draw(situations(cls))
-    view = policy.classify(network, everyone)
-    assert facts(policy.apply(candidates, view, Client(unit, network.location))) == facts(
-        policy.apply(candidates, view, Client(unit, elsewhere.location))
-    )
-
-
-@given(st.data(), networks, units, units)
-def test_the_unit_matters_only_where_hashed_says_so(
-    cls: type[Any], data: st.DataObject, network: ClientNetwork, unit: int, other: int
-) -> None:
-    policy, everyone, candidates = data.draw(situations(cls))
-    view = policy.classify(network, everyone)
-    one, two = (policy.apply(candidates, view, Client(each, network.location)) for each in (unit, other))
-    assert one.hashed == two.hashed
-    assert one.hashed or one == two
-
-
-@given(st.data())
-def test_other_options_have_another_repr(cls: type[Any], data: st.DataObject) -> None:
-    """Chains with equal reprs share prefix tables (gslb.geo.locate.chain_key)."""
-    policy, _, _ = data.draw(situations(cls))
-    other, _, _ = data.draw(situations(cls))
-    assert policy == other or repr(policy) != repr(other)
+    other = data.draw(policies(cls))
+    assert policy == other or repr(policy) != repr(other), "chains with equal reprs share prefix tables (chain_key)"

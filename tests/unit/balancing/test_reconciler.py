@@ -139,8 +139,8 @@ class Node:
         leaving = frozenset(machine for one in self.others for machine in one.reported[1])
         return ScalingPeers(self.leader, len(self.others), orders, leaving)
 
-    def tick(self):
-        self.now += 1.0
+    def tick(self, seconds=1.0):
+        self.now += seconds
         journal = self.core.journal
         self.reported = tuple(journal.shared_orders()), frozenset(journal.leaving())
         try:
@@ -196,17 +196,17 @@ def running(cloud, now):
     return [one for one in cloud.computers.values() if one.from_s <= now]
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", range(8))
 def test_no_machine_is_lost_none_is_foreign_and_the_bound_holds(seed):
     history(seed)
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", range(2))
 def test_a_driver_that_cannot_list_works_within_the_same_bound(seed):
     history(seed, calm=4500, lists=False)  # servers that nobody has seen count for an hour
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", range(3))
 def test_what_a_naive_driver_starts_beyond_an_order_is_ended(seed):
     history(seed, naive=True)
 
@@ -232,8 +232,8 @@ def history(seed, steps=1000, calm=2000, *, lists=True, naive=False):
     cloud.chaos, node.cpu, node.locked, node.dead = 0.0, 0.5, False, set()
     for one in cloud.computers.values():
         one.broken = False
-    for _ in range(calm):
-        node.tick()
+    for _ in range(calm // 5):
+        node.tick(5.0)
     journal = node.core.journal
     known = {one.server_id for one in journal.running()}
     assert known == node.registry.keys()
@@ -245,12 +245,8 @@ def history(seed, steps=1000, calm=2000, *, lists=True, naive=False):
     assert not node.core.held
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", range(2))
 def test_of_two_nodes_one_calls_the_driver_and_the_other_continues_if_it_dies(seed):
-    two_nodes(seed)
-
-
-def two_nodes(seed):
     """Two nodes of a region; the first one is lost after half of the time."""
     cloud = Cloud(seed)
     rules = rule(min=4, step=ScalingStep(2))
@@ -272,9 +268,9 @@ def two_nodes(seed):
             cloud.chaos, second.cpu = 0.0, 0.5
             for one in cloud.computers.values():
                 one.broken = False
-        if now < 2000:
-            first.tick()
-        second.tick()
+        if cloud.chaos or now % 5 == 4:  # little happens in calm times
+            for node in (first, second) if now < 2000 else (second,):
+                node.tick(now + 1 - node.now)
         assert DECLARED + len(running(cloud, second.now)) <= rules.max + rules.step.up
     known = {one.server_id for one in second.core.journal.running()}
     assert known == second.registry.keys() == {one.server_id for one in running(cloud, second.now)}

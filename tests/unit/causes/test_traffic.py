@@ -61,7 +61,8 @@ def window(at_s, chance):
 
 def test_nothing_is_unusual_in_two_calm_weeks_with_deploys_and_a_mail_to_all_customers():
     chance = random.Random(22)
-    times = range(2 * HOUR, 14 * DAY, 19 * MINUTE)
+    deploys = [day * DAY + 11 * HOUR + minutes * MINUTE for day in (0, 5, 8) for minutes in (1, 4, 9, 12, 64)]
+    times = [*range(2 * HOUR, 14 * DAY, 101 * MINUTE), *deploys, *range(MAIL_AT, MAIL_AT + 3 * HOUR, 9 * MINUTE)]
     assert [(at_s / HOUR, found) for at_s in times if (found := find_unusual(*window(at_s, chance)))] == []
 
 

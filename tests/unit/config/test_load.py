@@ -409,7 +409,7 @@ def places(tree, path=()):
 PLACES = [(name, path) for name, tree in TREES.items() for path in places(tree) if path]
 
 
-@settings(max_examples=80, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
+@settings(suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
 @given(changes=st.lists(st.tuples(st.sampled_from(PLACES), ANYTHING), min_size=1, max_size=3))
 def test_any_value_anywhere_is_accepted_or_told(tmp_path, changes):
     trees = copy.deepcopy(TREES)
@@ -436,7 +436,7 @@ def _holds(here, part):
     return part in here if isinstance(here, dict) else isinstance(part, int) and part < len(here)
 
 
-@settings(max_examples=80, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
+@settings(suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
 @given(file=st.sampled_from(sorted(FILES)), edits=st.lists(EDITS, min_size=1, max_size=4))
 def test_edited_text_is_accepted_or_told(tmp_path, file, edits):
     text = FILES[file]
@@ -449,7 +449,7 @@ def test_edited_text_is_accepted_or_told(tmp_path, file, edits):
         assert 0 <= problem.line <= lines + 1
 
 
-@settings(max_examples=50, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
+@settings(suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
 @given(data=st.binary(max_size=60) | st.text("ab:-?[]{}&*!|>'\"%@`#, \n\t", max_size=40).map(str.encode))
 def test_any_bytes_are_told(tmp_path, data):
     assert problems(tmp_path, {"gslb.yaml": data})

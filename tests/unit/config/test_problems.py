@@ -417,7 +417,7 @@ NEED_BOTH = re.compile("share no secret|a node has its admin API at")
 REGIONAL = st.sampled_from([case for case in MISTAKES if case[0] == W and not NEED_BOTH.search(case[3])])
 
 
-@settings(max_examples=40, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
+@settings(suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
 @given(SHARED, REGIONAL)
 def test_a_mistake_in_one_file_hides_none_in_another(tmp_path, shared, region):
     texts = {file: changed(file, old, new).replace(MARK, "") for file, old, new, *_ in (shared, region)}

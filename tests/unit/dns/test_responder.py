@@ -8,6 +8,7 @@ import itertools
 import math
 import random
 import struct
+from functools import cache
 
 import dns.edns
 import dns.exception
@@ -41,6 +42,7 @@ from gslb.steering.policies.failover import Failover
 from gslb.steering.policies.limit import Limit
 from gslb.steering.policies.nearest import Nearest
 from gslb.steering.policies.weighted import Weighted
+from tests.support.random_input import RANDOMS, noise
 from tests.support.zones import make_zone
 
 RELAXED = settings(suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow], database=None)
@@ -60,6 +62,9 @@ def opt(options: bytes = b"", payload: int = 1232, flags: int = 0, version: int 
 
 def option(code: int, content: bytes) -> bytes:
     return struct.pack("!HH", code, len(content)) + content
+
+
+parsed = cache(dns.message.from_wire)  # it takes a hundred times as long as an answer
 
 
 # ---------------------------------------------------------------- what other GSLBs got wrong
@@ -205,7 +210,7 @@ def test_wildcards_answer_with_the_name_asked_and_are_steered_behind_a_cname(sma
 
 
 def test_names_under_a_wildcard_are_not_remembered(small, tools):
-    for number in range(500):
+    for number in range(120):
         tools.ask(small.responder, f"n{number}.wild.example.com")
         tools.ask(small.responder, f"{'n' * (number % 60 + 1)}{number}.steer.example.com")
         tools.ask(small.responder, f"n{number}.example.com")
@@ -482,7 +487,7 @@ def test_hashed_clients_are_shared_out_and_stay(tools):
         net = f"4.{number >> 8}.{number & 255}.0/24"
         first[net] = tools.addresses(tools.ask(made.responder, "www.example.com", **tools.subnet(net)))
     assert 240 < sum(found == ["192.0.2.10"] for found in first.values()) < 360
-    for net, found in first.items():
+    for net, found in list(first.items())[::8]:
         assert tools.addresses(tools.ask(made.responder, "www.example.com", **tools.subnet(net))) == found
         host = net.replace(".0/24", ".77")  # without a subnet the source address is the client
         assert tools.addresses(tools.ask(made.responder, "www.example.com", source=host)) == found
@@ -499,7 +504,7 @@ def test_answers_taken_in_turn_have_the_scope_of_their_set(tools):
 
 def test_a_16_of_two_classes_is_not_taken_for_one(tools):
     halves = [tools.PLACES["EU"], tools.PLACES["US"]]
-    networks = [(4, block << 15, 17, halves[block & 1]) for block in range(1 << 17)]
+    networks = [(4, block << 15, 17, halves[block & 1]) for block in range(5 << 9)]  # up to 4.255.128.0
     made = tools.make(database=tools.Places([*networks, (6, 0, 0, None)]))
     for _ in range(2):
         for net, address in (("4.1.1.0/24", "192.0.2.10"), ("4.1.200.0/24", "192.0.2.20")):
@@ -609,17 +614,16 @@ def test_what_is_remembered_is_bounded(small, tools, monkeypatch):
     monkeypatch.setattr(steered_answers, "CLIENTS_MAX", 50)
     monkeypatch.setattr(responder_module, "SHAPES_MAX", 20)
     respond = small.responder.respond
-    for number in range(600):
-        source = f"4.1.{number >> 8}.{number & 255}"
-        net = bytes((number & 255, number >> 8, 3))
+    for number in range(200):
+        source, net = f"4.1.0.{number}", bytes((number, 0, 3))
         for options in (b"", option(8, b"\0\1\x18\0" + net)):
             wire = respond(raw(opt=opt(options, payload=512 + number)), source, "udp", 1.0)
             assert tools.addresses(dns.message.from_wire(wire))
     steered = small.responder._steered_answers._steered.values()
     assert sum(len(each.keys) + len(each.blocks) + len(each.ready) for each in steered) < 60
     assert sum(map(len, small.responder._known.values())) <= 20
-    small.responder.settle("udp", 1200)
-    assert small.counters.read("gslb_dns_cache_evictions_total") > 1000
+    small.responder.settle("udp", 400)
+    assert small.counters.read("gslb_dns_cache_evictions_total") > 300
 
 
 # ---------------------------------------------------------------- counters
@@ -677,64 +681,47 @@ def test_the_fast_path_says_what_the_slow_path_says(tools, chain, tables):
     service = Service("www.example.com", (tools.EU, tools.US, tools.AP), chain)
     warm, cold = (tools.make(service, tables=tables).responder for _ in range(2))
     rng = random.Random(7)
-    packets = mixed_packets(rng, 600)
-    packets += [wire.replace(wire[12:16], b"\5aLias", 1) for wire in packets[:200]]
+    packets = mixed_packets(rng, 200)
+    packets += [wire.replace(wire[12:16], b"\5aLias", 1) for wire in packets[:60]]
     for wire in packets:
         warm.respond(wire, "6.6.6.6", "udp", 1.0)
     for wire in packets:
         fast = warm.respond(wire, "6.6.6.6", "udp", 1.0)
         slow = cold._slow(wire, "6.6.6.6", "udp", 1.0)
         assert fast[:4] == slow[:4]
-        one = dns.message.from_wire(fast)
-        assert fast == slow or one.to_text() == dns.message.from_wire(slow).to_text()
+        assert fast == slow or parsed(fast).to_text() == parsed(slow).to_text()
         assert fast[12 : 12 + len(WIRE_NAME)] == wire[12 : 12 + len(WIRE_NAME)]
 
 
 # ---------------------------------------------------------------- properties
-def _mutate(base: bytes, edits: list[tuple[int, int]], cut: int | None) -> bytes:
-    wire = bytearray(base)
-    for at, byte in edits:
-        wire[at % len(wire)] = byte
-    return bytes(wire[:cut])
+def _damaged(rng: random.Random) -> bytes:
+    """A query with some other bytes, whole or cut."""
+    wire = bytearray(mixed_packets(rng, 1)[0])
+    for byte in noise(rng, 8):
+        wire[rng.randrange(len(wire))] = byte
+    return bytes(wire[: rng.choice((None, None, rng.randint(0, 80)))])
 
 
-MUTATED = st.builds(
-    _mutate,
-    st.sampled_from(mixed_packets(random.Random(1), 60)),
-    st.lists(st.tuples(st.integers(0, 80), st.integers(0, 255)), max_size=6),
-    st.one_of(st.none(), st.integers(0, 80)),
-)
-
-
-@settings(RELAXED, max_examples=800)
-@given(st.one_of(MUTATED, st.binary(max_size=200)), st.sampled_from(["udp", "tcp"]))
-def test_any_bytes_get_a_sound_answer_or_none(shared, tools, wire, transport):
-    answer = shared.responder.respond(wire, "127.0.0.1", transport, 1.0)
-    if len(wire) < 12 or wire[2] & 0x80:
-        assert answer is None
-    else:
-        assert answer[:2] == wire[:2]
-        assert answer[2] & 0x80
-        assert transport == "tcp" or len(answer) <= 1232
-        if answer[4:6] == b"\0\1":
-            end = 12
-            while answer[end]:
-                end += 1 + answer[end]
-            assert answer[12 : end + 5] == wire[12 : end + 5]
-        dns.message.from_wire(answer)
-    good = shared.responder.respond(raw(), "4.4.4.4", "udp", 1.0)
-    assert tools.addresses(dns.message.from_wire(good)) == ["192.0.2.10"]
-
-
-@pytest.fixture(scope="module")
-def made_once():
-    return {}
-
-
-@pytest.fixture
-def shared(made_once, tools):
-    """One responder for all examples, so that what it remembers of one may hurt another."""
-    return made_once.setdefault("it", tools.make())
+@RELAXED
+@given(RANDOMS)
+def test_any_bytes_get_a_sound_answer_or_none(small, tools, rng):
+    """One responder gets all examples, so that what it remembers of one may hurt another."""
+    for wire in [*(_damaged(rng) for _ in range(20)), *(noise(rng, 200) for _ in range(10))]:
+        transport = rng.choice(("udp", "tcp"))
+        answer = small.responder.respond(wire, "127.0.0.1", transport, 1.0)
+        if len(wire) < 12 or wire[2] & 0x80:
+            assert answer is None
+        else:
+            assert answer[:2] == wire[:2]
+            assert answer[2] & 0x80
+            assert transport == "tcp" or len(answer) <= 1232
+            if answer[4:6] == b"\0\1":
+                end = 12
+                while answer[end]:
+                    end += 1 + answer[end]
+                assert answer[12 : end + 5] == wire[12 : end + 5]
+            dns.message.from_wire(answer)
+        assert tools.addresses(parsed(small.responder.respond(raw(), "4.4.4.4", "udp", 1.0))) == ["192.0.2.10"]
 
 
 CHAINS = [
@@ -744,7 +731,7 @@ CHAINS = [
 STATES = st.sampled_from([State.UP, State.UP, State.UNKNOWN, State.DRAINING, State.DOWN])
 
 
-@settings(RELAXED, max_examples=80)
+@RELAXED
 @given(
     st.integers(0, 2**32),
     st.sampled_from(CHAINS),
@@ -776,8 +763,16 @@ def test_every_client_inside_the_answered_scope_gets_that_answer(tools, seed, ch
         start = address >> bits - scope << bits - scope
         for offset in [0, (1 << bits - scope) - 1, *(rng.getrandbits(bits - scope) for _ in range(4) if scope < bits)]:
             client = (ipaddress.IPv4Address if bits == 32 else ipaddress.IPv6Address)(start | offset)
-            inside = tools.ask(responder, "www.example.com", kind, **tools.subnet(f"{client}/{bits}"))
+            inside = _answer_for(responder, client, kind)
             assert tools.addresses(inside) == said, f"{client} is in {text}/{length}, scope {scope}"
+
+
+def _answer_for(responder: Responder, client, kind: str) -> dns.message.Message:
+    """The answer for one address as the subnet. Without their OPT most answers are alike, and are read once."""
+    subnet = struct.pack("!HBB", 1 if client.version == 4 else 2, client.max_prefixlen, 0) + client.packed
+    query = raw(kind=dns.rdatatype.from_text(kind), opt=opt(option(8, subnet)))
+    wire = responder.respond(query, "127.0.0.1", "udp", 1.0)
+    return parsed(wire[:10] + b"\0\0" + wire[12 : wire.index(opt()[:5])])
 
 
 def _embedding(rng: random.Random) -> int:

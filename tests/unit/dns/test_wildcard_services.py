@@ -3,6 +3,7 @@
 import random
 import tracemalloc
 from dataclasses import replace
+from itertools import product
 
 import dns.rcode
 import pytest
@@ -62,20 +63,22 @@ def test_negative_answers_and_cnames_fit_every_name(tools, name):
         assert str(tools.ask(alias, asked).answer[0][0].target) == "x.lb.apps.example.com."
 
 
-def test_a_flood_of_random_names_fills_no_cache(made, tools):
+def test_a_flood_of_random_names_fills_no_cache(made):
     rng = random.Random(1)
 
-    def flood(count):
-        for _ in range(count):
-            label = "".join(rng.choices("abcdefghijklmnop", k=rng.randint(1, 60)))
-            tools.ask(made.responder, f"{label}.apps.example.com", rng.choice(["A", "AAAA"]))
+    def flood(rounds):
+        """In each round, names of all lengths for both families."""
+        for _, size, kind in product(range(rounds), range(1, 61), (b"\0\1", b"\0\x1c")):
+            name = wire_name("".join(rng.choices("abcdefghijklmnop", k=size)) + ".apps.example.com")
+            query = b"\0\7\0\0\0\1" + bytes(6) + name + kind + b"\0\1"
+            assert made.responder.respond(query, "127.0.0.1", "udp", 1.0)[6:8] == b"\0\1", "one address"
 
-    flood(200)
+    flood(1)
     tracemalloc.start()
-    flood(3000)
+    flood(5)
     left, _ = tracemalloc.get_traced_memory()
     tracemalloc.stop()
-    assert left < 100_000
+    assert left < 20_000
     assert len(made.responder.recent_networks(0.0)) == 1
 
 

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gslb.drill.history import KEPT_MAX, DrillHistory, due
+from gslb.drill.history import DrillHistory, due
 from gslb.drill.report import judge
 from gslb.errors import NodeError
 from tests.unit.drill.test_report import drill
@@ -15,13 +15,14 @@ DAY = 86_400
 WEEKLY = {"region": "eu", "kind": "down", "every_s": 7 * DAY, "at_minute": 210}
 
 
-def test_results_are_kept_in_order_and_not_for_ever(tmp_path):
+def test_results_are_kept_in_order_and_not_for_ever(tmp_path, monkeypatch):
+    monkeypatch.setattr("gslb.drill.history.KEPT_MAX", 10)
     history = DrillHistory(tmp_path)
     report = judge(drill())
-    for number in range(KEPT_MAX + 5):
+    for number in range(15):
         history.add(report, 1_764_000_000.0 + number, "demo")
     found = history.results()
-    assert len(found) == KEPT_MAX
+    assert len(found) == 10
     assert [row["at"] for row in found] == sorted(row["at"] for row in found)
     assert found[-1]["region"] == "eu"
     assert found[-1]["ok"] is True

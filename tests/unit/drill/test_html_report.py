@@ -69,7 +69,7 @@ async def opened(browser, file, found, fragment=""):
 
 @needs_browser
 @pytest.mark.slow
-async def test_the_file_has_all_that_it_needs(tmp_path):
+async def test_the_file_has_all_that_it_needs_also_for_a_drill_of_nothing(tmp_path):
     file, found = tmp_path / "drill.html", seen(how=EVIL)
     async with Browser(tmp_path / "browser") as browser:
         text = (await opened(browser, file, found)).replace("\xa0", " ")
@@ -89,12 +89,6 @@ async def test_the_file_has_all_that_it_needs(tmp_path):
             while "The whole drill" not in await browser.look("document.body.innerText"):
                 await asyncio.sleep(0.05)
         assert browser.errors == []
-
-
-@needs_browser
-@pytest.mark.slow
-async def test_a_drill_of_nothing_has_a_report_too(tmp_path):
-    async with Browser(tmp_path / "browser") as browser:
-        text = await opened(browser, tmp_path / "drill.html", Drill("eu", "kill", 5.0, (), (), ()))
+        text = await opened(browser, tmp_path / "empty.html", Drill("eu", "kill", 5.0, (), (), ()))
         assert "There were no requests" in text and "Drill of eu (kill): failed" in text
         assert browser.errors == []

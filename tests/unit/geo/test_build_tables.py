@@ -16,8 +16,8 @@ from gslb.model import GeoSource, Location, Region, Service
 from gslb.steering.policies.failover import Failover
 from gslb.steering.policies.nearest import Nearest
 from tests.support.mmdb_tree import tree_of
+from tests.support.small_geo import small_geo
 
-SHIPPED = Path(__file__).parents[3] / "data" / "gslb-geo.mmdb"
 REGIONS = (
     Region("eu-west", Location(53.34, -6.26, "IE"), ("192.0.2.1",), (), ""),
     Region("us-east", Location(39.04, -77.49, "US"), ("192.0.2.2",), (), ""),
@@ -70,11 +70,10 @@ def test_a_file_that_is_missing_or_damaged(tmp_path: Path) -> None:
         build_tables(source(path), {"a": NEAR})
 
 
-@pytest.mark.slow
-def test_the_shipped_database_says_the_same_with_and_without_tables() -> None:
-    database, services = Database(SHIPPED), {"near": NEAR}
+def test_a_database_of_the_world_says_the_same_with_and_without_tables() -> None:
+    database, services = Database(small_geo()), {"near": NEAR}
     bare, full = Locator(database, services), Locator(database, services)
-    full.install(unpack(pack(build_tables(source(SHIPPED), services))))
+    full.install(unpack(pack(build_tables(source(small_geo()), services))))
     seeded = random.Random(5)
     for _ in range(3000):
         family = seeded.choice((4, 6))

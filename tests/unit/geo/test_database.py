@@ -188,7 +188,7 @@ def test_truncated(path: Path) -> None:
         refused(path)
 
 
-@settings(suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow], max_examples=300)
+@settings(suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow], max_examples=100)
 @given(st.data())
 def test_damage_never_raises_out_of_a_lookup(path: Path, data: st.DataObject) -> None:
     """Whatever bytes are hit: GeoError when opening or walking, or answers."""

@@ -9,7 +9,7 @@ from gslb.geo.prefixes import ClassTable, Network, build
 from gslb.model import Location
 
 
-def networks(classes: int, bits: int = 18) -> list[Network]:
+def networks(classes: int, bits: int) -> list[Network]:
     """Every /`bits` of IPv4 has the next of `classes` locations; of IPv6 a /16 and a /96."""
     places = [Location(0.0, number / 10_000) for number in range(classes)]
     four = [(4, number << 32 - bits, bits, places[number % classes]) for number in range(1 << bits)]
@@ -21,9 +21,9 @@ def view(place: Location | None) -> tuple[object, ...]:
     return None, ("eu", "us"), place and (place.longitude, ("ünï", 1, True))
 
 
-@pytest.mark.parametrize("classes", [5, 300, 70_000])
-def test_an_image_finds_what_the_table_finds(classes: int) -> None:
-    table = build(networks(classes, 17), view)
+@pytest.mark.parametrize(("classes", "bits"), [(5, 8), (300, 12), (70_000, 17)])
+def test_an_image_finds_what_the_table_finds(classes: int, bits: int) -> None:
+    table = build(networks(classes, bits), view)
     image = pack({b"a" * 16: table, b"b" * 16: build([(4, 0, 0, None), (6, 0, 0, None)], view)})
     mapped = unpack(memoryview(image))
     assert mapped.keys() == {b"a" * 16, b"b" * 16}
@@ -39,9 +39,9 @@ def test_an_image_finds_what_the_table_finds(classes: int) -> None:
 
 
 def test_an_image_is_small_and_is_not_copied() -> None:
-    every = networks(7)
+    every = networks(7, 15)
     image = pack({b"a" * 16: build(every, view)})
-    assert len(image) < 7 * len(every)
+    assert len(image) < 6 * len(every) + 4 * 2**16  # with the index by /16
     table = unpack(image)[b"a" * 16]
     assert isinstance(table.starts4, memoryview)
     assert table.starts4.obj is image

@@ -58,6 +58,8 @@ class Simulation:
         setup = self.setup
         self.rng = random.Random(self.seed)
         self.regions = [f"r{number}" for number in range(1, setup.regions + 1)]
+        regions = tuple(Region(name, Location(0, 0), (), (), "") for name in self.regions)
+        self.services = {mode: Service("www.test", regions, (), when_all_down=mode) for mode in WhenAllDown}
         capacities = {name: 800.0 if setup.unequal and name == LOST else 100.0 for name in self.regions}
         self.lost = set() if setup.store else {"store"}
         self.observers = {f"edge-{number}": "" for number in range(1, setup.edges + 1)}
@@ -156,9 +158,7 @@ class Simulation:
         """The regions that an edge answers with, as the steering engine finds them."""
         health = self.health[node]
         status = Status(regions=health.judge(self.now, self.forced))
-        regions = tuple(Region(name, Location(0, 0), (), (), "") for name in self.regions)
-        service = Service("www.test", regions, (), when_all_down=mode)
-        found = last_resort([service], status, health, self.now).get(service.name)
+        found = last_resort([self.services[mode]], status, health, self.now).get("www.test")
         up = tuple(name for name, one in status.regions.items() if one.state in {State.UP, State.UNKNOWN})
         return found or up or tuple(self.regions)
 
@@ -217,13 +217,12 @@ def limit_s(setup: Setup, order: tuple[str, ...]) -> float:
     return MOVED_S if not blind else SETTLED_S
 
 
-@pytest.mark.parametrize("regions", [2, 3, 5])
-@pytest.mark.parametrize("unequal", [False, True])
-def test_answers_are_those_of_the_table_in_every_order_of_losses(regions, unequal):
-    """The other properties vary from run to run; the command in the docstring tries all of them."""
-    for seed, (edges, order) in enumerate(itertools.product((1, 2, 3), itertools.permutations(EVENTS))):
-        blind = "edge-2" if edges > 1 and seed % 5 == 0 else "edge-1"
-        setup = Setup(regions, unequal, edges, nodes=(0, 1, 5)[seed % 3], silent=seed % 2 == 0, blind=blind)
+@pytest.mark.parametrize(("edges", "nodes"), [(1, (0, 1)), (1, (5,)), (2, (0, 1, 5)), (3, (0, 1, 5))], ids=str)
+def test_answers_are_those_of_the_table_in_every_order_of_losses(edges, nodes):
+    """The other properties vary from order to order; the command in the docstring tries all of them."""
+    some = [one for one in setups() if one.edges == edges and one.nodes in nodes and one.store]
+    for seed, order in enumerate(itertools.permutations(EVENTS)):
+        setup = random.Random(seed).choice(some)
         wrong, took_s = simulate(setup, order, seed)
         assert not wrong
         assert took_s is None or took_s < limit_s(setup, order), (setup, order)

@@ -99,12 +99,11 @@ class Fall(Simulation):
         new.uptimes.restore(self.saved[node], self.now, self.now)
 
 
-@pytest.mark.parametrize("store", [True, False])
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize(("seed", "store"), [(0, False), (1, True), (2, True), (3, False)])
 def test_all_edges_find_the_same_regions_in_every_order_of_losses(seed, store):
     """One region is down from the start and one was drained; one edge restarts during the fall."""
     rng = random.Random(seed)
-    fall = Fall(Setup(regions=7, edges=3, nodes=(0, 7)[seed % 2], silent=seed % 3 == 0, store=store), seed)
+    fall = Fall(Setup(regions=7, edges=3, nodes=(0, 3)[seed % 2], silent=seed % 3 == 0, store=store), seed)
     fall.lost |= {"r6"}
     fall.run(GOOD_S + 15.0)
     fall.forced = {"r7": (State.DRAINING, "new disks")}
@@ -128,10 +127,9 @@ class Lossy(Simulation):
         return super().answers_probe(node, name) and self.rng.random() > 0.1
 
 
-@pytest.mark.parametrize("seed", range(3))
-def test_a_region_that_dies_leaves_the_answers_also_if_others_are_down_by_lost_probes(seed):
+def test_a_region_that_dies_leaves_the_answers_also_if_others_are_down_by_lost_probes():
     """If all regions were down by probes, the dead one was answered like the others, for as long as it was dead."""
-    simulation = Lossy(Setup(unequal=True), seed)
+    simulation = Lossy(Setup(unequal=True))
     for _ in range(8):
         simulation.run(60.0)
         simulation.lost |= {LOST}

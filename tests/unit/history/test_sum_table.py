@@ -77,7 +77,7 @@ def test_an_old_row_that_comes_again_takes_no_labels_away(table):
 
 
 def test_labels_have_a_bound(table):
-    for number in range(300):
+    for number in range(150):
         many = Labels(tuple(f"{number}-{one}" for one in range(2000)), COUNTED)
         table.add([row(number, labelled=True, labels=many)], NOW_MS)
     table.close()

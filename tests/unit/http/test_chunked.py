@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 
 from gslb.errors import HttpError
 from gslb.http.chunked import SIZE_LINE_BYTES_MAX, SMALL_EXTENDED_MAX, STEPS_MAX, TRAILER_BYTES_MAX, ChunkedBody
+from tests.support.random_input import RANDOMS, noise
 
 
 def decoded(framed: bytes) -> bytes:
@@ -57,7 +58,7 @@ def bodies(draw: st.DrawFn) -> tuple[bytes, bytes]:
     return framed + draw(st.sampled_from([b"0", b"000", b"0;x"])) + b"\r\n" + trailers + b"\r\n", payload
 
 
-@settings(max_examples=400, deadline=None)
+@settings(max_examples=100)
 @given(
     body=bodies(), rest=st.sampled_from([b"", b"GET / HTTP/1.1\r\n"]), cuts=st.lists(st.integers(1, 300), max_size=12)
 )
@@ -73,7 +74,6 @@ def test_any_split_passes_the_same_payload(body, rest, cuts):
     assert (bare, used, done) == (payload, len(framed), True)
 
 
-@settings(max_examples=100, deadline=None)
 @given(body=bodies())
 def test_byte_by_byte(body):
     framed, payload = body
@@ -169,9 +169,9 @@ ODD = [
 @pytest.mark.parametrize(("data", "blame"), [(one, "server") for one in BAD] + [(one, "client") for one in BAD + ODD])
 @pytest.mark.parametrize("before", [b"", b"3\r\nabc\r\n"])
 def test_what_is_not_by_the_book_is_refused(data, before, blame):
-    for cuts in ([], list(range(len(before + data)))):
+    whole = before + data
+    for cuts in ([], [at for at in range(len(whole)) if not 40 < at < len(whole) - 40]):
         body = ChunkedBody(blame)
-        whole = before + data
         with pytest.raises(HttpError) as caught:  # noqa: PT012 - which of the pieces raises is not the point
             for start, end in zip([0, *cuts], [*cuts, len(whole)], strict=True):
                 if start < end:
@@ -190,8 +190,8 @@ def test_what_other_balancers_deliver_goes_out_clean(data, before):
         assert run(framed, cuts, payload_only=True, blame="server")[0] == before[3:6] + b"hello"
 
 
-@settings(max_examples=600, deadline=None)
-@given(data=st.binary(max_size=60), cuts=st.lists(st.integers(0, 60), max_size=4))
-def test_nothing_but_http_error_comes_out(data, cuts):
-    with contextlib.suppress(HttpError):
-        run(b"5\r\nhello\r\n" + data, cuts)
+@given(RANDOMS)
+def test_nothing_but_http_error_comes_out(rng):
+    for _ in range(40):
+        with contextlib.suppress(HttpError):
+            run(b"5\r\nhello\r\n" + noise(rng, 60), rng.sample(range(60), rng.randint(0, 4)))

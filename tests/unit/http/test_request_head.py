@@ -5,8 +5,7 @@ from __future__ import annotations
 import contextlib
 
 import pytest
-from hypothesis import given, settings
-from hypothesis import strategies as st
+from hypothesis import given
 
 from gslb.errors import HttpError
 from gslb.http.forwarding import is_plain
@@ -20,6 +19,7 @@ from gslb.http.request_head import (
     parse_length,
     parse_request,
 )
+from tests.support.random_input import RANDOMS, noise
 
 BROWSER = (
     b"GET /catalogue/a.html?x=1&y=%20 HTTP/1.1\r\nHost: www.example.com:8080\r\nConnection: keep-alive\r\n"
@@ -166,71 +166,69 @@ def test_connection_options():
 
 
 # ---------------------------------------------------------------- the two agree
-LINES = st.sampled_from(
-    [
-        *SPECIAL,
-        b"Host: b",
-        b"Content-Length: 5",
-        b"content-length:5",
-        b"Connection: keep-alive",
-        b"connection:Keep-Alive",
-        b"A: b",
-        b"Accept:",
-        b"Cookie: \xff",
-        b"Hosts: a",
-        b"Teapot: a",
-        b"X-Forwarded: a",
-        b" A: b",
-        b"A : b",
-        b"A",
-        b"A: \x00",
-        b"A: b\nC: d",
-        b"A: b\rC: d",
-        b"",
-        b"Host:a",
-        b"Host:",
-        b"Host: [::1]",
-    ]
-)
-REQUEST_LINES = st.sampled_from(
-    [
-        b"GET / HTTP/1.1",
-        b"GET /%41 HTTP/1.1",
-        b"GET /%4 HTTP/1.1",
-        b"GET /# HTTP/1.1",
-        b"GET * HTTP/1.1",
-        b"POST /a HTTP/1.0",
-        b"TRACE / HTTP/1.1",
-        b"TRACES / HTTP/1.1",
-        b"get / HTTP/1.1",
-        b"GET  / HTTP/1.1",
-        b"GET / HTTP/1.2",
-        b"GET /\x7f HTTP/1.1",
-    ]
-)
+LINES = [
+    *SPECIAL,
+    b"Host: b",
+    b"Content-Length: 5",
+    b"content-length:5",
+    b"Connection: keep-alive",
+    b"connection:Keep-Alive",
+    b"A: b",
+    b"Accept:",
+    b"Cookie: \xff",
+    b"Hosts: a",
+    b"Teapot: a",
+    b"X-Forwarded: a",
+    b" A: b",
+    b"A : b",
+    b"A",
+    b"A: \x00",
+    b"A: b\nC: d",
+    b"A: b\rC: d",
+    b"",
+    b"Host:a",
+    b"Host:",
+    b"Host: [::1]",
+]
+REQUEST_LINES = [
+    b"GET / HTTP/1.1",
+    b"GET /%41 HTTP/1.1",
+    b"GET /%4 HTTP/1.1",
+    b"GET /# HTTP/1.1",
+    b"GET * HTTP/1.1",
+    b"POST /a HTTP/1.0",
+    b"TRACE / HTTP/1.1",
+    b"TRACES / HTTP/1.1",
+    b"get / HTTP/1.1",
+    b"GET  / HTTP/1.1",
+    b"GET / HTTP/1.2",
+    b"GET /\x7f HTTP/1.1",
+]
 
 
-@settings(max_examples=600, deadline=None)
-@given(line=REQUEST_LINES, lines=st.lists(LINES, max_size=5), host=st.sampled_from([b"Host: a", b"hoSt:A:80", b""]))
-def test_what_is_plain_is_what_the_long_way_calls_plain(line, lines, host):
+@given(RANDOMS)
+def test_what_is_plain_is_what_the_long_way_calls_plain(rng):
     """The expression may take less than `parse_request` does, never more, and reads the same out of it."""
-    data = head(*lines, line=line, host=host)
-    match = PLAIN_REQUEST(data)
-    if match is None:
-        return
-    found = parse_request(data)
-    assert found is not None
-    assert is_plain(found)
-    assert not found.close
-    method, target, name, length = match.groups()
-    assert (found.method, found.target, found.host) == (method, target, name.lower())
-    assert found.length == int(length or 0)
-    assert found.end == match.end()
+    for _ in range(200):
+        line, lines = rng.choice(REQUEST_LINES), rng.choices(LINES, k=rng.randint(0, 5))
+        data = head(*lines, line=line, host=rng.choice((b"Host: a", b"hoSt:A:80", b"")))
+        match = PLAIN_REQUEST(data)
+        if match is None:
+            continue
+        found = parse_request(data)
+        assert found is not None
+        assert is_plain(found)
+        assert not found.close
+        method, target, name, length = match.groups()
+        assert (found.method, found.target, found.host) == (method, target, name.lower())
+        assert found.length == int(length or 0)
+        assert found.end == match.end()
 
 
-@settings(max_examples=600, deadline=None)
-@given(data=st.binary(max_size=80), at=st.integers(0, len(BROWSER)), size=st.integers(0, 5))
-def test_nothing_but_http_error_comes_out(data, at, size):
-    for candidate in (data, data + b"\r\n\r\n", BROWSER[:at] + data + BROWSER[at + size :]):
-        with contextlib.suppress(HttpError):
-            parse_request(candidate)
+@given(RANDOMS)
+def test_nothing_but_http_error_comes_out(rng):
+    for _ in range(30):
+        data, at, size = noise(rng, 80), rng.randint(0, len(BROWSER)), rng.randint(0, 5)
+        for candidate in (data, data + b"\r\n\r\n", BROWSER[:at] + data + BROWSER[at + size :]):
+            with contextlib.suppress(HttpError):
+                parse_request(candidate)

@@ -7,12 +7,12 @@ import re
 from dataclasses import replace
 
 import pytest
-from hypothesis import given, settings
-from hypothesis import strategies as st
+from hypothesis import given
 
 from gslb.errors import HttpError
 from gslb.http.request_head import CHUNKED, HEAD_BYTES_MAX
 from gslb.http.response_head import PLAIN_RESPONSE, UNTIL_CLOSE, parse_response
+from tests.support.random_input import RANDOMS, noise
 
 NGINX = (
     b"HTTP/1.1 200 OK\r\nServer: nginx/1.22.1\r\nDate: Mon, 23 Nov 2026 20:51:23 GMT\r\nContent-Type: text/plain\r\n"
@@ -134,70 +134,71 @@ def test_the_error_names_the_rule_and_no_value_of_a_field(data, said):
         parse_response(data)
 
 
-LINES = st.sampled_from(
-    [
-        b"Date: x",
-        b"date:x",
-        b"Content-Length: 5",
-        b"content-length:5",
-        b"Content-Length: +5",
-        b"Transfer-Encoding: chunked",
-        b"transfer-encoding: Chunked",
-        b"Transfer_Encoding: chunked",
-        b"Connection: keep-alive",
-        b"Connection: close",
-        b"A: b",
-        b"Keep-Alive: 5",
-        b"Dated: 5",
-        b"Tea: 5",
-        b"Upgraded: 1",
-        b"A : b",
-        b" A: b",
-        b"A: \x01",
-        b"Connection: content-length",
-        b"A: b\n\tc",
-        b"A: b\nContent-Length: 5",
-        b"Content-Length: 5, 05",
-        b"Transfer-Encoding: identity",
-    ]
-)
-STATUS_LINES = st.sampled_from(
-    [b"HTTP/1.1 200 OK", b"HTTP/1.1 404 ", b"HTTP/1.1 204 X", b"HTTP/1.0 200 OK", b"HTTP/1.1 200 \x00"]
-)
+LINES = [
+    b"Date: x",
+    b"date:x",
+    b"Content-Length: 5",
+    b"content-length:5",
+    b"Content-Length: +5",
+    b"Transfer-Encoding: chunked",
+    b"transfer-encoding: Chunked",
+    b"Transfer_Encoding: chunked",
+    b"Connection: keep-alive",
+    b"Connection: close",
+    b"A: b",
+    b"Keep-Alive: 5",
+    b"Dated: 5",
+    b"Tea: 5",
+    b"Upgraded: 1",
+    b"A : b",
+    b" A: b",
+    b"A: \x01",
+    b"Connection: content-length",
+    b"A: b\n\tc",
+    b"A: b\nContent-Length: 5",
+    b"Content-Length: 5, 05",
+    b"Transfer-Encoding: identity",
+]
+STATUS_LINES = [b"HTTP/1.1 200 OK", b"HTTP/1.1 404 ", b"HTTP/1.1 204 X", b"HTTP/1.0 200 OK", b"HTTP/1.1 200 \x00"]
 
 
-@settings(max_examples=600, deadline=None)
-@given(line=STATUS_LINES, lines=st.lists(LINES, max_size=5))
-def test_what_is_plain_is_what_the_long_way_calls_plain(line, lines):
-    data = head(*lines, line=line)
-    match = PLAIN_RESPONSE(data)
-    if match is None:
-        return
-    found = parse_response(data)
-    assert found is not None
-    assert (found.status, found.minor, found.close, found.dated) == (int(match[1]), 1, False, True)
-    assert found.body_length(False) == (CHUNKED if match[2] is None else int(match[2]))
-    assert found.end == match.end()
-    assert {field.name for field in found.specials} <= {b"date", b"content-length", b"transfer-encoding", b"connection"}
+@given(RANDOMS)
+def test_what_is_plain_is_what_the_long_way_calls_plain(rng):
+    for _ in range(200):
+        line, lines = rng.choice(STATUS_LINES), rng.choices(LINES, k=rng.randint(0, 5))
+        data = head(*lines, line=line)
+        match = PLAIN_RESPONSE(data)
+        if match is None:
+            continue
+        found = parse_response(data)
+        assert found is not None
+        assert (found.status, found.minor, found.close, found.dated) == (int(match[1]), 1, False, True)
+        assert found.body_length(False) == (CHUNKED if match[2] is None else int(match[2]))
+        assert found.end == match.end()
+        names = {field.name for field in found.specials}
+        assert names <= {b"date", b"content-length", b"transfer-encoding", b"connection"}
 
 
-@settings(max_examples=600, deadline=None)
-@given(line=STATUS_LINES, lines=st.lists(LINES, max_size=5), end=st.sampled_from([b"\r\n", b"\n"]))
-def test_what_is_parsed_is_clean_and_means_the_same_again(line, lines, end):
-    try:
-        found = parse_response(head(*lines, line=line).replace(b"\r\n", end) + b"body")
-    except HttpError:
-        return
-    assert found.data[found.end :] == b"body"
-    assert CLEAN(found.data[: found.end])
-    framing = [field.name for field in found.specials if field.name in (b"content-length", b"transfer-encoding")]
-    assert len(framing) == (found.length != UNTIL_CLOSE)
-    assert replace(parse_response(found.data), close=found.close) == found
+@given(RANDOMS)
+def test_what_is_parsed_is_clean_and_means_the_same_again(rng):
+    for _ in range(30):
+        line, lines = rng.choice(STATUS_LINES), rng.choices(LINES, k=rng.randint(0, 5))
+        end = rng.choice((b"\r\n", b"\n"))
+        try:
+            found = parse_response(head(*lines, line=line).replace(b"\r\n", end) + b"body")
+        except HttpError:
+            continue
+        assert found.data[found.end :] == b"body"
+        assert CLEAN(found.data[: found.end])
+        framing = [field.name for field in found.specials if field.name in (b"content-length", b"transfer-encoding")]
+        assert len(framing) == (found.length != UNTIL_CLOSE)
+        assert replace(parse_response(found.data), close=found.close) == found
 
 
-@settings(max_examples=600, deadline=None)
-@given(data=st.binary(max_size=60), at=st.integers(0, len(NGINX)), size=st.integers(0, 5))
-def test_nothing_but_http_error_comes_out(data, at, size):
-    for candidate in (data, data + b"\r\n\r\n", NGINX[:at] + data + NGINX[at + size :]):
-        with contextlib.suppress(HttpError):
-            parse_response(candidate)
+@given(RANDOMS)
+def test_nothing_but_http_error_comes_out(rng):
+    for _ in range(30):
+        data, at, size = noise(rng, 80), rng.randint(0, len(NGINX)), rng.randint(0, 5)
+        for candidate in (data, data + b"\r\n\r\n", NGINX[:at] + data + NGINX[at + size :]):
+            with contextlib.suppress(HttpError):
+                parse_response(candidate)

@@ -5,7 +5,7 @@ import pytest
 from gslb.errors import GslbError
 from gslb.migration.notes import ImportNotes
 from gslb.migration.route53 import RecordSet
-from gslb.migration.routing_policies import CHOICES_MAX, RoutingPolicies, Steering
+from gslb.migration.routing_policies import RoutingPolicies, Steering
 
 ONE, TWO, THREE = "192.0.2.1", "192.0.2.2", "192.0.2.3"
 
@@ -170,9 +170,10 @@ def test_a_circle_of_aliases_ends():
     assert "in a circle" in notes[0]
 
 
-def test_a_tree_that_explodes_is_refused():
+def test_a_tree_that_explodes_is_refused(monkeypatch):
+    monkeypatch.setattr("gslb.migration.routing_policies.CHOICES_MAX", 1000)
     sets = [alias(f"n{at}", f"n{at + 1}", "Weight", 1, str(one)) for at in range(8) for one in range(20)]
-    with pytest.raises(GslbError, match=f"more than {CHOICES_MAX} records"):
+    with pytest.raises(GslbError, match="more than 1000 records"):
         steering(*sets, a("n8", ONE), name="n0")
 
 

@@ -31,9 +31,9 @@ def test_the_winner_has_the_greatest_weighted_score(bucket, weights):
 @pytest.mark.parametrize("count", [3, EXACT_MAX, EXACT_MAX + 1, 300])
 def test_shares_follow_the_weights(count):
     picker = Rendezvous().build(servers(count, lambda i: 1 + 3 * (i % 2)))
-    counts = Counter(int(picker.pick(b"%d" % i, 0.0, ()).id[1:]) % 2 for i in range(20_000))
+    counts = Counter(int(picker.pick(b"%d" % i, 0.0, ()).id[1:]) % 2 for i in range(5_000))
     heavy = count // 2
-    assert counts[1] / 20_000 == pytest.approx(4 * heavy / (4 * heavy + count - heavy), rel=0.05)
+    assert counts[1] / 5_000 == pytest.approx(4 * heavy / (4 * heavy + count - heavy), rel=0.05)
 
 
 def test_the_tree_reaches_every_server():

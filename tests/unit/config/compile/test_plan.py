@@ -125,14 +125,12 @@ def test_the_serial_is_alike_in_every_process():
         "config = load(Path('regions'), environment={});"
         "print(compile_plan(config, generation=1, region=None, geo=None).zones['example.com'].serial)"
     )
-    found = {
-        subprocess.run(
-            [sys.executable, "-c", words], cwd=ROOT, capture_output=True, text=True, check=True,
-            env={**os.environ, "PYTHONHASHSEED": seed},
-        ).stdout
-        for seed in ("1", "2")
-    }
-    assert len(found) == 1
+    there = subprocess.run(
+        [sys.executable, "-c", words], cwd=ROOT, capture_output=True, text=True, check=True,
+        env={**os.environ, "PYTHONHASHSEED": "random"},
+    )
+    here = compile_plan(load(ROOT / "regions", environment={}), generation=1, region=None, geo=None)
+    assert int(there.stdout) == here.zones["example.com"].serial
 
 
 def test_a_service_is_in_the_nearest_zone_above_it(tmp_path):

@@ -3,7 +3,7 @@
 import io
 
 import pytest
-from hypothesis import assume, given, settings
+from hypothesis import assume, given
 from hypothesis import strategies as st
 from ruamel.yaml import YAML
 from ruamel.yaml.error import YAMLError
@@ -61,7 +61,6 @@ LAUGHS = "a: &a [x,x,x,x,x,x,x,x,x]\n" + "".join(
 )
 
 
-@settings(max_examples=100, deadline=None)
 @given(st.dictionaries(KEYS, VALUES, min_size=1, max_size=4), st.booleans())
 def test_what_ruamel_writes_is_read_as_it_reads_it(tree, flow):
     yaml = YAML(typ="safe", pure=True)
@@ -134,7 +133,7 @@ def test_paths_are_dotted():
     ("text", "line", "words"),
     [
         ("k:\n  " + "[" * (DEPTH_MAX + 1), 2, f"more than {DEPTH_MAX} levels deep"),
-        ("k: " + "{a: " * 10_000, 1, "levels deep"),
+        ("k: " + "{a: " * 2_000, 1, "levels deep"),
         (LAUGHS, 7, "more than 1,000,000 values"),
         ("a: &a [*a]", 1, "*a is not known here"),
         ("a: 1\na: 2\na: 3", 2, "the key 'a' is there twice"),
