@@ -196,7 +196,7 @@ def running(cloud, now):
     return [one for one in cloud.computers.values() if one.from_s <= now]
 
 
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", [*range(7), 12])  # only 12 gets to the bound on machines
 def test_no_machine_is_lost_none_is_foreign_and_the_bound_holds(seed):
     history(seed)
 
