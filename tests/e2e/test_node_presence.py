@@ -82,20 +82,20 @@ def test_after_redis_was_added_the_edge_that_still_runs_without_it_is_named(smal
         until(lambda: "node_missing" not in causes(small), 20, "edge-2 to join the cluster")
 
 
-def test_a_cause_that_is_over_has_its_end_in_the_history_before_its_alert_is_resolved(sandbox):
+def test_a_cause_that_is_over_has_its_end_in_the_history_before_its_alert_is_resolved(small):
     def reload(old, new):
-        sandbox.edit("gslb.yaml", old, new)
-        return sandbox.gslb("reload", "--node", sandbox.admin).returncode
+        small.edit("gslb.yaml", old, new)
+        return small.gslb("reload", "--node", small.admin).returncode
 
     def wrong():
-        told = json.loads(sandbox.gslb("history", "--json").stdout)["causes"]
+        told = json.loads(small.gslb("history", "--json").stdout)["causes"]
         return [one["to"] for one in told if one["rule"] == "config_refused"]
 
-    with running(sandbox.cluster(), "edge-1"):
-        until(lambda: sandbox.status()["node"] == "edge-1", 20, "the edge")
+    with running(small.cluster(), "edge-1"):
+        until(lambda: small.status()["node"] == "edge-1", 20, "the edge")
         assert reload("[nearest]", "[nearst]") == 2
         until(lambda: wrong() == [None], 20, "the alert")
         assert reload("[nearst]", "[nearest]") == 0
         until(lambda: wrong() not in ([None], []), 10, "its end")
-        states = {one["rule"]: one["state"] for one in json.loads(get(f"{sandbox.admin}/alerts").body)["alerts"]}
+        states = {one["rule"]: one["state"] for one in json.loads(get(f"{small.admin}/alerts").body)["alerts"]}
         assert states["config_refused"] == "ending"
