@@ -165,8 +165,11 @@ def read(file: str, data: bytes) -> Document:
     document = Document(file, YamlMapping(1))
     try:
         text = _text(data)
-        builder = _Builder(document, iter(_events(text)))
-        tree = builder.document()
+        try:  # the compiled parser is 25 times as fast; the other one has the better messages
+            tree = _Builder(document, YAML(typ="safe").parse(text)).document()
+        except (YAMLError, ValueError):
+            document.problems.clear()
+            tree = _Builder(document, _pure_events(text)).document()
     except _Broken as error:
         document.add(error.line, error.message, error.remedy)
         return document
@@ -187,14 +190,6 @@ def _text(data: bytes) -> str:
     except UnicodeDecodeError as error:
         line = data.count(b"\n", 0, error.start) + 1
         raise _Broken(line, "the file is not UTF-8", "save it as UTF-8") from None
-
-
-def _events(text: str) -> Iterator[Event]:
-    """The events of ruamel.yaml. The compiled parser is 25 times as fast; the other one has the better messages."""
-    try:
-        return iter(list(YAML(typ="safe").parse(text)))
-    except (YAMLError, ValueError):
-        return _pure_events(text)
 
 
 def _pure_events(text: str) -> Iterator[Event]:
@@ -226,7 +221,7 @@ def _remedy(words: str) -> str:
 
 
 class _Builder:
-    """Builds values from events, with limits for depth and number."""
+    """Builds values from events, with limits for depth and number. The parser reads no further than these."""
 
     def __init__(self, document: Document, events: Iterator[Event]) -> None:
         self._document, self._events = document, events

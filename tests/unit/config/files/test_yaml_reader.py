@@ -9,6 +9,7 @@ from ruamel.yaml import YAML
 from ruamel.yaml.error import YAMLError
 
 from gslb.config.files.yaml_reader import DEPTH_MAX, Document, YamlMapping, YamlSequence, dotted, read
+from tests.support.cpu_time import cpu_s
 
 
 def parsed(text):
@@ -154,6 +155,12 @@ def test_what_is_refused(text, line, words):
     found = print_errors(text)
     assert found[0][0] == line
     assert words in found[0][1]
+
+
+@pytest.mark.parametrize("level", [b"{a: ", b"["])
+def test_parsing_ends_at_the_bound_of_depth(level):
+    """The time of libyaml grows with the square of the depth: these would take minutes."""
+    assert cpu_s(lambda: read("f", b"k: " + level * 200_000), 2.0) < 2.0
 
 
 def test_tags_are_never_obeyed():
