@@ -1,6 +1,6 @@
 # A calm week, with days and nights, a marketing mail and a deploy, pages nobody. promtool test rules gslb.week.test.yaml
 rule_files: [gslb.rules.yaml]
-evaluation_interval: 5m
+evaluation_interval: 15m
 tests:
   - name: a calm week
     interval: 1m

@@ -4,12 +4,11 @@ import os
 import re
 import shutil
 import subprocess
-import sys
-from pathlib import Path
 
 import pytest
 from ruamel.yaml import YAML
 
+from tests.support.forked_gslb import forked_gslb
 from tests.support.sandbox import ROOT
 
 SECRETS = "secrets: {cluster: {env: CLUSTER_KEY}, cookie: {file: /run/secrets/cookie}}\ncluster:"
@@ -27,7 +26,7 @@ def job(tmp_path):
         shared.write_text(shared.read_text().replace("cluster:", SECRETS, 1))
 
     def run():
-        environment, output = {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}, ""
+        environment, output = {"PATH": f"{programs}:{os.environ['PATH']}"}, ""
         commands = [step["run"] for step in steps if "run" in step]
         for number, command in enumerate(commands):
             shell = ["bash", "-e", "-c", command]
@@ -37,7 +36,8 @@ def job(tmp_path):
                 return number, output
         return len(commands), output
 
-    return run
+    with forked_gslb() as programs:
+        yield run
 
 
 def test_it_tells_what_changes_and_fails_after_a_mistake(job, tmp_path):

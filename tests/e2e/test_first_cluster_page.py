@@ -3,15 +3,16 @@
 What the page shows below a command must be in its output, at once or after a while.
 """
 
+import contextlib
 import os
 import re
 import shutil
 import subprocess
-import sys
 from pathlib import Path
 
 import pytest
 
+from tests.support.forked_gslb import forked_gslb
 from tests.support.sandbox import ROOT, free_port, until
 from tests.support.small_geo import small_geo
 
@@ -29,11 +30,8 @@ SHOWN_S = 20.0
 class Shell:
     """A shell that stays, with its jobs."""
 
-    def __init__(self, folder: Path) -> None:
-        (folder / "gslb").write_text(f'#!/bin/sh\nexec {sys.executable} -m gslb "$@"\n')
-        (folder / "gslb").chmod(0o755)
-        path = f"{folder}:{os.environ['PATH']}"
-        environment = os.environ | {"HOME": str(folder), "PATH": path, "PYTHONPATH": str(ROOT)}
+    def __init__(self, folder: Path, programs: str) -> None:
+        environment = os.environ | {"HOME": str(folder), "PATH": f"{programs}:{os.environ['PATH']}"}
         self._bash = subprocess.Popen(
             ["bash", "-m"], cwd=folder, env=environment, text=True, bufsize=1,
             stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
@@ -61,7 +59,10 @@ class Shell:
             return code == 0 and all(one in output for one in shown)
 
         try:
-            until(succeeds, SHOWN_S if shown else 0.1, f"{command} shows {shown}")
+            if shown:
+                until(succeeds, SHOWN_S, f"{command} shows {shown}")
+            else:
+                assert succeeds(), command
         except AssertionError as error:
             raise AssertionError(f"{error}\n{last[0]}") from None
 
@@ -70,22 +71,25 @@ class Shell:
         self._bash.communicate()
 
 
-def test_the_page(tmp_path):
+@pytest.fixture
+def shell(tmp_path):
+    with forked_gslb() as programs, contextlib.closing(Shell(tmp_path, programs)) as shell:
+        yield shell
+
+
+def test_the_page(shell, tmp_path):
     (tmp_path / "data").mkdir()
     (tmp_path / "data/gslb-geo.mmdb").symlink_to(small_geo())
     page = (ROOT / "docs/first-cluster.md").read_text().partition("## On real hosts")[0].replace("\\\n", "")
     ports = {port: str(free_port()) for port in sorted({*PORT.findall(page)})}
     page = PORT.sub(lambda port: ports[port[0]], page)
     page = page.replace("edge: {", "edge: {workers: 1, ").replace("balancer:\n", "balancer:\n  workers: 1\n")  # cheaper
-    shell = Shell(tmp_path)
-    try:
-        for kind, text in BLOCK.findall(page):
-            if kind == "yaml":
-                (tmp_path / "first-cluster" / text.split()[1]).write_text(text)
-                continue
-            for part in text.removeprefix("$ ").split("\n$ "):
-                command, *shown = part.splitlines()
-                shell.shows(command, shown)
-        assert shell.run("wait; jobs -pr") == (0, "")
-    finally:
-        shell.close()
+    page = page.replace("cluster: first\n", "cluster: first\nprobe: {rise: 2}\n")  # sooner
+    for kind, text in BLOCK.findall(page):
+        if kind == "yaml":
+            (tmp_path / "first-cluster" / text.split()[1]).write_text(text)
+            continue
+        for part in text.removeprefix("$ ").split("\n$ "):
+            command, *shown = part.splitlines()
+            shell.shows(command, shown)
+    assert shell.run("wait; jobs -pr") == (0, "")

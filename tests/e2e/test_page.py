@@ -37,6 +37,7 @@ Date.now = () => Real.UTC(2001, 0);
 def demo(tmp_path_factory):
     """The running demo: its sandbox, and the address that it prints."""
     sandbox = Sandbox(tmp_path_factory.mktemp("page"))
+    sandbox.edit("eu-west.yaml", "workers: auto", "workers: 1")
     out = sandbox.folder / "out"
     with out.open("w") as log:
         process = FORK_SERVER.popen(
@@ -100,6 +101,34 @@ async def opened(folder, address, script=""):
         yield page
 
 
+async def test_a_page_stays_open_while_its_node_restarts_and_until_its_token_is_revoked(tmp_path):
+    sandbox = Sandbox(tmp_path)
+    made = json.loads(FORK_SERVER.run([sys.executable, "-m", "gslb", "token", "ada", "--json"], 30).stdout)
+    row = f'{{token: "{made["token"]}"}}'
+    sandbox.edit("gslb.yaml", "zones:\n", f"admin: {{operators: {{ada: {row}}}}}\nzones:\n")
+    with running(sandbox.cluster(), "edge-1") as cluster:
+        until(lambda: get(f"{sandbox.admin}/healthz").status == 200, 20, "the edge runs")
+        async with opened(tmp_path, f"{sandbox.admin}/#token={made['secret']}") as page:
+            await page.shows("Signed in as ada")
+            # as from another host, since this one may read without a token
+            await page.browser.call("Network.enable")
+            await page.browser.call("Network.setExtraHTTPHeaders", headers={"X-Forwarded-For": "192.0.2.1"})
+            await page.browser.look("window.opened = 'before the restart'")
+            await asyncio.to_thread(cluster.stop)
+            cluster.start("edge-1")
+            now = await page.browser.look("document.querySelector('.clock').textContent")
+            async with asyncio.timeout(30 * patience()):
+                while await page.browser.look("document.querySelector('.still.bad') !== null") or now == (
+                    await page.browser.look("document.querySelector('.clock').textContent")
+                ):
+                    await asyncio.sleep(0.1)
+            assert await page.browser.look("window.opened") == "before the restart"  # nobody had to press reload
+
+            sandbox.edit("gslb.yaml", row, "{token: 'sha256:" + 64 * "0" + "'}")
+            assert (await asyncio.to_thread(sandbox.gslb, "reload", "--node", sandbox.admin)).returncode == 0
+            await page.shows("Your token: ")
+
+
 async def test_a_newcomer_loses_a_region_by_a_click_and_takes_it_back(demo, tmp_path):
     sandbox, address = demo
     async with opened(tmp_path, address) as page:
@@ -159,34 +188,6 @@ async def test_a_region_dies_and_comes_back_while_the_browsers_clock_is_wrong(de
         text = await page.shows("Clients notice nothing", 60)
         assert "2001" not in text
         assert page.browser.errors == []
-
-
-async def test_a_page_stays_open_while_its_node_restarts_and_until_its_token_is_revoked(tmp_path):
-    sandbox = Sandbox(tmp_path)
-    made = json.loads(FORK_SERVER.run([sys.executable, "-m", "gslb", "token", "ada", "--json"], 30).stdout)
-    row = f'{{token: "{made["token"]}"}}'
-    sandbox.edit("gslb.yaml", "zones:\n", f"admin: {{operators: {{ada: {row}}}}}\nzones:\n")
-    with running(sandbox.cluster(), "edge-1", "eu-west"):
-        until(lambda: get(f"{sandbox.admin}/healthz").status == 200, 20, "the edge runs")
-        async with opened(tmp_path, f"{sandbox.admin}/#token={made['secret']}") as page:
-            await page.shows("Signed in as ada")
-            # as from another host, since this one may read without a token
-            await page.browser.call("Network.enable")
-            await page.browser.call("Network.setExtraHTTPHeaders", headers={"X-Forwarded-For": "192.0.2.1"})
-            assert (await asyncio.to_thread(sandbox.gslb, "restart", "--node", sandbox.admin)).returncode == 0
-            await page.browser.look("window.opened = 'before the restart'")
-            await page.show("region/eu-west")
-            now = await page.browser.look("document.querySelector('.clock').textContent")
-            async with asyncio.timeout(60):
-                while await page.browser.look("document.querySelector('.still.bad') !== null") or now == (
-                    await page.browser.look("document.querySelector('.clock').textContent")
-                ):
-                    await asyncio.sleep(0.1)
-            assert await page.browser.look("window.opened") == "before the restart"  # nobody had to press reload
-
-            sandbox.edit("gslb.yaml", row, "{token: 'sha256:" + 64 * "0" + "'}")
-            assert (await asyncio.to_thread(sandbox.gslb, "reload", "--node", sandbox.admin)).returncode == 0
-            await page.shows("Your token: ")
 
 
 async def test_text_of_others_is_text(demo, tmp_path):

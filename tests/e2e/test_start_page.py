@@ -4,17 +4,20 @@ nginx and HAProxy.
 Every command runs on the host that the last comment `# on HOST` names. What the page shows below a command must be in
 its output, at once or after a while. The test itself does what needs people or a whole machine: it copies for `scp`,
 starts and stops for `systemctl`, enters records at the DNS provider, and empties the resolvers' caches where time
-passes. certbot asks Pebble instead of Let's Encrypt.
+passes. certbot asks Pebble instead of Let's Encrypt. SOONER shortens the waiting.
 """
 
+import contextlib
 import re
 import shlex
 import subprocess
+import sys
 from collections.abc import Iterator
 
 import pytest
 
 from tests.support import reference_proxies
+from tests.support.forked_gslb import forked_gslb
 from tests.support.network import Network, inside
 from tests.support.pebble import Pebble, missing_tools
 from tests.support.reference_dns import nsd, unbound
@@ -34,7 +37,11 @@ ADDRESSES = {
 }  # fmt: skip
 PLACES = ("a machine in Berlin", "a machine in New York")
 BLOCK = re.compile(r"^```(yaml|console)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
-SHOWN_S = 120.0  # the TTL of an answer, on a busy machine
+SHOWN_S = 60.0
+SOONER = {
+    "edge: {": "probe: {interval: 1s, rise: 2}\nedge: {workers: 1, ",
+    "    aliases:": "    ttl: {min: 1s, max: 1s}\n    aliases:",
+}
 PARENT = """$ORIGIN example.com.
 @ 3600 IN SOA ns hostmaster 1 3600 600 86400 60
 @ 3600 IN NS ns
@@ -46,7 +53,9 @@ www 300 IN A 192.0.2.80
 class Reader:
     """Somebody who reads the page, and has what it asks for."""
 
-    def __init__(self, network: Network, pebble: Pebble) -> None:
+    def __init__(self, network: Network, pebble: Pebble, programs: dict[str, str]) -> None:
+        """`programs`: by host, the folder of a `gslb` that starts faster."""
+        self.programs = programs
         self.network, self.folder, self.records = network, network.folder, [PARENT]
         settings = {"server": pebble.url, "agree-tos": "true", "email": "a@example.com", "non-interactive": "true"}
         settings |= {f"{kind}-dir": str(self.folder / "certbot" / kind) for kind in ("config", "work", "logs")}
@@ -116,7 +125,7 @@ class Reader:
         words = shlex.split(command)
         match words:
             case ["gslb", "edge", *_]:
-                self.network.start(host, host, *words, folder=self.folder / host)
+                self.network.start(host, host, sys.executable, "-m", *words, folder=self.folder / host)
             case ["scp", *_, source, target]:
                 there = self.folder / target.partition(":")[0]
                 subprocess.run(["cp", "-r", self.folder / host / source, there], check=True)
@@ -129,10 +138,12 @@ class Reader:
 
     def shows(self, host: str, command: str, shown: list[str]) -> str:
         """Runs a command, again and again until it prints what the page shows. Returns what it prints."""
-        last = ["", ""]
+        last, script = ["", ""], f"{self.setting}\n{command}"
+        if host in self.programs and "--verify" not in command:  # this one needs the resolver of its host
+            script = f"PATH={self.programs[host]}:$PATH\n{script}"
 
         def succeeds() -> bool:
-            ended = self.network.run(host, "bash", "-c", f"{self.setting}\n{command}", folder=self.folder / host)
+            ended = self.network.run(host, "bash", "-c", script, folder=self.folder / host)
             last[:] = ended.stdout, ended.stderr
             lines = [" ".join(line.split()) for line in ended.stdout.splitlines()]
             wanted = [" ".join(line.split()) for line in shown]
@@ -148,13 +159,14 @@ class Reader:
 @pytest.fixture
 def reader(tmp_path) -> Iterator[Reader]:
     resolvers = {host: ADDRESSES[host if host in PLACES else PLACES[0]] for host in ADDRESSES}
-    with Network(tmp_path, ADDRESSES, resolvers) as network:
+    with Network(tmp_path, ADDRESSES, resolvers) as network, contextlib.ExitStack() as stack:
+        programs = {host: stack.enter_context(forked_gslb(network.namespace(host))) for host in ("edge-1", "edge-2")}
         (tmp_path / "pebble").mkdir()
         with inside(network.namespace("fra")):
             pebble = Pebble(tmp_path / "pebble", (ADDRESSES[PLACES[0]], 53))
             pebble.__enter__()
         try:
-            yield Reader(network, pebble)
+            yield Reader(network, pebble, programs)
         except BaseException:
             print(network.logs())
             raise
@@ -163,4 +175,7 @@ def reader(tmp_path) -> Iterator[Reader]:
 
 
 def test_the_page(reader):
-    reader.read((ROOT / "docs/start.md").read_text())
+    page = (ROOT / "docs/start.md").read_text()
+    for old, new in SOONER.items():
+        page = page.replace(old, new, 1)
+    reader.read(page)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import re
 import sys
 from collections.abc import Callable, Sequence
@@ -23,6 +24,7 @@ from tests.bench.machine import (
 )
 
 HERE = Path(__file__).parent
+PROGRAM = "GSLB_JUDGED"  # in the environment: another program than the `gslb` of this checkout
 START_MAX_S = 120.0  # its tests run on busy machines, too
 ALGORITHMS = {  # gslb's name -> that of nginx and HAProxy; round robin is nginx's default
     "round_robin": ("", "roundrobin"),
@@ -108,7 +110,7 @@ def start_gslb(
         options.append("queue: {size: 1000}")
     _configuration("gslb.yaml", folder / "gslb.yaml", folder=folder)
     _configuration("eu-west.yaml", folder / "eu-west.yaml", options="\n      ".join(options), **values)
-    gslb = str(Path(sys.executable).with_name("gslb"))
+    gslb = os.environ.get(PROGRAM) or str(Path(sys.executable).with_name("gslb"))
     process = processes.start("gslb", [gslb, "region", "--name", "eu-west", "--config", str(folder)], cores)
     _wait("gslb", processes, process.poll, lambda: _serves(port))
     settle(process.pid)  # control builds more after the first answer, on the same core

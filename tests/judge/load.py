@@ -21,6 +21,7 @@ STALL_S = 5.0  # after such a time without any response, the rest has failed
 RECONNECT_S = 0.05
 SLOW_S = 0.1  # a request that takes longer is noticed by its client
 STREAMS = 64
+BEFORE_FAULT = 30  # responses at least: a busy machine may have had none in that time
 GET = b"GET /%d HTTP/1.1\r\nHost: www.example.com\r\n\r\n"
 POST = b"POST /%d HTTP/1.1\r\nHost: www.example.com\r\nContent-Length: %d\r\n\r\n%b"
 
@@ -34,6 +35,7 @@ class Outcome:
     served: list[int] = field(default_factory=list)  # by client
     failed: list[int] = field(default_factory=list)  # by client
     slowest_s: float = 0.0
+    fault_at: float = 0.0  # when the fault had happened
     disturbed_at: float = 0.0  # when the last request failed, or was answered after more than SLOW_S
     http2: Counter[str] = field(default_factory=Counter)  # connections, streams, GOAWAYs
 
@@ -206,12 +208,15 @@ class Load:
         """Runs the load, and lets the fault happen meanwhile."""
         await asyncio.gather(*(client.connect() for client in self._clients))
         self._begun = begun = time.monotonic()
-        if fault is not None:
-            asyncio.get_running_loop().call_later(fault_at_s, fault)
         if not self._rate:
             for client in range(len(self._clients)):
                 self._send(client, begun)
-        while (now := time.monotonic()) < begun + self._seconds:
+        now, end = begun, begun + self._seconds
+        while now < end:
+            now = min(time.monotonic(), end)
+            if fault and now >= begun + fault_at_s and sum(self.outcome.served) >= BEFORE_FAULT:
+                fault()
+                fault, self.outcome.fault_at = None, time.monotonic() - begun
             while self._rate and (due := begun + self.outcome.requests / self._rate) <= now:
                 self._send(self.outcome.requests % len(self._clients), due)
             await asyncio.sleep(TICK_S)

@@ -82,9 +82,7 @@ def play(start: Start, situation: Situation, rate: float, seconds: float) -> Res
         port = start(processes, folder, servers, situation.algorithm, situation.protocols)
         http2 = situation.protocols.http2_clients
         load = Load(port, situation.clients, rate, seconds, situation.post_each, http2=http2)
-        is_kill = situation.fault == "kill"
-        outcome = uvloop.run(load.run(running[-1].kill if is_kill else None, FAULT_AT_S))
-        fault_at = FAULT_AT_S if is_kill else 0.0
+        outcome = uvloop.run(load.run(running[-1].kill if situation.fault == "kill" else None, FAULT_AT_S))
         counts = functools.reduce(lambda one, other: one | other, (server.counts for server in running))
         answered = sum(counts.values()) or 1
         shares = tuple(counts.get(one, 0) / answered for one in ports)
@@ -97,14 +95,14 @@ def play(start: Start, situation: Situation, rate: float, seconds: float) -> Res
             failures=len(outcome.failures),
             get_failures=sum(not is_post for is_post, *_ in outcome.failures),
             posts_lost_late=sum(
-                is_post and sent > fault_at + DIES_S and situation.fault != "resets"
+                is_post and sent > outcome.fault_at + DIES_S and situation.fault != "resets"
                 for is_post, sent, *_ in outcome.failures
             ),
             posts_repeated=sum(count > 1 for count in received_posts(log).values()),
             worst_client=max(outcome.failed),
             unserved=1.0 - min(outcome.served) / max(1, *outcome.served) if situation.max_connections else 0.0,
             slowest_ms=outcome.slowest_s * 1000,
-            steady_s=max(0.0, outcome.disturbed_at - fault_at) if situation.fault else 0.0,
+            steady_s=max(0.0, outcome.disturbed_at - outcome.fault_at) if situation.fault else 0.0,
             shares=shares,
             misplaced=0.0 if situation.fault else _misplaced(shares, situation.weights),
             reasons=reasons,

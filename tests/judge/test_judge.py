@@ -2,17 +2,20 @@
 
 import dataclasses
 import json
+import os
 import subprocess
 import sys
 from itertools import combinations as pairs_of
 from itertools import product
-from pathlib import Path
 
 import pytest
 
+from tests.judge.balancers import PROGRAM
 from tests.judge.pairwise import combinations
 from tests.judge.report import Row, as_markdown, worse
 from tests.judge.situation import Result, Situation
+from tests.support.forked_gslb import forked_gslb
+from tests.support.sandbox import ROOT
 
 KILL = Situation("kill", 64, "kill")
 GOOD = Result(1000, 0, 0, 0, 0, 0, 0.0, 20.0, 0.0, (0.1, 0.45, 0.45), 0.0, {})
@@ -20,7 +23,9 @@ GOOD = Result(1000, 0, 0, 0, 0, 0, 0.0, 20.0, 0.0, (0.1, 0.45, 0.45), 0.0, {})
 
 def run_judge(*options):
     command = [sys.executable, "-m", "tests.judge", "--json", "--runs", "1", *options]
-    done = subprocess.run(command, cwd=Path(__file__).parents[2], capture_output=True, text=True, check=False)
+    with forked_gslb() as programs:
+        environment = os.environ | {PROGRAM: f"{programs}/gslb"}
+        done = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=False)
     print(done.stderr)
     assert done.stdout, done.stderr
     return [run for row in json.loads(done.stdout) for run in row["runs"]]
@@ -32,7 +37,7 @@ def test_a_server_that_is_killed_costs_no_get_and_no_post_is_sent_twice():
     runs = run_judge("--balancers", "gslb", "--only", "kill-64,resets,posts", "--rate", "800")
     assert len(runs) == 3
     for run in runs:
-        assert run["requests"] > 300  # a busy machine makes fewer
+        assert run["requests"] > 1300
         assert (run["get_failures"], run["posts_repeated"], run["posts_lost_late"]) == (0, 0, 0), run
         assert run["failures"] < 64, run
         assert all(run["shares"])  # each server had requests: the fault was noticed

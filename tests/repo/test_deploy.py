@@ -23,6 +23,7 @@ DEPLOY = ROOT / "deploy"
 IMAGE_GEO = "/opt/gslb/gslb-geo.mmdb"
 
 
+@cache
 def yaml(path):
     return YAML(typ="safe", pure=True).load(path.read_text())
 
@@ -229,6 +230,7 @@ def test_compose_keeps_state_and_rights_small():
 KUBERNETES = DEPLOY / "kubernetes"
 
 
+@cache
 def manifests():
     """What would be applied: as Kustomize builds it if kubectl is here, else the files as they are."""
     if shutil.which("kubectl"):

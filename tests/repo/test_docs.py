@@ -14,7 +14,8 @@ import shutil
 import subprocess
 from collections.abc import Iterator
 from dataclasses import dataclass
-from functools import cache
+from functools import cache, reduce
+from operator import getitem
 from pathlib import Path
 from typing import Any
 
@@ -186,6 +187,7 @@ def homes() -> list[tuple[str, tuple[str, ...]]]:
     ]
 
 
+@cache
 def plain(path: Path) -> Any:
     return YAML(typ="safe", pure=True).load(path.read_text())
 
@@ -221,7 +223,11 @@ def problems(folder: Path, file: str, content: str) -> list[str]:
 def as_part(folder: Path, text: str) -> list[str]:
     """The problems of a part where it fits best: none if it fits anywhere."""
     part, best = YAML(typ="safe", pure=True).load(text), None
-    for file, above in homes():
+
+    def unknown_keys(home: tuple[str, tuple[str, ...]]) -> int:
+        return len(part.keys() - reduce(getitem, home[1], plain(ROOT / "regions" / home[0])).keys())
+
+    for file, above in sorted(homes(), key=unknown_keys):  # the likely ones first
         nested = part
         for key in reversed(above):
             nested = {key: nested}

@@ -68,9 +68,9 @@ from gslb.state import session_records, store
 from gslb.state.senders import Senders
 from gslb.state.signatures import Signer
 from tests.repo.test_tidy import behaves, dotted, held_as_core, source
-from tests.support.cpu_time import cpu_s, grows_too_fast
+from tests.support.cpu_time import LIMIT_S, cpu_s, grows_too_fast
 
-SLOW_S = 0.004  # of CPU time for the largest input: only then it is measured how the time grows
+SLOW_S = 0.001  # of CPU time for a quarter of the largest input: only then it is measured how the time grows
 REPEATED = (b"\t", b",", b", ", b"a", b"9", b'"', b"[", b"%41", b"a=b;", b"\0", b"\xff")
 BOUNDED = {  # bytes that a parser has already bounded, or that are ours
     "address", "addresses", "allowed", "ca", "client", "client_tags", "date", "default_host", "end", "fields",
@@ -410,7 +410,7 @@ READERS = {
     "probe": Reader(
         read_probe, BODY_MAX_BYTES, (b'{"state": "up", "share": 0.5, "a": [[1]]}', b"\0\0\0\4\0\0\0\0\0" * 2)
     ),
-    "report": Reader(read_report, store.REPORT_MAX_BYTES, (json.dumps(REPORT).encode(),)),
+    "report": Reader(read_report, store.REPORT_MAX_BYTES - 512, (json.dumps(REPORT).encode(),)),  # and its signature
     "sums": Reader(read_sums, entries.BATCH_MAX_BYTES, (SUMS,)),
     "events": Reader(read_events, entries.BATCH_MAX_BYTES - 512, (entries.encode("n", [EVENT], Signer("cluster")),)),
     "master file": Reader(
@@ -447,18 +447,29 @@ def attempt(read: Callable[[bytes], object], data: bytes) -> None:
 
 def slow_input(reader: Reader) -> bytes | None:
     """The begin and the end of an input for which the time grows faster than its size."""
+    read = partial(attempt, reader.read)
     for make in attacks(reader):
-        taken_s = cpu_s(partial(attempt, reader.read, make(reader.largest)))
-        if taken_s > SLOW_S and grows_too_fast(make, lambda data: attempt(reader.read, data), reader.largest // 8):
+        taken_s = cpu_s(partial(read, make(reader.largest // 4)))
+        if taken_s < SLOW_S or taken_s < min(LIMIT_S, 5 * cpu_s(partial(read, make(reader.largest // 16)))):
+            continue  # fast, or linear at first sight
+        if grows_too_fast(make, read, reader.largest // 8):
             found = make(reader.largest)
             return found[:200] + b" ... " + found[-60:]
     return None
 
 
-@pytest.mark.timeout(300)  # on a busy machine; it needs 5 s of CPU time
+@pytest.mark.timeout(300)  # on a busy machine
 @pytest.mark.parametrize("name", READERS)
 def test_a_reader_takes_linear_time(name: str) -> None:
     assert slow_input(READERS[name]) is None
+
+
+def test_a_slow_reader_is_found() -> None:
+    def copy_the_rest(data: bytes) -> None:
+        while data:
+            data = data[1:]
+
+    assert slow_input(Reader(copy_the_rest, 262_144, (b"a",)))
 
 
 def test_an_answer_that_comes_in_pieces_is_not_parsed_again_for_each() -> None:

@@ -24,7 +24,7 @@ SEARCHING = {"search", "finditer", "findall", "split", "sub", "subn"}
 METHODS = SEARCHING | {"match", "fullmatch"}
 SHORT = 4096  # characters
 SLOW_S = 0.0003  # for so many: only then it is measured how the time grows
-VERY_SLOW_S = 10 * SLOW_S  # then it is measured at once
+VERY_SLOW_S = 10 * SLOW_S  # then it is measured at once, with shorter texts
 SUSPECTS = 3  # for each pattern
 
 
@@ -129,14 +129,14 @@ def slow_text(use: Use) -> str | None:
         else:
             getattr(pattern, method)(text)
 
-    def too_fast(attack: tuple[str, str, str]) -> bool:
-        return grows_too_fast(lambda size: text(attack, size), match, SHORT)
+    def too_fast(attack: tuple[str, str, str], least: int = SHORT) -> bool:
+        return grows_too_fast(lambda size: text(attack, size), match, least)
 
     words, times = "{!r} + {!r} * n + {!r}", []
     for attack in attacks(pattern):
         short = text(attack, SHORT)
         times.append((cpu_s(lambda short=short: match(short)), attack))
-        if times[-1][0] > VERY_SLOW_S and too_fast(attack):  # most of a slow pattern's attacks are
+        if times[-1][0] > VERY_SLOW_S and too_fast(attack, SHORT // 8):  # `search` may not stop for a signal
             return words.format(*attack)
         if times[-1][0] > 100 * SLOW_S:
             break

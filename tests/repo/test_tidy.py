@@ -205,7 +205,8 @@ def repeats_late(function: Function) -> bool:
 
 
 def test_a_timer_that_repeats_itself_starts_again_before_its_work() -> None:
-    late = {f"{name}: {node.name}" for name in MODULES for node in functions(name) if repeats_late(node)}
+    timed = [name for name in MODULES if "call_" in source(name)]
+    late = {f"{name}: {node.name}" for name in timed for node in functions(name) if repeats_late(node)}
     assert late == {
         "gslb/proxy/reports/sessions.py: _test",  # all of its work comes after this
         "gslb/requestlogs/request_log.py: _count_rest",  # it ends after a second anyway
@@ -382,8 +383,10 @@ JUDGING = re.compile(r"_?(assert|check|expect|until|stays|wait|timeout|raises|wa
 
 
 def judges(node: Function, helpers: dict[str, Function]) -> bool:
+    if any(isinstance(one, ast.Assert) for one in ast.walk(node)):
+        return True
     used = {one.id if isinstance(one, ast.Name) else one.attr for one in ast.walk(node) if isinstance(one, NAMES)}
-    if any(isinstance(one, ast.Assert) or checks(one) for one in ast.walk(node)) or any(map(JUDGING.match, used)):
+    if any(map(JUDGING.match, used)) or any(map(checks, ast.walk(node))):
         return True
     others = {name: helper for name, helper in helpers.items() if helper is not node}
     return any(judges(others[name], others) for name in used & others.keys())

@@ -13,7 +13,8 @@ NONE, ONE, TWO = (Losses(count, 0, count, 0) for count in range(3))
 @pytest.mark.e2e
 @pytest.mark.slow
 @pytest.mark.timeout(180)
-def test_a_log_in_is_lost_only_with_its_server():
+def test_a_log_in_is_lost_only_with_its_server(monkeypatch):
+    monkeypatch.setattr("tests.sessions.customers.CLICK_S", 1.0)
     moved, dead = play(("resolver", "lost-server"), 6, (True,))
     assert (moved.broken(), dead.broken()) == ([], [])
     assert all(dead.losses[column].total for column in ("cookie", "learned", "header", "immediate"))

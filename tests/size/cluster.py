@@ -24,6 +24,7 @@ REGIONS, SERVICES, RECORDS, SERVERS = 24, 300, 50_000, 5_000
 NAMES = [f"region-{number}" for number in range(REGIONS)]
 BERLIN = "141.20.0.0/24"
 HERE, NEXT = 0, 1  # the regions that are nearest to Berlin; HERE runs
+PLACES = {HERE: (52.5, 13.4), NEXT: (52.2, 21.0)}
 
 # Every fourth service has the same chain, and the regions that answer a client in Berlin before and after HERE drains.
 CHAINS = (
@@ -45,7 +46,7 @@ def record(number: int, version: int = 0) -> str:
 
 
 class LargeCluster:
-    """The files of the cluster in `folder`, and its ports."""
+    """The files of the cluster in `folder`, its ports, and its nodes, which aren't started yet."""
 
     def __init__(self, folder: Path) -> None:
         self.folder, self.config = folder, folder / "config"
@@ -55,9 +56,13 @@ class LargeCluster:
         self.dns = ("127.0.0.1", self.dns_port)
         rng = random.Random(1)
         for number, name in enumerate(NAMES):
-            place = {HERE: (52.5, 13.4), NEXT: (52.2, 21.0)}.get(number, (rng.uniform(-50, 30), rng.uniform(-170, 170)))
+            place = PLACES.get(number, (rng.uniform(-50, 30), rng.uniform(-170, 170)))
             self._write(name, self._region(number, name, place))
         self._write("gslb", self._shared())
+        (self.config / "large.zone").touch()
+        config = load(self.config, environment={})  # before it is large: only the names of the nodes matter here
+        self.cluster = Cluster(config, self.config, folder / "run", launch=FORK_SERVER.popen)
+        self._write(NAMES[HERE], self._region(HERE, NAMES[HERE], PLACES[HERE], SERVERS))
         self.write_records()
 
     def _write(self, name: str, content: object) -> None:
@@ -71,10 +76,8 @@ class LargeCluster:
         new.write_text("".join(lines))
         new.replace(self.config / "large.zone")
 
-    def _region(self, number: int, name: str, place: tuple[float, float]) -> dict[str, object]:
-        url, count = f"http://127.0.0.{number + 2}:{self.servers}", 1
-        if number == HERE:
-            url, count = f"http://127.0.0.1:{self.proxy}", SERVERS
+    def _region(self, number: int, name: str, place: tuple[float, float], count: int = 1) -> dict[str, object]:
+        url = f"http://127.0.0.1:{self.proxy}" if number == HERE else f"http://127.0.0.{number + 2}:{self.servers}"
         servers = [{"host": f"127.1.{n // 250}.{n % 250 + 1}", "port": self.servers} for n in range(count)]
         return {
             "region": name,
@@ -86,7 +89,7 @@ class LargeCluster:
                 "listen": [f"127.0.0.1:{self.proxy}"],
                 "admin": f"127.0.0.1:{self.proxy_admin}",
                 "routes": [{"match": {}, "pool": "web"}],
-                "pools": {"web": {"servers": servers, "health": {"type": "tcp", "interval": "30s"}}},
+                "pools": {"web": {"servers": servers, "health": {"type": "tcp", "interval": "60s"}}},
             },
         }
 
@@ -110,10 +113,6 @@ class LargeCluster:
             "zones": {"example.com": {"nameservers": {"ns1": ["192.0.2.53"]}, "file": "large.zone"}},
             "services": services,
         }
-
-    def cluster(self) -> Cluster:
-        """The nodes, not started yet."""
-        return Cluster(load(self.config, environment={}), self.config, self.folder / "run", launch=FORK_SERVER.popen)
 
 
 @contextlib.contextmanager

@@ -43,7 +43,8 @@ def repeats(items: list[Item], before: list[Item]) -> Iterator[tuple[list[Item],
     for place, (code, value) in enumerate(items):
         ahead = before + items[:place]
         if code in REPEATS:
-            if value[1] > MANY:
+            is_fixed = value[0] == value[1] and value[2].getwidth() == (1, 1) and len(character_items(value[2])) == 1
+            if value[1] > MANY and not is_fixed:  # `.{20}` has only one way to match
                 yield ahead, list(value[2])
             yield from repeats(list(value[2]), ahead)
         elif code is codes.BRANCH:
