@@ -38,6 +38,8 @@ def demo(tmp_path_factory):
     """The running demo: its sandbox, and the address that it prints."""
     sandbox = Sandbox(tmp_path_factory.mktemp("page"))
     sandbox.edit("eu-west.yaml", "workers: auto", "workers: 1")
+    for region in ("eu-west", "us-east", "ap-south"):
+        sandbox.edit(f"{region}.yaml", "interval: 1s", "interval: 3s")  # fewer health checks
     out = sandbox.folder / "out"
     with out.open("w") as log:
         process = FORK_SERVER.popen(
@@ -115,13 +117,9 @@ async def test_a_page_stays_open_while_its_node_restarts_and_until_its_token_is_
             await page.browser.call("Network.setExtraHTTPHeaders", headers={"X-Forwarded-For": "192.0.2.1"})
             await page.browser.look("window.opened = 'before the restart'")
             await asyncio.to_thread(cluster.stop)
+            await page.shows("edge-1 doesn't answer: this is as of")
             cluster.start("edge-1")
-            now = await page.browser.look("document.querySelector('.clock').textContent")
-            async with asyncio.timeout(30 * patience()):
-                while await page.browser.look("document.querySelector('.still.bad') !== null") or now == (
-                    await page.browser.look("document.querySelector('.clock').textContent")
-                ):
-                    await asyncio.sleep(0.1)
+            await page.shows("(?s)^(?!.*edge-1 doesn't answer: this is as of)", 30)
             assert await page.browser.look("window.opened") == "before the restart"  # nobody had to press reload
 
             sandbox.edit("gslb.yaml", row, "{token: 'sha256:" + 64 * "0" + "'}")
@@ -166,7 +164,7 @@ async def test_every_view_fits_and_hides_nothing_from_anybody(demo, tmp_path):
                 assert wide <= 0, f"{view} is {wide} px too wide"
                 if axe:
                     found = await page.browser.look(
-                        "axe.run().then(found => JSON.stringify(found.violations.map("
+                        "axe.run({resultTypes: ['violations']}).then(found => JSON.stringify(found.violations.map("
                         "one => [one.id, one.nodes.map(node => node.html).slice(0, 3)])))"
                     )
                     assert json.loads(found) == [], view

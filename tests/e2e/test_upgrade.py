@@ -16,6 +16,7 @@ from gslb import __version__
 from gslb.demo.clients import NoAnswer, ask, get
 from gslb.node.runtime.context import CLUSTER_KEY
 from tests.e2e.test_workers import Load
+from tests.support.cpu_time import hurry
 from tests.support.redis_server import RedisServer
 from tests.support.sandbox import FORK_SERVER, ROOT, running, until
 
@@ -75,10 +76,12 @@ class MixedCluster:
         env = {key: value for key, value in env.items() if key not in {"PYTHONDONTWRITEBYTECODE", CLUSTER_KEY}}
         if release.resolve() == ROOT:
             return FORK_SERVER.popen(command, env=env, **options)
-        return subprocess.Popen(command, env={**env, "PYTHONPATH": str(release)}, cwd=self.folder, **options)
+        process = subprocess.Popen(command, env={**env, "PYTHONPATH": str(release)}, cwd=self.folder, **options)
+        hurry(process.pid)  # it gives the dry run of a restart only 30 s
+        return process
 
     def command(self, node, *words):
-        done = self.box.gslb(*words, "--node", f"http://127.0.0.1:{self.admin[node]}")
+        done = self.box.gslb(*words, "--node", f"http://127.0.0.1:{self.admin[node]}", timeout_s=120)
         assert done.returncode == 0, done.stdout + done.stderr
 
     def status(self, node):

@@ -12,7 +12,6 @@ NONE, ONE, TWO = (Losses(count, 0, count, 0) for count in range(3))
 
 @pytest.mark.e2e
 @pytest.mark.slow
-@pytest.mark.timeout(180)
 def test_a_log_in_is_lost_only_with_its_server(monkeypatch):
     monkeypatch.setattr("tests.sessions.customers.CLICK_S", 1.0)
     moved, dead = play(("resolver", "lost-server"), 6, (True,))

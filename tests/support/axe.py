@@ -5,8 +5,8 @@ from __future__ import annotations
 import os
 import shutil
 import subprocess
+import sys
 import tarfile
-import tempfile
 from pathlib import Path
 
 VERSION = "4.14.1"
@@ -16,7 +16,7 @@ def axe_core() -> str:
     """The script; "" without npm."""
     if shutil.which("npm") is None:
         return ""
-    folder = Path(os.environ.get("CACHE_DIRECTORY") or tempfile.gettempdir()) / f"axe-core-{VERSION}"
+    folder = Path(sys.prefix, "share")  # of the virtual environment, so that the next run has it
     package = folder / f"axe-core-{VERSION}.tgz"
     if not package.exists():
         folder.mkdir(parents=True, exist_ok=True)

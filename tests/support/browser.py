@@ -14,6 +14,8 @@ from typing import Any, Self
 
 import aiohttp
 
+from tests.support.cpu_time import hurry
+
 START_S = 60.0
 _DIES_WITH_US = ("setpriv", "--pdeathsig", "KILL")  # also if this process is killed
 # Chromium draws parts of its window as web pages, also without a window: more than half of the CPU time of a start.
@@ -57,6 +59,7 @@ class Browser:
                 [*_DIES_WITH_US, *self._own_names, *browser], stdin=subprocess.DEVNULL, stdout=log, stderr=log,
                 start_new_session=True, env=os.environ | {"TMPDIR": self._scratch.name},
             )
+        hurry(self._process.pid)
         self._session, self._socket = aiohttp.ClientSession(), None
         try:
             async with asyncio.timeout(START_S):

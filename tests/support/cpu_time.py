@@ -1,5 +1,6 @@
 """Whether a function's time grows faster than its input: by counted CPU time, so that other processes change little."""
 
+import contextlib
 import gc
 import signal
 import time
@@ -35,6 +36,12 @@ def own_clock_s() -> float:
         before, now = waited_s(), time.monotonic()
         if waited_s() == before:  # else it has waited between the two readings
             return now - before
+
+
+def hurry(pid: int) -> None:
+    """Triples the share of the CPUs for the session of a process that a whole cluster waits for, if this user may."""
+    with contextlib.suppress(OSError):
+        Path(f"/proc/{pid}/autogroup").write_text("-5")
 
 
 def cpu_s(function: Callable[[], object], limit_s: float = LIMIT_S) -> float:

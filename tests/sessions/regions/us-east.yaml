@@ -15,7 +15,7 @@ balancer:
   pools:
     cookie:
       sticky: {by: cookie, domain: example.com, ttl: 2m}
-      health: &health {type: http, path: /health, interval: 300ms, timeout: 10s, rise: 2, fall: 2}
+      health: &health {type: http, path: /health, interval: 1s, timeout: 10s, rise: 2, fall: 2}
       servers: &servers
         - {id: web-1, host: 127.0.0.1, port: 9011}
         - {id: web-2, host: 127.0.0.1, port: 9012}
