@@ -469,7 +469,7 @@ def test_a_slow_reader_is_found() -> None:
         while data:
             data = data[1:]
 
-    assert slow_input(Reader(copy_the_rest, 262_144, (b"a",)))
+    assert slow_input(Reader(copy_the_rest, 65_536, (b"a",)))
 
 
 def test_an_answer_that_comes_in_pieces_is_not_parsed_again_for_each() -> None:

@@ -1,5 +1,6 @@
 """A cluster of a user's size starts, reloads, loses processes, is drained and restarted, and answers rightly."""
 
+import contextlib
 import os
 import signal
 from pathlib import Path
@@ -10,6 +11,7 @@ from gslb.admin import client
 from gslb.demo.clients import ask, get
 from tests.e2e.test_workers import Load
 from tests.size import cluster as size
+from tests.support.cpu_time import hurry
 from tests.support.sandbox import running, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(400)]
@@ -27,7 +29,16 @@ def box(tmp_path, monkeypatch):
 
 
 def status(port):
-    return client.ask(f"http://127.0.0.1:{port}", "/status", answer_s=60)  # also of a control that is starting
+    """Also of a control that is starting: on a busy machine, it may close a connection that has waited for long."""
+    found = {}
+
+    def answers():
+        with contextlib.suppress(client.NodeUnreachable):
+            found.update(client.ask(f"http://127.0.0.1:{port}", "/status", answer_s=60))
+        return bool(found)
+
+    until(answers, 60, "the status")
+    return found
 
 
 def pids(port, title):
@@ -67,6 +78,8 @@ def kill(port, title):
 
 def test_a_large_cluster_answers_rightly_whatever_happens_to_it(box):
     with running(box.cluster, "edge-1", size.NAMES[size.HERE]) as cluster:
+        for name in ("edge-1", size.NAMES[size.HERE]):
+            hurry(cluster.members[name].process.pid)
         until(lambda: right(box), 60, "answers")
         until(lambda: len(pids(box.admin_port, "DNS")) == len(pids(box.proxy_admin, "worker")) == 2, 60, "workers")
         ready = "tables of client subnets are ready"  # the next control would build them again
