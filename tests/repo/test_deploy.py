@@ -3,6 +3,7 @@
 import fnmatch
 import ipaddress
 import json
+import os
 import re
 import shutil
 import subprocess
@@ -364,7 +365,8 @@ def test_an_alert_says_what_it_is_about(rule):
 def test_promtool_takes_the_rules_and_they_fire_when_they_should():
     subprocess.run(["promtool", "check", "rules", RULES], check=True, capture_output=True)
     tests = [RULES.with_name(name) for name in ("gslb.rules.test.yaml", "gslb.week.test.yaml")]
-    done = subprocess.run(["promtool", "test", "rules", *tests], check=False, capture_output=True, text=True)
+    frugal = os.environ | {"GOGC": "800", "GOMAXPROCS": "1"}  # a quarter less CPU time
+    done = subprocess.run(["promtool", "test", "rules", *tests], env=frugal, check=False, capture_output=True, text=True)
     assert done.returncode == 0, done.stdout + done.stderr
 
 
