@@ -365,8 +365,8 @@ def test_an_alert_says_what_it_is_about(rule):
 def test_promtool_takes_the_rules_and_they_fire_when_they_should():
     subprocess.run(["promtool", "check", "rules", RULES], check=True, capture_output=True)
     tests = [RULES.with_name(name) for name in ("gslb.rules.test.yaml", "gslb.week.test.yaml")]
-    frugal = os.environ | {"GOGC": "800", "GOMAXPROCS": "1"}  # a quarter less CPU time
-    done = subprocess.run(["promtool", "test", "rules", *tests], env=frugal, check=False, capture_output=True, text=True)
+    env = os.environ | {"GOGC": "800", "GOMAXPROCS": "1"}  # a quarter less CPU time
+    done = subprocess.run(["promtool", "test", "rules", *tests], env=env, check=False, capture_output=True, text=True)
     assert done.returncode == 0, done.stdout + done.stderr
 
 
