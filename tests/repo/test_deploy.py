@@ -3,6 +3,7 @@
 import fnmatch
 import ipaddress
 import json
+import os
 import re
 import shutil
 import subprocess
@@ -23,6 +24,7 @@ DEPLOY = ROOT / "deploy"
 IMAGE_GEO = "/opt/gslb/gslb-geo.mmdb"
 
 
+@cache
 def yaml(path):
     return YAML(typ="safe", pure=True).load(path.read_text())
 
@@ -229,6 +231,7 @@ def test_compose_keeps_state_and_rights_small():
 KUBERNETES = DEPLOY / "kubernetes"
 
 
+@cache
 def manifests():
     """What would be applied: as Kustomize builds it if kubectl is here, else the files as they are."""
     if shutil.which("kubectl"):
@@ -362,7 +365,8 @@ def test_an_alert_says_what_it_is_about(rule):
 def test_promtool_takes_the_rules_and_they_fire_when_they_should():
     subprocess.run(["promtool", "check", "rules", RULES], check=True, capture_output=True)
     tests = [RULES.with_name(name) for name in ("gslb.rules.test.yaml", "gslb.week.test.yaml")]
-    done = subprocess.run(["promtool", "test", "rules", *tests], check=False, capture_output=True, text=True)
+    env = os.environ | {"GOGC": "800", "GOMAXPROCS": "1"}  # a quarter less CPU time
+    done = subprocess.run(["promtool", "test", "rules", *tests], env=env, check=False, capture_output=True, text=True)
     assert done.returncode == 0, done.stdout + done.stderr
 
 
