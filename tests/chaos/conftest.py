@@ -16,7 +16,7 @@ from tests.support.sandbox import until
 
 REGIONS = ("eu-west", "us-east")
 BOTH_EU, BOTH_US = ("eu-west", "eu-west"), ("us-east", "us-east")
-LOST_S, SEEN_MAX_S = 20.0, 30.0  # the test machine is busy, and probes wait for 2 s
+LOST_S, SEEN_MAX_S = 20.0, 90.0  # the test machine is busy, and probes wait for 2 s
 
 
 def stays(holds: Callable[[], bool], seconds: float, what: str, *, after: Callable[[], bool] = lambda: True) -> None:
@@ -27,7 +27,7 @@ def stays(holds: Callable[[], bool], seconds: float, what: str, *, after: Callab
         if not seen and (seen := after()):
             started = time.monotonic()
         assert seen or time.monotonic() - started < SEEN_MAX_S, f"{what}: the event that it waits for did not happen"
-        time.sleep(0.2)
+        time.sleep(0.3)
 
 
 @contextlib.contextmanager
@@ -49,6 +49,8 @@ def network_of(hosts: Hosts) -> Iterator[None]:
 def hosts(tmp_path_factory) -> Iterator[Hosts]:
     made = Hosts(tmp_path_factory.mktemp("chaos"), REGIONS, timeout="2s")  # drills measure how fast clients move
     with network_of(made):
+        made.clocks = dict.fromkeys(("edge-1", "eu-west"), made.folder / "clock")
+        (made.folder / "clock").write_text("+0\n")
         made.start_all()
         until(lambda: made.answers() == BOTH_EU, 20, "the cluster is ready")
         until(lambda: made.answers(NEW_YORK) == BOTH_US, 20, "clients in New York go to us-east")

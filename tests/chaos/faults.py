@@ -31,7 +31,7 @@ class Faults:
 
     def __init__(self, hosts: Hosts, clients: Clients, seed: int) -> None:
         self._hosts, self._clients, self._random = hosts, clients, random.Random(seed)
-        self._clocks = {name: hosts.folder / f"clock-{name}" for name in WRONG_CLOCKS}
+        self._clocks = hosts.clocks = {name: hosts.folder / f"clock-{name}" for name in WRONG_CLOCKS}
         self._configuration = (hosts.folder / "regions/gslb.yaml").read_text()
         self.all: dict[str, Callable[[], AbstractContextManager[str]]] = {
             "edge killed": self._edge_killed,
@@ -64,7 +64,7 @@ class Faults:
         subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={DISK_SIZE},mode=700", "none", str(state)], check=True)
         for clock in self._clocks.values():
             clock.write_text("+0\n")
-        self._hosts.start_all(self._clocks)
+        self._hosts.start_all()
 
     def unmount(self) -> None:
         """Removes the small file system, after all nodes have stopped."""
@@ -85,7 +85,7 @@ class Faults:
         name = self._random.choice(self._hosts.edges)
         self._clients.lose(name)
         self._hosts.kill(name)
-        self._hosts.node(name, self._clocks.get(name))
+        self._hosts.node(name)
         self._clients.recover(name, EDGE_START_S)
         yield name
 
@@ -94,7 +94,7 @@ class Faults:
         with self._lost(self._random.choice(self._hosts.regions)) as name:
             self._hosts.kill(name)
             yield name
-            self._hosts.node(name, self._clocks.get(name))
+            self._hosts.node(name)
 
     @contextmanager
     def _region_frozen(self) -> Iterator[str]:

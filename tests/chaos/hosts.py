@@ -15,7 +15,6 @@ import subprocess
 import sys
 from collections.abc import Iterator, Mapping
 from pathlib import Path
-from types import MappingProxyType
 
 import dns.edns
 import dns.exception
@@ -26,8 +25,8 @@ from gslb.admin import client
 from gslb.demo.clients import NoAnswer, get
 from gslb.node.runtime.context import CLUSTER_KEY
 from tests.support.fork_server import MODULES, ForkedProcess
-from tests.support.network import inside, ip
-from tests.support.sandbox import FORK_SERVER, ROOT, until
+from tests.support.network import end_group, inside, ip
+from tests.support.sandbox import FORK_SERVER, ROOT
 from tests.support.small_geo import small_geo
 from tests.support.wrong_clock import clock_environment
 
@@ -90,6 +89,8 @@ class Hosts:
             text = REGION.format(name=name, latitude=latitude, longitude=longitude, address=ADDRESSES[name])
             (files / f"{name}.yaml").write_text(text)
         self.own_files: dict[str, Path] = {}  # by node, instead of `regions/`
+        self.clocks: dict[str, Path] = {}  # by node: see clock_environment
+        self.environment: dict[str, str] = {}  # of all nodes
         self.running: dict[str, subprocess.Popen[bytes] | ForkedProcess] = {}
         self.rules: set[tuple[str, str]] = set()
         self.switch: subprocess.Popen[bytes] | None = None
@@ -126,14 +127,14 @@ class Hosts:
         return f"{self.tag}-{host}"
 
     # ------------------------------------------------------------ processes
-    def start_all(self, clocks: Mapping[str, Path] = MappingProxyType({})) -> None:
-        """Starts a Redis server in two regions, and all servers and nodes; `clocks` as in `node`."""
+    def start_all(self) -> None:
+        """Starts a Redis server in two regions, and all servers and nodes."""
         for region in self.regions:
             if region in REDIS_HOSTS:
                 self.redis(region)
             self.backend(region)
         for name in (*self.regions, *self.edges):
-            self.node(name, clocks.get(name))
+            self.node(name)
 
     def start(self, name: str, host: str, *command: str, environment: Mapping[str, str] | None = None) -> None:
         options = {"stdin": subprocess.DEVNULL, "start_new_session": True}
@@ -146,14 +147,13 @@ class Hosts:
                 command = ("ip", "netns", "exec", self.namespace(host), *command)
                 self.running[name] = subprocess.Popen(command, cwd=ROOT, stdout=log, stderr=log, **options)
 
-    def node(self, name: str, clock: Path | None = None) -> None:
-        """Starts a node; `clock`: see clock_environment."""
+    def node(self, name: str) -> None:
         role = "edge" if name.startswith("edge") else "region"
         files = self.own_files.get(name, self.folder / "regions")
         words = ("-m", "gslb", role, "--name", name, "--config", str(files))
-        faked = {} if clock is None else clock_environment(clock)
+        faked = clock_environment(self.clocks[name]) if name in self.clocks else {}
         node_id = () if role == "edge" else ("--node-id", "a")
-        self.start(name, name, sys.executable, *words, *node_id, environment=faked)
+        self.start(name, name, sys.executable, *words, *node_id, environment=self.environment | faked)
 
     def redis(self, host: str) -> None:
         self.start(
@@ -170,17 +170,7 @@ class Hosts:
 
     def kill(self, name: str) -> None:
         """Ends all its processes, and waits until their ports are free."""
-        process = self.running[name]
-
-        def ended() -> bool:
-            with contextlib.suppress(ProcessLookupError):
-                os.killpg(process.pid, 0)
-                return False
-            return True
-
-        self.signal(name, signal.SIGKILL)
-        self.running.pop(name).wait()
-        until(ended, 20, f"{name} has ended")
+        end_group(self.running.pop(name))
 
     # ------------------------------------------------------------ faults
     def impair(

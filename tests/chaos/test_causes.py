@@ -27,6 +27,7 @@ from gslb.state.directory import StateDirectory
 from tests.chaos.conftest import network_of
 from tests.chaos.hosts import ADDRESSES, Hosts
 from tests.support.certificates import Authority
+from tests.support.constants import constants_environment
 from tests.support.network import ip
 from tests.support.sandbox import until
 
@@ -37,7 +38,11 @@ NODES = ("edge-1", "edge-2", *REGIONS)
 NAME_SERVERS = {"edge-1": "ns1.example.com/10.99.7.1", "edge-2": "ns2.example.com/10.99.7.2"}
 DAY_MS = 86_400_000
 PATHS = ("/", "/cart", "/checkout", "/search", "/login")
-CLIENTS, PAUSE_S = 3, 0.1  # about 15 requests a second
+CLIENTS, PAUSE_S = 6, 0.1  # about 30 requests a second
+SOONER = {
+    "node.monitor.traffic_monitor.COMPARE_S": 4.0, "node.monitor.name_servers.INTERVAL_S": 3.0,
+    "node.monitor.host_resources.INTERVAL_S": 3.0,
+}  # fmt: skip
 
 POOLS = {
     "eu-west": """
@@ -80,8 +85,8 @@ SERVERS = {  # nothing listens for web-3 of ap-south
 REDIRECT = r"the check got a redirect \(302\) to /login: set its `path` or `expect`"
 FAULTS = {
     "a slow server": r"web-1 in eu-west takes 0\.\d+ s",
-    "a server that fails on one path": r"web-2 in eu-west fails .*/checkout",
-    "a server that resets requests": r"web-3 in eu-west resets",
+    "a server that fails on one path": r"web-2 in eu-west fails .*; nearly all of them are for /checkout",
+    "a server that resets requests": r"web-3 in eu-west resets .*; retries hide it",
     "an expired certificate": r"shop-1: TLS failed: its certificate has expired",
     "a wrong certificate": r"pay-1: TLS failed: its certificate is not valid for '127\.0\.0\.1'",
     "a check that redirects": rf"2 of 4 servers of web in ap-south are down: web-1, web-2: {REDIRECT}",
@@ -127,6 +132,9 @@ class Cluster(Hosts):
         path = self.own_files["edge-2"] / "gslb.yaml"
         path.write_text(path.read_text().replace("max: 5s", "max: 6s"))
         self.disk = folder / "state/edge-1"
+        self.environment = constants_environment(SOONER)
+        self.clocks["us-east"] = folder / "clock"
+        self.clocks["us-east"].write_text("+90s\n")
 
     def start_with_faults(self) -> None:
         for host in ("eu-west", "us-east", "clients"):
@@ -140,10 +148,8 @@ class Cluster(Hosts):
         with self.on("edge-2"):  # it takes itself for ap-south, and refuses; but it doesn't say so to the others
             Path("/proc/sys/net/ipv4/conf/all/arp_ignore").write_text("1")
         ip("-n", self.namespace("edge-2"), "addr", "add", f"{ADDRESSES['ap-south']}/32", "dev", "lo")
-        clock = self.folder / "clock"
-        clock.write_text("+90s\n")
         for name in NODES:
-            self.node(name, clock if name == "us-east" else None)
+            self.node(name)
 
     def _certified(self, server: str) -> str:
         what, _, name = server.partition(",")
@@ -170,10 +176,12 @@ class Cluster(Hosts):
 
     def screen(self, node: str) -> str:
         """What `gslb status --all` prints there, with its wrapped lines joined."""
-        command = ["ip", "netns", "exec", self.namespace(node), sys.executable, "-m", "gslb", "status", "--all"]
-        command += ["--config", str(self.folder / "regions")]
-        found = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=False)
-        return " ".join(found.stdout.split())
+        log = self.folder / "status.log"
+        log.unlink(missing_ok=True)
+        words = "-m", "gslb", "status", "--all", "--config", str(self.folder / "regions")
+        self.start("status", node, sys.executable, *words)
+        self.running.pop("status").wait(60)
+        return " ".join(log.read_text().split())
 
     def servers(self, node: str, region: str) -> dict[str, dict[str, Any]]:
         """The servers of a region, as this node shows them."""
@@ -238,6 +246,10 @@ def healed() -> None:
     """The faults of this file last, unlike those of the others in this folder."""
 
 
+def missing_in(texts: str) -> list[str]:
+    return [fault for fault, text in FAULTS.items() if not re.search(text, texts)]
+
+
 def test_every_node_names_every_fault_and_its_place(hosts):
     until(lambda: all(hosts.status(node) for node in NODES), 40, "all nodes run")
     hosts.override("ap-south", "ap-south/web/web-3", "up")
@@ -254,8 +266,7 @@ def test_every_node_names_every_fault_and_its_place(hosts):
     def named() -> bool:
         unnamed.clear()
         for node in NODES:
-            texts = "\n".join(hosts.causes(node))
-            if missing := [fault for fault, text in FAULTS.items() if not re.search(text, texts)]:
+            if missing := missing_in("\n".join(hosts.causes(node))):
                 unnamed[node] = missing
         return not unnamed
 
@@ -264,8 +275,7 @@ def test_every_node_names_every_fault_and_its_place(hosts):
             until(named, 60, "every node names every fault")
         except AssertionError:
             pytest.fail(f"not named: {unnamed}; the causes are {hosts.causes('edge-1')}")
-        screen = hosts.screen("edge-1")
-        assert [fault for fault, text in FAULTS.items() if not re.search(text, screen)] == [], screen
+        until(lambda: not missing_in(hosts.screen("edge-1")), 30, "gslb status names them all")
 
         def shown() -> bool:
             web = hosts.servers("edge-1", "eu-west")

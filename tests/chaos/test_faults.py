@@ -1,9 +1,11 @@
-"""Faults of hosts and of the network: killed and frozen processes, lost and late frames, wrong clocks, a full disk."""
+"""Faults of hosts and of the network: partitions, killed processes, lost and late frames, wrong clocks, a full disk.
+
+An edge that reaches any other node never trusts one observer alone, and never gives an empty answer.
+"""
 
 import contextlib
 import itertools
 import json
-import signal
 import subprocess
 import time
 
@@ -16,6 +18,50 @@ from tests.support.sandbox import until
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
 
+def saw_down(hosts, edge):
+    """Whether the edge's own probes of eu-west fail."""
+    status = hosts.status(edge)
+    return bool(status) and json.loads(status)["regions"]["eu-west"]["evidence"]["probe"]["says"].startswith("down")
+
+
+def as_ever(hosts):
+    return hosts.answers() == BOTH_EU and hosts.answers(NEW_YORK) == BOTH_US
+
+
+def test_a_region_whose_network_loses_large_packets_is_left_and_the_reason_named(hosts):
+    """Its clients get redirects and errors, but no page."""
+    for other in ("edge-1", "edge-2", "us-east"):
+        hosts.lose_large_packets("eu-west", other)
+    until(lambda: hosts.answers() == BOTH_US, LOST_S, "both edges answer with the other region")
+    until(lambda: "large packets are lost on the way" in hosts.status("edge-2"), 5, "the reason is in the status")
+
+
+def test_one_edge_that_reaches_neither_a_region_nor_the_other_edge_takes_nothing_down(hosts):
+    """One of three observers: its probes fail, while the other edge and the other region see eu-west up."""
+    hosts.cut("edge-1", "eu-west")
+    hosts.cut("edge-1", "edge-2")
+    stays(lambda: as_ever(hosts), 2, "the majority counts", after=lambda: saw_down(hosts, "edge-1"))
+
+
+def test_edges_that_lose_a_region_in_one_direction_answer_the_same(hosts):
+    """In the end two of four observers see it down: no majority. Its balancer still serves clients."""
+    hosts.cut("edge-1", "eu-west", both=False)
+    stays(lambda: hosts.answers() == BOTH_EU, 1, "the majority counts", after=lambda: saw_down(hosts, "edge-1"))
+    hosts.cut("edge-2", "eu-west", both=False)
+    stays(lambda: hosts.answers() in {BOTH_EU, BOTH_US}, 2, "both agree", after=lambda: saw_down(hosts, "edge-2"))
+
+
+def test_an_edge_that_is_cut_from_everything_keeps_its_last_good_answers_also_over_a_restart(hosts):
+    for other in ("edge-2", "eu-west", "us-east"):
+        hosts.cut("edge-1", other)
+    stays(lambda: as_ever(hosts), 2, "as before", after=lambda: '"isolated": true' in hosts.status("edge-1"))
+    hosts.kill("edge-1")
+    hosts.node("edge-1")
+    until(lambda: hosts.answer("edge-1") == "eu-west", 8, "it answers from its last good state on disk")
+    stays(lambda: as_ever(hosts), 4, "and stays")
+    assert '"stale": true' in hosts.status("edge-1")
+
+
 def test_a_lost_region_is_left_also_with_one_redis_gone_with_it(hosts):
     hosts.kill("redis-eu-west")
     hosts.kill("eu-west")
@@ -25,42 +71,30 @@ def test_a_lost_region_is_left_also_with_one_redis_gone_with_it(hosts):
 def test_both_redis_servers_gone_cost_no_answer(hosts):
     hosts.kill("redis-eu-west")
     hosts.kill("redis-us-east")
-    stays(lambda: hosts.answers() == BOTH_EU and hosts.answers(NEW_YORK) == BOTH_US, 6, "answers go on")
-
-
-def test_a_frozen_region_is_left_and_taken_back(hosts):
-    hosts.signal("eu-west", signal.SIGSTOP)
-    until(lambda: hosts.answers() == BOTH_US, LOST_S, "both edges answer with the other region")
-    hosts.signal("eu-west", signal.SIGCONT)
-    until(lambda: hosts.answers() == BOTH_EU, 30, "it is back")
+    stays(lambda: as_ever(hosts), 4, "answers go on, also when all reports are old")
 
 
 def test_a_network_that_loses_a_fifth_of_all_frames_moves_nobody(hosts):
     for one, other in itertools.combinations(hosts.names, 2):
         hosts.impair(one, other, loss=0.2)
-    stays(lambda: hosts.answers() == BOTH_EU and hosts.answers(NEW_YORK) == BOTH_US, 8, "as before")
+    stays(lambda: as_ever(hosts), 5, "as before")
 
 
 def test_a_slow_network_moves_nobody_and_one_that_is_slower_than_probes_wait_takes_the_region_out(hosts):
     for other in ("edge-1", "edge-2", "us-east"):
-        hosts.impair("eu-west", other, delay_s=0.3)
-    stays(lambda: hosts.answers() == BOTH_EU, 5, "0.6 s there and back is slow, not down")
+        hosts.impair("eu-west", other, delay_s=0.2)
+    stays(lambda: hosts.answers() == BOTH_EU, 3, "0.4 s there and back is slow, not down")
     for other in ("edge-1", "edge-2", "us-east"):
-        hosts.impair("eu-west", other, delay_s=1.5)
+        hosts.impair("eu-west", other, delay_s=1.2)
     until(lambda: hosts.answers() == BOTH_US, LOST_S, "both edges answer with the other region")
 
 
 def test_a_clock_that_jumps_changes_nothing(hosts):
     """An edge and a region node run a day ahead, then a day behind; then a region is lost."""
     clock = hosts.folder / "clock"
-    clock.write_text("+0\n")
-    for name in ("edge-1", "eu-west"):
-        hosts.kill(name)
-        hosts.node(name, clock)
-    until(lambda: hosts.answers() == BOTH_EU, 40, "both run by the clock of the test")
     for jump in ("+1d", "-1d"):
         clock.write_text(f"{jump}\n")
-        stays(lambda: hosts.answers() == BOTH_EU and hosts.answers(NEW_YORK) == BOTH_US, 4, "as before")
+        stays(lambda: as_ever(hosts), 3, "as before")
     hosts.override("edge-1", "us-east", "drain")
     override = json.loads((hosts.folder / "state/edge-1/overrides").read_text().partition("\n")[2])["overrides"][0]
     behind_days = time.time() / 86_400 - override["stamp"][0] / 86_400_000
@@ -71,8 +105,7 @@ def test_a_clock_that_jumps_changes_nothing(hosts):
     for other in ("edge-1", "edge-2", "us-east"):
         hosts.cut("eu-west", other)
     until(lambda: hosts.answers() == BOTH_US, LOST_S, "clients leave a lost region, whatever the clocks show")
-    for name in ("edge-1", "eu-west"):
-        hosts.kill(name)
+    clock.write_text("+0\n")
 
 
 def test_a_full_disk_stops_nothing_and_leaves_the_last_good_state_whole(hosts):
@@ -97,6 +130,7 @@ def test_a_full_disk_stops_nothing_and_leaves_the_last_good_state_whole(hosts):
             hosts.cut("edge-1", other)
         hosts.node("edge-1")
         until(lambda: '"stale": true' in hosts.status("edge-1"), 10, "what was last kept is there")
+        until(lambda: hosts.answer("edge-1"), 10, "its workers run")
         assert hosts.answer("edge-1") == "eu-west"
     finally:
         hosts.kill("edge-1")

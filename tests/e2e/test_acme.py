@@ -53,8 +53,8 @@ def run(pebble, words, **environment):
     assert done.returncode == 0, done.stdout + done.stderr + pebble.log[-3000:]
 
 
-@pytest.mark.parametrize("domain", ["example.com", "example.org"], ids=["in our zone", "only its challenge is ours"])
-def test_certbot(acme, tmp_path, domain):
+def test_certbot(acme, tmp_path):
+    """example.com is our zone; of example.org, only the challenge is ours."""
     box, pebble = acme
     known = {"server": "127.0.0.1", "secret": SECRET}
     keys = dict(line.split(" = ") for line in (ROOT / "docs/dns.md").read_text().splitlines() if " = " in line)
@@ -64,11 +64,12 @@ def test_certbot(acme, tmp_path, domain):
     credentials.chmod(0o600)
     folders = [word for kind in ("config", "work", "logs") for word in (f"--{kind}-dir", str(tmp_path / kind))]
     words = [str(credentials) if word.endswith(".ini") else word for word in documented("$ certbot")]
-    words = [word.replace("example.com", domain) for word in words]
+    words += ["-d", "example.org", "-d", "*.example.org"]
     run(pebble, [*words, "--non-interactive", "--agree-tos", "-m", "a@example.com", "--server", pebble.url, *folders])
     [certificate] = (tmp_path / "config/live").glob("*/cert.pem")
-    assert names_in(certificate) == [f"*.{domain}", domain]
-    assert texts(box.dns[1], f"_acme-challenge.{domain}") == []  # it has deleted its records
+    assert names_in(certificate) == sorted([*NAMES, "*.example.org", "example.org"])
+    for domain in ("example.com", "example.org"):
+        assert texts(box.dns[1], f"_acme-challenge.{domain}") == []  # it has deleted its records
 
 
 def test_lego(acme, tmp_path):
@@ -76,6 +77,7 @@ def test_lego(acme, tmp_path):
     server = f"127.0.0.1:{box.dns[1]}"
     environment = dict(word.split("=", 1) for word in documented("$ export RFC2136") if "=" in word)
     environment |= {"RFC2136_NAMESERVER": server, "RFC2136_TSIG_SECRET": SECRET, "RFC2136_SEQUENCE_INTERVAL": "1"}
+    environment["RFC2136_POLLING_INTERVAL"] = "1"
     *words, command = documented("$ lego")
     # the name servers of the test's zone can't be reached: --dns.disable-cp doesn't ask them
     ours = ["--server", pebble.url, "--path", str(tmp_path), "--dns.resolvers", server, "--dns.disable-cp"]

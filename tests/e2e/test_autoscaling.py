@@ -14,6 +14,7 @@ from gslb.demo.clients import get
 from gslb.demo.cluster import ProcessGroup
 from gslb.demo.scaler import pid_files
 from tests.e2e.test_workers import Load, alive
+from tests.support.constants import with_constants
 from tests.support.redis_server import RedisServer
 from tests.support.sandbox import free_port, running, until
 
@@ -25,8 +26,8 @@ def box(sandbox):
     """Region us-east, quick to decide."""
     for old, new in (
         ("window: 10s", "window: 2s"),
-        ("{up: 20s, down: 30s}", "{up: 2s, down: 4s}"),
-        ("drain: 10s", "drain: 3s"),
+        ("{up: 20s, down: 30s}", "{up: 2s, down: 2s}"),
+        ("drain: 10s", "drain: 1s"),
         ("max: 6", "max: 4"),
         ("{requests: 300}", "{requests: 20}"),
         ("{requests: 50}", "{requests: 5}"),
@@ -50,7 +51,7 @@ def events(box, action):
 def serving(box):
     """Who answers, asked often enough for everybody's turn."""
     url = f"http://127.0.0.1:{box.ports['8102']}/"
-    return {get(url, host="www.example.com").headers["x-server"] for _ in range(30)}
+    return {get(url, host="www.example.com").headers["x-server"] for _ in range(12)}
 
 
 def scaled(box):
@@ -103,7 +104,7 @@ def test_a_new_control_goes_on_with_a_server_that_is_leaving(box):
         until(lambda: len(serving(box)) == 4, 20, "a fourth server")
         (pid,) = scaled(box)
         box.edit("us-east.yaml", "min: 4", "min: 3")
-        box.edit("us-east.yaml", "drain: 3s", "drain: 60s")
+        box.edit("us-east.yaml", "drain: 1s", "drain: 60s")
         assert box.gslb("reload", "--node", admin(box)).returncode == 0
         until(lambda: bool(scaling(box)["pools"]["web"]["leaving"]), 30, "a server that leaves")
         control = next(one["pid"] for one in box.status("9472")["processes"] if one["role"] == "control")
@@ -121,7 +122,7 @@ from gslb.demo import scaler
 folder, text = Path(os.environ[scaler.FOLDER]), sys.stdin.read()
 event = json.loads(text)
 if sys.argv[1:] == ["goes-on"]:
-    time.sleep(2)
+    time.sleep(1.5)
     scaler.come(event["region"], event["count"], event["id"], folder)
     raise SystemExit
 with (folder / "calls").open("a") as calls:
@@ -149,7 +150,8 @@ def test_servers_of_a_late_driver_are_found_even_if_control_died_meanwhile(box, 
     wait = "" if killed else ", timeout: 1s"
     box.edit("us-east.yaml", "[python3, -m, gslb.demo.scaler], list: true", f"[python3, late.py], list: true{wait}")
     box.edit("us-east.yaml", "min: 3", "min: 4")
-    with running(box.cluster(), "us-east", "us-east-backends"):
+    cluster = with_constants(box.cluster(), {"balancing.reconciler.RETRY_S": 2.0})
+    with running(cluster, "us-east", "us-east-backends"):
         until(lambda: len(calls(box, "up")) == 1, 40, "a call for a fourth server")
         if killed:
             control = next(one["pid"] for one in box.status("9472")["processes"] if one["role"] == "control")
@@ -169,7 +171,7 @@ def test_servers_of_a_late_driver_are_found_even_if_control_died_meanwhile(box, 
 
 def test_a_dead_server_is_replaced_at_max_but_not_if_half_of_the_pool_is_down(box):
     box.edit("us-east.yaml", "min: 3", "min: 4")
-    box.edit("gslb.yaml", "cluster: example", "cluster: example\nalerts: {rules: {scaling_held: {for: 2s}}}")
+    box.edit("gslb.yaml", "cluster: example", "cluster: example\nalerts: {rules: {scaling_held: {for: 0s}}}")
     with running(box.cluster(), "us-east", "us-east-backends") as cluster:
         until(lambda: len(serving(box)) == 4, 40, "a fourth server")
         (pid,) = scaled(box)
@@ -218,7 +220,7 @@ def test_two_nodes_of_a_region_start_one_server_and_both_use_it(box):
         return [one["server_id"] for one in rows if one["origin"] == "registered" and one["state"] == "up"]
 
     with RedisServer() as redis:
-        cluster = box.cluster(redis.url)
+        cluster = with_constants(box.cluster(redis.url), {"node.registry.region_peers.LOST_S": 7.0})
         second = add_node(box, cluster, redis.url)
         with running(cluster, "us-east", "second", "us-east-backends"):
             until(lambda: registered(admin(box)) and registered(admin(box)) == registered(second), 60, "one in both")
@@ -236,11 +238,3 @@ def test_the_driver_outside_the_demo_says_so():
     done = subprocess.run(words, input="{}", capture_output=True, text=True, env=environment, check=False)
     assert done.returncode != 0
     assert "docs/scaling.md" in done.stderr
-
-
-def test_an_edge_has_no_servers_to_scale(sandbox):
-    with running(sandbox.cluster(), "edge-1"):
-        until(lambda: sandbox.status()["role"] == "edge", 20, "the edge")
-        done = sandbox.gslb("scaling", "--node", sandbox.admin)
-        assert done.returncode == 2
-        assert "a region's node" in done.stderr

@@ -1,5 +1,6 @@
 """Regions of ours behind an HAProxy and an nginx that end TLS, configured as docs/behind-a-balancer.md shows."""
 
+import itertools
 import json
 import re
 import subprocess
@@ -12,6 +13,7 @@ import pytest
 
 from tests.support.certificates import Authority
 from tests.support.reference_proxies import executable, haproxy_at, nginx_at
+from tests.support.sample_edits import one_worker, sees_all_up, short_ttls, without_ap_south
 from tests.support.sandbox import ROOT, free_port, running, until
 
 pytestmark = [
@@ -91,22 +93,25 @@ def shown(language, number=0, **values):
 def shops(sandbox, tmp_path):
     """Both regions behind a balancer; yields what runs the two balancers, and a browser."""
     authority, ports, started = Authority(tmp_path / "ca"), {}, []
+    one_worker(sandbox)
+    without_ap_south(sandbox)
+    short_ttls(sandbox)
     for region, (address, _, server_port) in REGIONS.items():
         ports[region] = free_port()
         path = sandbox.config / f"{region}.yaml"
-        text = path.read_text().partition("  routes:")[0].replace("workers: auto", "workers: 1")
+        text = path.read_text().partition("  routes:")[0]
         text = re.sub(r"(?m)^addresses: .*$", f"addresses: [{address}]", text)
         text = re.sub(r"(?m)^url: .*$", f"url: https://{region}.example.com:{ports[region]}", text)
         path.write_text(
             f"{text}  trusted_proxies: [127.0.0.1]\n  routes:\n"
             "    - {match: {host: www.example.com, path: /old}, redirect: {to: '{scheme}://{host}/new'}}\n"
             "    - {match: {}, pool: web}\n  pools:\n"
-            "    web: {sticky: {by: cookie}, health: {type: http, path: /health, fall: 20}, "
+            "    web: {sticky: {by: cookie}, health: {type: http, path: /health, timeout: 10s}, "
             f"servers: [{{host: 127.0.0.1, port: {sandbox.ports[server_port]}}}]}}\n"
         )
         server = ThreadingHTTPServer(("127.0.0.1", sandbox.ports[server_port]), Shop)
         server.users = set()
-        threading.Thread(target=server.serve_forever, daemon=True).start()
+        threading.Thread(target=server.serve_forever, args=(0.1,), daemon=True).start()
         started.append(server)
     (sandbox.config / "cookie.key").write_text("the same secret on every node\n")
     sandbox.edit("gslb.yaml", "cluster: example", "secrets: {cookie: {file: cookie.key}}\ncluster: example")
@@ -138,47 +143,47 @@ def balancers(sandbox, authority, ports, folder):
     )
 
 
-@pytest.mark.parametrize("drained", REGIONS)
-def test_log_ins_survive_a_drain_behind_balancers_that_end_tls(drained, sandbox, shops, tmp_path):
+def test_log_ins_survive_a_drain_behind_balancers_that_end_tls(sandbox, shops, tmp_path):
     authority, ports = shops
     haproxy, nginx = balancers(sandbox, authority, ports, tmp_path)
-    ada, guest = (Browser(tmp_path / name, ports, authority) for name in ("ada", "guest"))
-    (other,) = REGIONS.keys() - {drained}
+    with running(sandbox.cluster(), "edge-1", *REGIONS), haproxy, nginx:
+        for drained, other in itertools.permutations(REGIONS):
+            until(lambda: sees_all_up(sandbox, "9470", "9471", "9472"), 30, "the regions see each other")
+            ada, guest = (Browser(tmp_path / f"{name} of {drained}", ports, authority) for name in ("ada", "guest"))
+            ada.region = guest.region = drained
+            check_log_in(ada)
 
-    def all_up():
-        seen = [sandbox.status(admin)["regions"].values() for admin in ("9470", "9471", "9472")]
-        return all(one["state"] == "up" for regions in seen for one in regions)
+            order = sandbox.gslb("drain", drained, "--sessions-until", "10m")
+            assert "will have to log in again: their sessions have to leave" in order.stdout, order
+            wait_for_drain(sandbox, drained, other)
+            for ada.region in (other, drained):
+                status, body, _ = ada.ask()
+                assert status == 200, f"logged out where DNS sends her now: {body}"
+                assert json.loads(body)["x-real-ip"] == CLIENT
+            status, body, _ = guest.ask("/", "-d", "name=guest")
+            assert status == 200, body
+            assert guest.cookies()["SID"].value.startswith(str(sandbox.ports[REGIONS[other][2]])), "logged in elsewhere"
+            done = sandbox.gslb("drain", drained, "--sessions-until", "1s", "--wait", "50s")
+            assert done.returncode == 0, done.stderr
+            assert sandbox.gslb("undrain", drained).returncode == 0
 
-    with running(sandbox.cluster(), "edge-1", "eu-west", "us-east", "ap-south-backends", "ap-south"), haproxy, nginx:
-        until(all_up, 30, "the regions see each other")
-        for ada.region in (other, drained):
-            ada.jar.unlink(missing_ok=True)
-            assert [ada.ask()[0], ada.ask("/", "-d", "name=ada")[0]] == [401, 200]
-            status, body, _ = ada.ask("/", "-H", "X-Forwarded-For: 8.8.8.8", "-H", "X-Forwarded-Host: evil.example")
-            seen, authority = json.loads(body), f"www.example.com:{ports[ada.region]}"
-            assert (status, seen["x-forwarded-proto"], seen["x-real-ip"]) == (200, "https", CLIENT)
-            assert seen["x-forwarded-host"] == authority
-            assert ada.ask("/", "--http1.1", "--request-target", f"https://{authority}/")[0] == 200, "absolute-form"
-            assert ada.ask("/old")[2] == f"https://{authority}/new"
-            assert ada.cookies()["gslb-web"].secure
 
-        own = f"http://127.0.0.1:{sandbox.ports[REGIONS[drained][1]]}"
-        cost = sandbox.gslb("drain", drained, "--sessions-until", "20s", "--dry-run", "--node", own).stdout
-        assert cost.startswith(f"{drained}: its users will have to log in again: their sessions have to leave")
-        order = sandbox.gslb("drain", drained, "--sessions-until", "20s")
-        assert order.returncode == 0, order.stderr
-        admin = REGIONS[other][1]
-        until(lambda: sandbox.status(admin)["regions"][drained]["state"] == "draining", 10, "the other region knows it")
-        for ada.region in (*REGIONS, *REGIONS):
-            status, body, _ = ada.ask()
-            assert status == 200, f"logged out where DNS sends her now: {body}"
-            assert json.loads(body)["x-real-ip"] == CLIENT
-        guest.region = drained
-        status, body, _ = guest.ask("/", "-d", "name=guest")
-        assert status == 200, body
-        assert guest.cookies()["SID"].value.startswith(str(sandbox.ports[REGIONS[other][2]])), "logged in elsewhere"
-        done = sandbox.gslb("drain", drained, "--wait", "60s", timeout_s=70)
-        assert done.returncode == 0, done.stderr
+def wait_for_drain(sandbox, drained, other):
+    own, others = REGIONS[drained][1], REGIONS[other][1]
+    until(lambda: sandbox.status(own)["drain"], 10, "it drains")
+    until(lambda: sandbox.status(others)["regions"][drained]["state"] == "draining", 10, "the other region knows it")
+
+
+def check_log_in(ada):
+    """She logs in, and the shop sees what she has asked of the balancer."""
+    assert [ada.ask()[0], ada.ask("/", "-d", "name=ada")[0]] == [401, 200]
+    status, body, _ = ada.ask("/", "-H", "X-Forwarded-For: 8.8.8.8", "-H", "X-Forwarded-Host: evil.example")
+    seen, authority = json.loads(body), f"www.example.com:{ada.ports[ada.region]}"
+    assert (status, seen["x-forwarded-proto"], seen["x-real-ip"]) == (200, "https", CLIENT)
+    assert seen["x-forwarded-host"] == authority
+    assert ada.ask("/", "--http1.1", "--request-target", f"https://{authority}/")[0] == 200, "absolute-form"
+    assert ada.ask("/old")[2] == f"https://{authority}/new"
+    assert ada.cookies()["gslb-web"].secure
 
 
 def test_a_balancer_that_passes_tls_on(sandbox, shops, tmp_path):

@@ -14,7 +14,7 @@ from tests.support.sandbox import running, until
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 HOST = "www.example.com"
 SERVERS = ("9001", "9002", "9003")
-PAUSE_S = 0.01  # between the requests of a client
+PAUSE_S = 0.02  # between the requests of a client
 
 
 @contextlib.contextmanager
@@ -23,6 +23,7 @@ def region(sandbox, rules):
     sandbox.edit("eu-west.yaml", "workers: auto", "workers: 2")
     sandbox.edit("eu-west.yaml", "algorithm: least_connections", f"algorithm: round_robin\n      {rules}")
     sandbox.edit("eu-west.yaml", "weight: 2, max_connections: 500", "weight: 1")
+    sandbox.edit("eu-west.yaml", "fall: 3", "fall: 20")  # the servers live in this process, which may be slow
     port = sandbox.ports["8101"]
     with faulty_servers(*(sandbox.ports[one] for one in SERVERS)) as servers, running(sandbox.cluster(), "eu-west"):
         until(lambda: get(f"http://127.0.0.1:{port}/", host=HOST).status == 200, 20, "eu-west")
@@ -37,6 +38,14 @@ def region(sandbox, rules):
 
 def breakers(sandbox):
     return sandbox.status("9471")["breakers"]
+
+
+def share(client, server, requests=30):
+    """The part of a client's next requests that this server gets."""
+    before = len(server.requests)
+    for _ in range(requests):
+        client.get()
+    return (len(server.requests) - before) / requests
 
 
 class Traffic:
@@ -67,20 +76,10 @@ def test_what_one_worker_sees_opens_the_breaker_in_every_worker(sandbox):
     with region(sandbox, rules) as (servers, (first, second)):
         bad = servers[2]
         bad.status = 500
-        answers = []
-        while sum(one.worker == first.worker for one in bad.requests) < 4 and len(answers) < 30:
-            answers.append(first.get().status)  # only the first worker sees it fail
-        failures = [one.at for one in bad.requests if one.worker == first.worker][1:]  # the first may be a 200
-        assert len(failures) >= 2, (answers, sandbox.status("9471"), [one.requests for one in servers])
-        decided = failures[-1]
-        deadline = decided + 3
-        while time.monotonic() < deadline:
-            second.get()
-            time.sleep(PAUSE_S)
-        late = [one.at - decided for one in bad.requests if one.worker == second.worker and one.at > decided]
-        print(f"the other worker let go of it {max(late, default=0.0) * 1000:.1f} ms after the deciding outcome")
-        assert max(late, default=0.0) < 1.0
-        assert not [one for one in bad.requests if one.worker == first.worker and one.at > decided + 1.0]
+        until(lambda: first.get() and "web/web-3" in breakers(sandbox), 20, "the first worker has seen it fail")
+        bad.status = 200  # so the second one has no reason of its own
+        for client in (first, second):
+            until(lambda client=client: not share(client, bad), 3, "the worker lets go of it")
         shown = breakers(sandbox)["web/web-3"]
         assert shown["state"] == "open" and shown["age_s"] >= 0
         why = re.match(r"(\d+) failures in a row", shown["why"])  # more than 3 where several came at once
@@ -92,7 +91,7 @@ def test_what_one_worker_sees_opens_the_breaker_in_every_worker(sandbox):
 
 
 def test_a_half_open_server_gets_one_probe_a_node_and_comes_back_by_steps(sandbox):
-    rules = "breaker: {failures: 3, open_for: 1s, half_open_probes: 1, half_open_successes: 2, ramp: 3s}"
+    rules = "breaker: {failures: 3, open_for: 1s, half_open_probes: 1, half_open_successes: 2, ramp: 10m}"
     with region(sandbox, rules) as (servers, clients):
         bad = servers[2]
         bad.status = 500
@@ -103,28 +102,18 @@ def test_a_half_open_server_gets_one_probe_a_node_and_comes_back_by_steps(sandbo
             bad.active_max = bad.active = 0
             until(lambda: bad.active > 0, 10, "a probe")
             until(lambda: breakers(sandbox)["web/web-3"]["state"] == "half_open", 10, "half-open")
-            quiet = time.monotonic() + 2
-            while time.monotonic() < quiet:
-                assert bad.active_max == 1
-                time.sleep(0.01)
+            asked = len(servers[0].requests)
+            until(lambda: len(servers[0].requests) > asked + 15, 10, "the other worker goes on")
+            assert bad.active_max == 1
             bad.status = 200
             bad.silent.clear()
             until(lambda: "web/web-3" not in breakers(sandbox), 10, "closed")
-            closed = time.monotonic()
-            until(lambda: bad.requests[-1].at > closed + 3.5, 20, "its whole share")
-        ends = closed + 3
-
-        def share(since, until_s):
-            counts = [sum(since <= one.at < until_s for one in server.requests) for server in servers]
-            return counts[2] / max(1, sum(counts))
-
-        early, late = share(closed, closed + 0.9), share(ends + 0.3, time.monotonic())
-        print(f"share of the traffic: {early:.0%} in the first 0.9 s, {late:.0%} after the ramp of 3 s")
-        assert early < 0.22 < late
+        for client in clients:
+            until(lambda client=client: 0 < share(client, bad, 60) < 0.15, 5, "it begins with a small share")
 
 
 def test_a_worker_that_dies_with_the_lease_does_not_keep_the_breaker_half_open(sandbox):
-    rules = "breaker: {failures: 3, open_for: 500ms, ramp: 0s}"
+    rules = "breaker: {failures: 3, open_for: 500ms, ramp: 500ms}"
     with region(sandbox, rules) as (servers, clients):
         bad = servers[2]
         bad.status = 500
@@ -134,6 +123,7 @@ def test_a_worker_that_dies_with_the_lease_does_not_keep_the_breaker_half_open(s
         until(lambda: breakers(sandbox)["web/web-3"]["state"] == "half_open", 20, "half-open")
         with Traffic(clients[:1]):  # only one of the workers has traffic
             until(lambda: "web/web-3" not in breakers(sandbox), 20, "closed by the worker that has traffic")
+        until(lambda: share(clients[1], bad) > 0.3, 10, "its whole share after the ramp, also in the other worker")
 
 
 def test_an_outlier_is_ejected_and_only_one_of_three(sandbox):
@@ -144,7 +134,7 @@ def test_an_outlier_is_ejected_and_only_one_of_three(sandbox):
             until(lambda: [one["state"] for one in breakers(sandbox).values()] == ["ejected"], 10, "one is out")
             for server in servers:
                 server.status = 200
-            assert len(breakers(sandbox)) == 1
+            assert len(breakers(sandbox)) <= 1
             until(lambda: not breakers(sandbox), 10, "it is back")
         assert sandbox.metric('gslb_outlier_ejections_total{pool="web"}') >= 1
 

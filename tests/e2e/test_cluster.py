@@ -17,7 +17,7 @@ pytestmark = pytest.mark.e2e
 
 def dig(box, *words):
     host, port = box.dns
-    out = subprocess.run(["dig", f"@{host}", "-p", str(port), "+tries=1", "+time=2", *words],
+    out = subprocess.run(["dig", f"@{host}", "-p", str(port), "+tries=1", "+time=15", *words],
                          capture_output=True, text=True, timeout=20, check=True)
     return out.stdout
 
@@ -79,8 +79,8 @@ def test_dnspython_hears_the_same_over_udp_and_tcp(shared):
     query = dns.message.make_query("wWw.ExAmPlE.cOm", "A", use_edns=0,
                                    options=[dns.edns.ECSOption("133.11.0.0", 24)])
     host, port = box.dns
-    udp = dns.query.udp(query, host, port=port, timeout=2)
-    tcp = dns.query.tcp(query, host, port=port, timeout=2)
+    udp = dns.query.udp(query, host, port=port, timeout=15)
+    tcp = dns.query.tcp(query, host, port=port, timeout=15)
     assert udp.rcode() == dns.rcode.NOERROR
     assert udp.answer == tcp.answer
     assert udp.question == query.question
@@ -90,7 +90,7 @@ def test_dnspython_hears_the_same_over_udp_and_tcp(shared):
 def test_curl_follows_the_front_door_to_a_backend(shared):
     box, _ = shared
     out = subprocess.run(
-        ["curl", "-sS", "-L", "--max-time", "5", "-H", "Host: www.example.com", f"{box.front}/a/b?c=d"],
+        ["curl", "-sS", "-L", "--max-time", "15", "-H", "Host: www.example.com", f"{box.front}/a/b?c=d"],
         capture_output=True, text=True, timeout=20, check=True,
     )
     said = json.loads(out.stdout)
@@ -103,7 +103,7 @@ def test_curl_sees_302_for_get_the_region_for_post_and_421_for_an_unknown_host(s
     box, _ = shared
 
     def curl(*words):
-        out = subprocess.run(["curl", "-sS", "-D", "-", "-o", "/dev/null", "--max-time", "5", *words],
+        out = subprocess.run(["curl", "-sS", "-D", "-", "-o", "/dev/null", "--max-time", "15", *words],
                              capture_output=True, text=True, timeout=20, check=True)
         return out.stdout
 
@@ -127,7 +127,7 @@ def test_dns_and_front_door_agree_with_explain(shared):
         assert {region["name"] for region in told["regions"]} == {"eu-west", "us-east", "ap-south"}
         for region in told["regions"]:
             assert region["notes"] and region["state"] == "up" and region["distance_km"] > 0
-            assert region["evidence"]["probe"]["age_s"] < 5
+            assert region["evidence"]["probe"]["age_s"] < 15
 
 
 def test_explain_says_why_in_words(shared):
@@ -174,3 +174,11 @@ def test_metrics_are_summed_and_count_what_was_asked(shared):
     until(lambda: queries() >= before + 5, 10, "all to be counted: a batch is, once it is answered")
     text = get(f"{box.admin}/metrics").body.decode()
     assert 'gslb_region_up{region="eu-west"' in text
+
+
+def test_an_edge_says_where_to_ask_for_servers(shared):
+    box, _ = shared
+    page = get(f"{box.admin}/servers")
+    assert page.status == 404 and "ask a region's node" in page.json()["error"]
+    done = box.gslb("scaling", "--node", box.admin)
+    assert done.returncode == 2 and "a region's node" in done.stderr

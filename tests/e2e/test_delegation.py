@@ -10,6 +10,7 @@ import shutil
 import sys
 from collections.abc import Iterator
 
+import dns.asyncresolver
 import dns.exception
 import dns.message
 import dns.query
@@ -64,7 +65,7 @@ class Delegated:
         (self.folder / name / "gslb.yaml").write_text(cluster)
 
     def gslb(self, *words: str, config: str = "regions") -> Result:
-        """The command, in this process. It reads this machine's resolv.conf, so the parent's server is named."""
+        """The command, in this process."""
         with inside(self.network.namespace("operator")):
             return CliRunner().invoke(cli, ["delegation", *words, "--config", str(self.folder / config)])
 
@@ -94,15 +95,15 @@ class Delegated:
 
         def answers() -> bool:
             with inside(self.network.namespace("operator")):
-                for ask in (dns.query.udp, dns.query.tcp):
+                for ask in (dns.query.tcp, dns.query.udp):
                     with contextlib.suppress(dns.exception.Timeout, OSError, EOFError):
-                        return bool(ask(query, ADDRESSES[host], 0.3))
+                        return bool(ask(query, ADDRESSES[host], 0.2))
             return False
 
         until(answers, 50, f"{host} answers")
 
     def found(self, *words: str, config: str = "regions") -> set[str]:
-        """The kinds of problems."""
+        """The kinds of problems. The parent's server is named: the resolver's cache has what other tests have made."""
         ended = self.gslb(ZONE, "--verify", "--json", "--parent", ADDRESSES["parent"], *words, config=config)
         answer = json.loads(ended.stdout)
         assert ended.exit_code == (1 if answer["problems"] else 0)
@@ -125,10 +126,17 @@ def delegated(tmp_path_factory) -> Iterator[Delegated]:
             raise
 
 
+@pytest.fixture(autouse=True)
+def resolver(delegated, monkeypatch):
+    """This process uses the operator's resolv.conf."""
+    file = f"/etc/netns/{delegated.network.namespace('operator')}/resolv.conf"
+    monkeypatch.setattr(dns.asyncresolver, "default_resolver", dns.asyncresolver.Resolver(file))
+
+
 def test_what_the_command_prints_is_right(delegated):
     """It is pasted into the parent zone as it is, with the CNAME: the resolver finds the service by both names."""
     delegated.parent(delegated.records + delegated.gslb(ZONE, "--cname").stdout)
-    verified = delegated.network.run("operator", "gslb", "delegation", ZONE, "--verify", "--config", "regions")
+    verified = delegated.gslb(ZONE, "--verify")
     assert verified.stdout == f"{ZONE}: all is well (servers asked: 1 of the parent zone example.com, 2 of ours)\n"
     asked = delegated.network.run("operator", "dig", "+short", "www.example.com")
     assert asked.stdout == f"www.{ZONE}.\n192.0.2.10\n"
@@ -165,18 +173,25 @@ def test_a_cname_without_its_alias(delegated):
     assert delegated.found(config="unlisted") == set()
 
 
+@pytest.fixture
+def one_try(monkeypatch):
+    """For tests that wait for a silent server."""
+    monkeypatch.setattr("gslb.delegation.queries.TRIES", 1)
+
+
+@pytest.mark.usefixtures("one_try")
 def test_a_server_that_is_not_the_parents(delegated):
     delegated.parent(delegated.records)
     assert delegated.found("--parent", ADDRESSES["edge-2"] + ":54") == {"parent_lame"}
 
 
-def test_the_resolver_is_silent(delegated):
+def test_the_resolver_is_silent(delegated, monkeypatch):
     """Nothing is known of the parent zone; our own servers are asked all the same."""
     delegated.parent(delegated.records)
     delegated.network.stop("resolver")
+    monkeypatch.setattr("gslb.delegation.queries.RESOLVE_S", 0.3)
     try:
-        verify = ("gslb", "delegation", ZONE, "--verify", "--json", "--config", "regions")
-        answer = json.loads(delegated.network.run("operator", *verify).stdout)
+        answer = json.loads(delegated.gslb(ZONE, "--verify", "--json").stdout)
     finally:
         delegated.resolver()
     assert ([one["kind"] for one in answer["problems"]], len(answer["asked"]["ours"])) == (["resolver"], 2)
@@ -190,6 +205,7 @@ def with_faulty(delegated) -> Delegated:
     return delegated
 
 
+@pytest.mark.usefixtures("one_try")
 def test_a_name_server_is_silent(with_faulty):
     if "faulty" in with_faulty.network.running:
         with_faulty.network.stop("faulty")
@@ -208,6 +224,7 @@ def test_a_resolver_has_the_place_of_a_name_server(with_faulty):
     assert with_faulty.found(config="faulty") == {"lame"}
 
 
+@pytest.mark.usefixtures("one_try")
 @pytest.mark.parametrize("transport", ["tcp", "udp"])
 def test_a_name_server_lacks_a_transport(transport, with_faulty):
     """An edge always has both, so unbound serves a copy of its zone."""
@@ -239,7 +256,7 @@ def test_a_name_server_in_the_parent_zone(delegated):
     assert "edge.example.com: the addresses belong to another zone" in printed
     delegated.parent(f"{printed}edge 3600 IN A {ADDRESSES['faulty']}")
     delegated.edge("faulty", "outside")
-    verified = delegated.network.run("operator", "gslb", "delegation", ZONE, "--verify", "--config", "outside")
+    verified = delegated.gslb(ZONE, "--verify", config="outside")
     assert verified.stdout == f"{ZONE}: all is well (servers asked: 1 of the parent zone example.com, 1 of ours)\n"
 
 

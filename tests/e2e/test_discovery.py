@@ -4,7 +4,9 @@ import dns.rcode
 import pytest
 
 from gslb.demo.clients import get
+from tests.support.constants import with_constants
 from tests.support.dns_server import DnsServer
+from tests.support.sample_edits import one_worker
 from tests.support.sandbox import running, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
@@ -14,6 +16,7 @@ NAME = "_http._tcp.app.example.com"
 @pytest.fixture
 def region(sandbox):
     """eu-west, whose servers are found by SRV records: the sandbox, the resolver, its members."""
+    one_worker(sandbox)
     text = (sandbox.config / "eu-west.yaml").read_text()
     start, end = text.index("      servers:\n"), text.index("      health:")
     with DnsServer() as names:
@@ -21,7 +24,8 @@ def region(sandbox):
             f"      discover: {{name: {NAME}, type: SRV, resolvers: ['127.0.0.1:{names.port}'], "
             "min_interval: 300ms, max_interval: 600ms}\n"
         )
-        backends = sandbox.cluster()  # planned with the servers of the sample
+        # planned with the servers of the sample
+        backends = with_constants(sandbox.cluster(), {"node.registry.discovery.RETRY_S": 0.5})
         before = text[:start].replace("least_connections", "round_robin")
         rest = text[end:].replace("{attempts: 2}", "{attempts: 3}")
         (sandbox.config / "eu-west.yaml").write_text(before + rule + rest)
@@ -37,7 +41,7 @@ def point(box, names, *samples):
 
 def serving(box):
     url = f"http://127.0.0.1:{box.ports['8101']}/"
-    found = [get(url, host="www.example.com") for _ in range(20)]
+    found = [get(url, host="www.example.com") for _ in range(8)]
     return {one.headers.get("x-server", str(one.status)) for one in found}
 
 
@@ -64,7 +68,7 @@ def test_servers_come_and_go_with_the_records_and_stay_when_the_dns_fails(region
     cluster.kill("eu-west")
     cluster.start("eu-west")
     until(lambda: serving(box) == places(box, "9002", "9003"), 20, "what was known before the start")
-    assert "can't be resolved" in box.status("9471")["discovery"]["web"]["problem"]
+    until(lambda: "can't be resolved" in box.status("9471")["discovery"]["web"]["problem"], 5, "the problem")
 
 
 def test_a_discovered_server_drains_like_any_other(region):

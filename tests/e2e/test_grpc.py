@@ -119,7 +119,7 @@ def calling(channel: grpc.Channel) -> Iterator[Counter]:
     seen, stop = Counter(), threading.Event()
 
     def call() -> None:
-        while not stop.wait(0.01):
+        while not stop.wait(0.05):
             seen[who(channel)] += 1
 
     with ThreadPoolExecutor(1) as pool:
@@ -179,7 +179,7 @@ def test_a_drained_region_ends_no_call_and_forwards_new_ones(regions):
     with regions.channel() as channel, conversation(channel) as old, calling(channel) as seen:
         assert old(b"before").startswith(b"eu-")
         assert regions.box.gslb("drain", "eu-west", *node).returncode == 0
-        until(lambda: seen["us-1"] > 20, WAIT_S, "calls go to the other region")
+        until(lambda: seen["us-1"] > 5, WAIT_S, "calls go to the other region")
         with conversation(channel) as new:
             assert [new(b"a"), new(b"b")] == [b"us-1 a", b"us-1 b"]
         assert old(b"after").startswith(b"eu-")
@@ -191,12 +191,14 @@ def test_a_drained_region_ends_no_call_and_forwards_new_ones(regions):
 @pytest.mark.parametrize(("door", "node"), [("", "9471"), ("8080", "9470")], ids=["region", "edge"])
 def test_a_restart_ends_no_call(regions, door, node):
     ports = regions.box.ports
-    with regions.channel(ports.get(door, 0)) as channel, conversation(channel) as old, calling(channel) as seen:
-        old(b"before")
-        assert regions.box.gslb("restart", "--node", f"http://127.0.0.1:{ports[node]}").returncode == 0
-        before = seen.total()
-        until(lambda: seen.total() > before + 20, WAIT_S, "more calls")
-        assert old(b"after").endswith(b" after")
+    with regions.channel(ports.get(door, 0)) as channel:
+        until(lambda: {who(channel) for _ in range(4)} == {"eu-1", "eu-2"}, WAIT_S, "no call is forwarded any more")
+        with conversation(channel) as old, calling(channel) as seen:
+            old(b"before")
+            assert regions.box.gslb("restart", "--node", f"http://127.0.0.1:{ports[node]}").returncode == 0
+            before = seen.total()
+            until(lambda: seen.total() > before + 10, WAIT_S, "more calls")
+            assert old(b"after").endswith(b" after")
     assert set(seen) <= {"eu-1", "eu-2"}
 
 

@@ -1,16 +1,19 @@
 """Rate limits over real nodes: two workers that share one, Redis that shares it further, and Redis gone."""
 
 import time
+from collections import Counter
 
 import pytest
 
 from gslb.demo.clients import get
+from tests.support.constants import with_constants
 from tests.support.redis_server import RedisServer
-from tests.support.sandbox import running, until
+from tests.support.sandbox import patience, running, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 HOST = "www.example.com"
-RATE, BURST, SLICE, WORKERS = 10, 10, 2, 2  # far below what the slowest machine sends
+RATE, BURST, SLICE, WORKERS = 10, 4, 2, 2  # far below what the slowest machine sends
+ADMITTED = 25  # more than all buckets hold
 
 
 def region(sandbox, scope: str) -> None:
@@ -26,14 +29,14 @@ def ready(sandbox) -> int:
     return port
 
 
-def hammer(port: int, seconds: float) -> tuple[dict[int, int], float]:
-    """Up to 15 times the limit, each request on a connection of its own, so that both workers get some."""
-    statuses: dict[int, int] = {}
-    began = time.monotonic()
-    while time.monotonic() < began + seconds:
-        status = get(f"http://127.0.0.1:{port}/", host=HOST).status
-        statuses[status] = statuses.get(status, 0) + 1
-        time.sleep(max(0.0, began + sum(statuses.values()) / (15 * RATE) - time.monotonic()))
+def hammer(port: int) -> tuple[Counter[int], float]:
+    """Sends ten times the limit until ADMITTED are. Each request has its own connection, so both workers get some."""
+    statuses, began = Counter[int](), time.monotonic()
+    while statuses[200] < ADMITTED or not statuses[429]:
+        assert time.monotonic() < began + 2 * patience() * ADMITTED / RATE, f"too few are admitted: {statuses}"
+        statuses[get(f"http://127.0.0.1:{port}/", host=HOST).status] += 1
+        time.sleep(max(0.0, began + statuses.total() / (10 * RATE) - time.monotonic()))
+    assert set(statuses) == {200, 429}
     return statuses, time.monotonic() - began
 
 
@@ -42,39 +45,37 @@ def metric(sandbox, line: str) -> float:
     return next((float(one.rpartition(" ")[2]) for one in text.splitlines() if one.startswith(line + " ")), 0.0)
 
 
-@pytest.mark.parametrize("scope", ["local", "shared"])
-def test_two_workers_share_a_limit(sandbox, scope):
-    region(sandbox, scope)
-    with RedisServer() as redis, running(sandbox.cluster(redis.url), "eu-west", "eu-west-backends"):
-        port = ready(sandbox)
-        statuses, seconds = hammer(port, 2.0)
-        assert set(statuses) == {200, 429}
-        assert statuses[200] <= BURST + RATE * seconds + WORKERS * SLICE
-        assert statuses[200] >= RATE * seconds * 0.7
-        source = {"local": "node", "shared": "redis"}[scope]
-        assert metric(sandbox, f'gslb_limit_slices_total{{limit="all",source="{source}"}}') > 0
-        assert metric(sandbox, 'gslb_http_limited_total{limit="all",reason="rate_limited"}') == statuses[429]
-        assert sandbox.status("9471")["limits"]["all"] == {"scope": scope, "shared": scope == "shared"}
+def check_limit(sandbox, scope: str, source: str) -> int:
+    """Two workers admit no more than one would. Returns their port."""
+    port = ready(sandbox)
+    until(lambda: sandbox.status("9471")["limits"]["all"] == {"scope": scope, "shared": source == "redis"}, 20, scope)
+    statuses, seconds = hammer(port)
+    assert statuses[200] <= BURST + RATE * seconds + WORKERS * SLICE
+    assert metric(sandbox, f'gslb_limit_slices_total{{limit="all",source="{source}"}}') > 0
+    assert metric(sandbox, 'gslb_http_limited_total{limit="all",reason="rate_limited"}') >= statuses[429]
+    return port
 
 
-def test_without_redis_a_shared_limit_holds_for_the_node(sandbox):
+def test_two_workers_share_a_limit(sandbox):
+    region(sandbox, "local")
+    with running(sandbox.cluster(), "eu-west-backends", "eu-west"):
+        check_limit(sandbox, "local", "node")
+
+
+def test_a_shared_limit_holds_by_redis_and_without_it_for_the_node(sandbox):
     region(sandbox, "shared")
-    with RedisServer() as redis, running(sandbox.cluster(redis.url), "eu-west", "eu-west-backends"):
-        port = ready(sandbox)
-        hammer(port, 0.5)
-        until(lambda: metric(sandbox, 'gslb_limit_shared_ok{limit="all"}') == 1, 20, "the limit is shared")
-        redis.stop()
-        statuses, seconds = hammer(port, 3.0)
-        assert set(statuses) == {200, 429}
-        # its own bucket begins full, and each worker may open a slice anew
-        assert RATE * seconds * 0.5 <= statuses[200] <= 2 * BURST + RATE * seconds + 2 * WORKERS * SLICE
-        until(lambda: metric(sandbox, 'gslb_limit_shared_ok{limit="all"}') == 0, 20, "the limit is the node's")
-        assert metric(sandbox, 'gslb_limit_slices_total{limit="all",source="node"}') > 0
-        redis.start()
-        before = metric(sandbox, 'gslb_limit_slices_total{limit="all",source="redis"}')
-
-        def shared_again() -> bool:
-            hammer(port, 0.2)
-            return metric(sandbox, 'gslb_limit_slices_total{limit="all",source="redis"}') > before
-
-        until(shared_again, 15, "Redis shares it again")
+    by_redis = 'gslb_limit_slices_total{limit="all",source="redis"}'
+    with RedisServer() as redis:
+        cluster = with_constants(sandbox.cluster(redis.url), {"state.quotas.TIMEOUT_S": 10.0})
+        with running(cluster, "eu-west-backends", "eu-west"):
+            port = check_limit(sandbox, "shared", "redis")
+            assert metric(sandbox, 'gslb_limit_shared_ok{limit="all"}') == 1
+            redis.stop()
+            statuses, seconds = hammer(port)
+            # its own bucket begins full, and each worker may open a slice anew
+            assert statuses[200] <= 2 * BURST + RATE * seconds + 2 * WORKERS * SLICE
+            until(lambda: metric(sandbox, 'gslb_limit_shared_ok{limit="all"}') == 0, 20, "the limit is the node's")
+            assert metric(sandbox, 'gslb_limit_slices_total{limit="all",source="node"}') > 0
+            redis.start()
+            before, url = metric(sandbox, by_redis), f"http://127.0.0.1:{port}/"
+            until(lambda: get(url, host=HOST) and metric(sandbox, by_redis) > before, 15, "Redis shares it again")

@@ -4,7 +4,6 @@ import contextlib
 import resource
 import socket
 import ssl
-import time
 
 import dns.message
 import dns.query
@@ -63,7 +62,7 @@ def holding(port, count, sent=b""):
 
 def answer(box, listener, source, request=REQUEST):
     """The first line that another client gets."""
-    with socket.create_connection(("127.0.0.1", box.ports[listener]), timeout=5, source_address=(source, 0)) as plain:
+    with socket.create_connection(("127.0.0.1", box.ports[listener]), timeout=9, source_address=(source, 0)) as plain:
         sock = box.context.wrap_socket(plain, server_hostname="www.example.com") if listener == "tls" else plain
         with sock:
             sock.sendall(request)
@@ -77,11 +76,13 @@ def answer(box, listener, source, request=REQUEST):
 def test_idle_connections_take_no_region_out(region, listener, sent):
     with holding(region.ports[listener], MANY, sent):
         until(lambda: "as many client connections as fit" in str(region.status("9471")["problems"]), 5, "it says so")
-        for number in range(2, 12):
+        for number in range(2, 6):
             for kind in ("http", "tls"):
                 assert answer(region, kind, f"127.0.0.{number}") == b"HTTP/1.1 200 OK"
         assert answer(region, "http", "127.0.0.2", SELF_REPORT) == b"HTTP/1.1 200 OK"
-        time.sleep(4)  # the edge's probes, one a second, would have taken it down by now
+        probes = 'gslb_health_checks_total{result="ok",target="eu-west"}'
+        before = region.metric(probes, "9470")
+        until(lambda: region.metric(probes, "9470") > before, 10, "the edge's probes get through")
         assert region.status()["regions"]["eu-west"]["state"] == "up"
 
 

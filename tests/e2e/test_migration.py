@@ -9,7 +9,6 @@ import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
-import dns.exception
 import dns.message
 import dns.query
 import pytest
@@ -116,15 +115,13 @@ zone:
 
     @staticmethod
     def answers(port: int) -> bool:
-        try:
-            dns.query.udp(dns.message.make_query("example.com", "SOA"), "127.0.0.1", timeout=0.5, port=port)
-        except dns.exception.Timeout:
-            return False
-        return True
+        """Whether it has loaded its zone."""
+        return not dns.query.tcp(dns.message.make_query("example.com", "SOA"), "127.0.0.1", 5, port).rcode()
 
     def stop(self) -> None:
         for one in self.programs:
             one.terminate()
+        for one in self.programs:
             one.wait()
         self.programs.clear()
 
@@ -138,10 +135,13 @@ def gslb(*words: object):
 
 
 @pytest.fixture
-def old(tmp_path: Path) -> Iterator[OldProvider]:
+def old(tmp_path: Path, monkeypatch) -> Iterator[OldProvider]:
+    """It may be asked fast, and only as the clients of a few countries."""
+    monkeypatch.setattr("gslb.migration.old_server.PER_SECOND", 10_000)
+    monkeypatch.setattr("gslb.migration.dns_answers.SAMPLE", 300)
+    monkeypatch.setattr("gslb.migration.dns_answers.COUNTRIES_MAX", 10)
     provider = OldProvider(tmp_path)
     try:
-        provider.start()
         yield provider
     finally:
         provider.stop()
@@ -157,6 +157,7 @@ def config(tmp_path: Path) -> Path:
 
 
 def test_a_domain_from_route53_answers_the_same(old, config):
+    old.start()
     same = old.plan(config)
     assert same.exit_code == 0, same.output
     assert "example.com: no difference" in same.stdout
@@ -205,11 +206,12 @@ def test_names_that_the_old_server_does_not_list(old, config):
     assert re.search(r"^vpn\.example\.com +A ", found.stdout, re.MULTILINE)  # a usual name
 
 
-def test_a_signed_domain_is_refused_until_its_ds_record_is_gone(old, config):
+def test_a_signed_domain_is_refused_until_its_ds_record_is_gone(old, config, monkeypatch):
     old.start(parent=PARENT + DS)
     refused = old.plan(config)
     assert refused.exit_code == 2
     assert "DS record" in refused.stderr and "SERVFAIL" in refused.stderr
+    monkeypatch.setattr("gslb.delegation.queries.TRIES", 1)
     unseen = old.plan(config, "--parent", f"127.0.0.1:{free_port()}")
     assert unseen.exit_code == 1
     assert "nobody could tell whether the parent zone has a DS record" in unseen.stdout

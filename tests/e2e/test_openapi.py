@@ -19,6 +19,7 @@ from schemathesis.specs.openapi.checks import (
 
 from gslb.admin.operators import fingerprint
 from gslb.demo.clients import get
+from tests.support.sample_edits import one_worker
 from tests.support.sandbox import ROOT, Sandbox, running, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
@@ -49,6 +50,7 @@ CHANGES = {
 @pytest.fixture(scope="module")
 def box(tmp_path_factory):
     box = Sandbox(tmp_path_factory.mktemp("openapi"))
+    one_worker(box)
     operator = f'{{token: "{fingerprint(TOKEN["GSLB_ADMIN_TOKEN"])}", scope: operate}}'
     box.edit("gslb.yaml", "\nservices:", f"\nadmin: {{operators: {{ada: {operator}}}}}\nservices:")
     with running(box.cluster(), "eu-west"):

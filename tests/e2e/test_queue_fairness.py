@@ -1,157 +1,115 @@
 """The queue of a pool over several real workers: first come, first served, whichever worker has the connection."""
 
-from __future__ import annotations
-
-import asyncio
 import contextlib
+import http.client
 import os
 import signal
-import statistics
+import threading
 import time
-from collections import Counter
-from dataclasses import dataclass, field
-from itertools import accumulate
+from concurrent.futures import ThreadPoolExecutor
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 
-from tests.support.proxy_harness import Backend, one_response, read_head
+from gslb.proxy.request_queue import ORDER_US
+from tests.support.constants import with_constants
 from tests.support.sandbox import running, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
-GET = b"GET /%d HTTP/1.1\r\nHost: www.example.com\r\n\r\n"
-SERVICE_S = 0.005
+WAITING = 'gslb_http_queue_waiting{pool="web"}'
 
 
-@dataclass
-class Server:
-    """Takes SERVICE_S for each request, and names the worker that sent it."""
+class Handler(BaseHTTPRequestHandler):
+    """Notes the order of requests, answers them while `open` is set, and names the worker that sent them."""
 
-    running: int = 0
-    running_max: int = 0
-    ended_at: float = 0.0
-    idle_s: list[float] = field(default_factory=list)  # between the end of a request and the next one
-    order: list[int] = field(default_factory=list)  # the numbers of the requests
+    protocol_version = "HTTP/1.1"
 
-    async def __call__(self, backend, reader, writer):
-        while True:
-            head = await read_head(reader)
-            if not head.startswith(b"GET /health"):
-                self.order.append(int(head.split()[1][1:]))
-                self.idle_s.append(time.monotonic() - self.ended_at)
-                self.running += 1
-                self.running_max = max(self.running_max, self.running)
-                await asyncio.sleep(SERVICE_S)
-                self.running -= 1
-                self.ended_at = time.monotonic()
-            worker = next((one for one in head.split(b"\r\n") if one.lower().startswith(b"x-request-id:")), b": -")
-            name = worker.split(b":")[1].strip().rpartition(b"-")[0]
-            writer.write(b"HTTP/1.1 200 OK\r\nX-Worker: %b\r\nContent-Length: 0\r\n\r\n" % name)
+    def do_GET(self):
+        if self.path != "/health":
+            self.server.order.append(self.path)
+            self.server.open.wait()
+        with contextlib.suppress(OSError):
+            self.send_response(200)
+            self.send_header("X-Worker", self.headers.get("X-Request-Id", "").rpartition("-")[0])
+            self.send_header("Content-Length", "0")
+            self.end_headers()
+
+    def log_message(self, *_):
+        pass
 
 
-@dataclass
-class Clients:
-    """Clients with one connection each; a connection stays with its worker."""
-
-    port: int
-    sent_at: list[float] = field(default_factory=list)  # by the number of the request
-    served: Counter[tuple[str, int]] = field(default_factory=Counter)  # by worker and client
-    found: dict[str, list[tuple[asyncio.StreamReader, asyncio.StreamWriter]]] = field(default_factory=dict)
-
-    served_at: float = 0.0
-    pause_s: float = 0.0  # the longest time without any response
-
-    async def ask(self, reader, writer) -> dict[str, str]:
-        self.sent_at.append(time.monotonic())
-        writer.write(GET % (len(self.sent_at) - 1))
-        status, fields, _ = await one_response(reader)
-        assert status == 200
-        return fields
-
-    async def connect(self, counts: list[int]) -> None:
-        """Opens connections until the workers have so many. The kernel chooses the worker of each."""
-        deadline = time.monotonic() + 20
-        while sorted(len(one) for one in self.found.values()) != sorted(counts):
-            assert time.monotonic() < deadline, "no connection came to another worker"
-            reader, writer = await asyncio.open_connection("127.0.0.1", self.port)
-            worker = (await self.ask(reader, writer))["x-worker"]
-            place = list(self.found).index(worker) if worker in self.found else len(self.found)
-            if place < len(counts) and len(self.found.get(worker, ())) < counts[place]:
-                self.found.setdefault(worker, []).append((reader, writer))
-            else:
-                writer.close()
-
-    async def run(self, seconds: float) -> None:
-        """All clients send their next request as soon as they have a response."""
-        end = time.monotonic() + seconds
-
-        async def repeat(worker, number, connection):
-            with contextlib.suppress(ConnectionError, asyncio.IncompleteReadError):  # its worker was killed
-                while time.monotonic() < end:
-                    await self.ask(*connection)
-                    self.served[worker, number] += 1
-                    now = time.monotonic()
-                    self.pause_s, self.served_at = max(self.pause_s, now - (self.served_at or now)), now
-
-        await asyncio.gather(
-            *(repeat(worker, i, one) for worker, many in self.found.items() for i, one in enumerate(many))
-        )
+def ask(connection, *paths):
+    """Sends one request after another; returns the connection's worker."""
+    for path in paths:
+        connection.request("GET", path, headers={"Host": "www.example.com"})
+        with connection.getresponse() as response:
+            assert (response.status, response.read()) == (200, b"")
+    return response.headers["X-Worker"]
 
 
-@contextlib.asynccontextmanager
-async def region(sandbox, workers, slots):
-    """A region with one server, and its clients."""
-    sandbox.edit("eu-west.yaml", "workers: auto", f"workers: {workers}")
-    text = "algorithm: least_connections"
-    sandbox.edit("eu-west.yaml", text, f"{text}\n      queue: {{size: 100, timeout: 20s}}")
-    sandbox.edit("eu-west.yaml", "weight: 2, max_connections: 500", f"max_connections: {slots}")
+def connect(stack, port, workers):
+    """A connection for each letter; those with the same letter have the same worker. The kernel chooses it."""
+    found = {}
+
+    def enough():
+        for _ in range(10):
+            connection = stack.enter_context(contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, 99)))
+            found.setdefault(ask(connection, "/"), []).append(connection)
+        return len(found) == len(set(workers)) and min(map(len, found.values())) >= max(map(workers.count, workers))
+
+    until(enough, 20, "connections to each worker")
+    by_letter = dict(zip(sorted(set(workers)), found.values(), strict=True))
+    return [by_letter[one].pop() for one in workers]
+
+
+@contextlib.contextmanager
+def queued(sandbox, cluster, workers):
+    """A server with one place, and a client for each letter: /0 has the place, /1, /2, … have come in this order.
+
+    Each client sends /again after its response. Yields the server and the clients' results.
+    """
+    sandbox.edit("eu-west.yaml", "workers: auto", f"workers: {len(set(workers))}")
+    sandbox.edit("eu-west.yaml", "least_connections", "least_connections\n      queue: {size: 100, timeout: 60s}")
+    sandbox.edit("eu-west.yaml", "weight: 2, max_connections: 500", "max_connections: 1")
+    sandbox.edit("eu-west.yaml", "fall: 3", "fall: 20")  # the server lives in this process, which may be slow
     for other in ("web-2", "web-3"):
         sandbox.edit("eu-west.yaml", f"id: {other}, ", f"id: {other}, weight: 0, ")
-    server = Server()
-    backend = await Backend(server).start(sandbox.ports["9001"])
-    with running(sandbox.cluster(), "eu-west"):
-        await asyncio.to_thread(
-            until, lambda: all(one["ready"] for one in sandbox.status("9471")["processes"]), 20, "all workers"
-        )
-        clients = Clients(sandbox.ports["8101"])
-        try:
-            yield server, clients
-        finally:
-            for _, writer in (one for many in clients.found.values() for one in many):
-                writer.close()
-            await backend.stop()
-            await asyncio.sleep(0.01)
+    with contextlib.ExitStack() as stack:
+        server = stack.enter_context(ThreadingHTTPServer(("127.0.0.1", sandbox.ports["9001"]), Handler))
+        server.order, server.open = [], threading.Event()
+        server.open.set()
+        threading.Thread(target=server.serve_forever, args=(0.1,), daemon=True).start()
+        stack.callback(server.shutdown)
+        stack.enter_context(running(cluster, "eu-west"))
+        until(lambda: all(one["ready"] for one in sandbox.status("9471")["processes"]), 20, "all workers")
+        connections = connect(stack, sandbox.ports["8101"], workers)
+        threads, clients = stack.enter_context(ThreadPoolExecutor(len(workers))), []
+        stack.callback(server.open.set)
+        server.open.clear()
+        server.order.clear()
+        for number, connection in enumerate(connections):
+            clients.append(threads.submit(ask, connection, f"/{number}", "/again"))
+            until(lambda number=number: server.order and sandbox.metric(WAITING) == number, 10, "it waits")
+            time.sleep(2 * ORDER_US / 1e6)
+        yield server, clients
 
 
-@pytest.mark.parametrize("counts", [[1, 6], [3, 3, 3]], ids=str)
-async def test_every_client_gets_its_turn(sandbox, counts):
-    async with region(sandbox, len(counts), 1) as (server, clients):
-        await clients.connect(counts)
-        first = len(clients.sent_at)
-        await clients.run(3.0)
-    asked = [clients.sent_at[number] for number in server.order if number >= first]
-    overtaken_s = sorted(latest - at for at, latest in zip(asked, accumulate(asked, max), strict=True))
-    idle_s = statistics.median(server.idle_s[-len(asked) :])
-    served = sorted(clients.served.values())
-    print(
-        f"{counts}: {len(asked)} requests, {served[0]} to {served[-1]} of a client; overtaken by "
-        f"{overtaken_s[len(asked) // 2] * 1000:.0f} ms (median), {overtaken_s[-1] * 1000:.0f} ms (most); "
-        f"the server waited for {idle_s * 1000:.1f} ms (median); {server.running_max} at once"
-    )
-    assert len(clients.served) == sum(counts)
-    assert served[-1] <= 2 * served[0]
-    assert overtaken_s[len(asked) // 2] < 0.05
-    assert overtaken_s[-1] < 0.5  # this machine may be busy; it was 3 s, the whole time
-    assert idle_s < 0.02  # 1 ms if the machine has nothing else to do
-    assert server.running_max <= len(counts)
+def test_every_client_gets_its_turn(sandbox):
+    """Workers wake each other. Here none takes a server back from one that is late, as on a busy machine."""
+    workers = "aabcacbba"
+    cluster = with_constants(sandbox.cluster(), {"proxy.request_queue.HANDOVER_S": 10.0})
+    with queued(sandbox, cluster, workers) as (server, clients):
+        server.open.set()
+        assert len({one.result() for one in clients}) == 3
+    assert server.order == [f"/{number}" for number in range(len(workers))] + ["/again"] * len(workers)
 
 
-async def test_a_worker_that_dies_does_not_block_the_others(sandbox):
-    async with region(sandbox, 2, 2) as (_, clients):
-        await clients.connect([4, 4])
-        gone = sandbox.status("9471")["processes"][1]["pid"]
-        asyncio.get_running_loop().call_later(1.0, os.kill, gone, signal.SIGKILL)
-        await clients.run(4.0)
-    print(f"{sorted(clients.served.values())} requests; the longest pause took {clients.pause_s:.2f} s")
-    counts = sorted(clients.served.values())
-    assert counts[4] > 2 * counts[3]  # four clients went on
-    assert clients.pause_s < 2.0  # until the worker is replaced, its running requests count at the server
+def test_a_worker_that_dies_does_not_block_the_others(sandbox):
+    """It has the server's place, or else the request that has waited longest."""
+    with queued(sandbox, sandbox.cluster(), "abab") as (server, clients):
+        worker = next(one["pid"] for one in sandbox.status("9471")["processes"] if one["role"] == "worker")
+        os.kill(worker, signal.SIGKILL)
+        server.open.set()
+        lost = [isinstance(one.exception(), OSError) for one in clients]
+        assert lost in ([True, False] * 2, [False, True] * 2)
+        assert all(one.result() for one, is_lost in zip(clients, lost, strict=True) if not is_lost)

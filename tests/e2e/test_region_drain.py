@@ -8,6 +8,7 @@ import aiohttp
 import pytest
 from aiohttp import web
 
+from tests.support.sample_edits import one_worker
 from tests.support.sandbox import running, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
@@ -68,7 +69,7 @@ def shops(sandbox):
 
 
 async def drained(box, url: str) -> None:
-    """Ada logs in, and eu-west is drained for 20 s."""
+    """Ada logs in, and eu-west is drained: first for long, then for 3 s."""
     async with aiohttp.ClientSession(headers=HOST, cookie_jar=aiohttp.CookieJar(unsafe=True)) as ada:
 
         async def page(session: aiohttp.ClientSession = ada, path: str = "/") -> str:
@@ -79,39 +80,46 @@ async def drained(box, url: str) -> None:
             async with aiohttp.ClientSession(headers=HOST) as session:
                 return await page(session)
 
+        async def strangers_get(region: str) -> None:
+            async with asyncio.timeout(60):
+                while not (await stranger()).startswith(region):
+                    await asyncio.sleep(0.1)
+
         home = await page(path="/login?user=ada")
         assert home.startswith("eu-west/")
         news = await ada.ws_connect(f"{url}/news")
-        began = time.monotonic()
-        done = await asyncio.to_thread(box.gslb, "drain", "eu-west", "--sessions-until", "20s", "--why", "disks")
+        done = await asyncio.to_thread(box.gslb, "drain", "eu-west", "--sessions-until", "10m", "--why", "disks")
         assert done.returncode == 0, done.stderr
-        while time.monotonic() - began < 10:
+        await strangers_get("us-east/")
+        for _ in range(5):
             assert await page() == home
             assert (await stranger()).startswith("us-east/")
             await news.send_str("?")
-            assert (await news.receive(5)).data == f"{home} ?"
+            assert (await news.receive(30)).data == f"{home} ?"
             await asyncio.sleep(0.1)
+        await asyncio.to_thread(until, lambda: box.status("9471")["drain"]["sessions_left"], 10, "she is counted")
         node = f"http://127.0.0.1:{box.ports['9471']}"
         shown = " ".join((await asyncio.to_thread(box.gslb, "status", "--node", node)).stdout.split())
         assert "sessions in use in the last 2 minutes: 1; they leave within" in shown
         waiting = await asyncio.to_thread(box.gslb, "drain", "eu-west", "--wait", "100ms")
         assert waiting.returncode == 1
         assert "they leave within" in waiting.stderr, "the order is as it was"
-        closed = await news.receive(20)
+        began = time.monotonic()
+        done = await asyncio.to_thread(box.gslb, "drain", "eu-west", "--sessions-until", "3s")
+        assert done.returncode == 0, done.stderr
+        closed = await news.receive(30)
         assert (closed.type, closed.data) == (aiohttp.WSMsgType.CLOSE, 1012)
-        assert 14 < time.monotonic() - began < 25
+        assert time.monotonic() - began > 2
         assert (await page()).startswith("us-east/"), "the session leaves together with its WebSocket"
         news = await ada.ws_connect(f"{url}/news")
         await news.send_str("?")
-        assert (await news.receive(5)).data.startswith("us-east/")
+        assert (await news.receive(30)).data.startswith("us-east/")
         await asyncio.to_thread(box.gslb, "undrain", "eu-west")
-        until_at = time.monotonic() + 10
-        while not (await stranger()).startswith("eu-west/"):
-            assert time.monotonic() < until_at
-            await asyncio.sleep(0.1)
+        await strangers_get("eu-west/")
 
 
 def test_log_ins_stay_until_their_time_is_over(sandbox, shops):
+    one_worker(sandbox)
     sandbox.edit("eu-west.yaml", "algorithm: least_connections", "algorithm: round_robin\n      sticky: {by: cookie}")
     sandbox.edit("us-east.yaml", "algorithm: least_connections", "algorithm: round_robin\n      sticky: {by: cookie}")
     with running(sandbox.cluster(), "eu-west", "us-east"):

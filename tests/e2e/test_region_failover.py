@@ -7,6 +7,7 @@ import pytest
 
 from gslb.admin import client
 from gslb.demo.clients import NoAnswer, get
+from tests.support.sample_edits import one_worker, sees_all_up, short_ttls, without_ap_south
 from tests.support.sandbox import Sandbox, running, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
@@ -15,14 +16,12 @@ pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
     box = Sandbox(tmp_path_factory.mktemp("stragglers"))
-    box.edit("gslb.yaml", "ttl: {min: 5s, max: 10s}", "ttl: {min: 1s, max: 3s}")
-    for name in ("api", "static"):
-        box.edit("gslb.yaml", f"  {name}.example.com:\n", f"  {name}.example.com:\n    ttl: {{min: 1s, max: 3s}}\n")
+    one_worker(box)
+    without_ap_south(box)
+    short_ttls(box)
     with running(box.cluster()) as members:
-        box.wait_ready()
-        for port in ("9471", "9472", "9473"):
-            until(lambda port=port: all(one["state"] == "up" for one in box.status(port)["regions"].values()), 15,
-                  "the regions see each other")  # fmt: skip
+        until(lambda: sees_all_up(box, "9470", "9471", "9472"), 20, "the regions see each other")
+        until(lambda: get(f"http://127.0.0.1:{box.ports['8101']}/", host="www.example.com").status == 200, 20, "a page")
         yield box, members
 
 
@@ -44,7 +43,7 @@ class Stubborn(threading.Thread):
                     self.failures.append((page.status, bytes(page.body)[:200]))
             except NoAnswer as error:
                 self.failures.append(error)
-            time.sleep(0.005)
+            time.sleep(0.02)
 
     def __enter__(self):
         self.start()
@@ -68,7 +67,7 @@ def test_a_drained_regions_clients_are_served_by_the_next_and_the_end_can_be_wai
         until(lambda: client.now not in {"", "eu-west"}, 5, "another region serves it")
         drain = box.status("9471")["drain"]
         assert drain["why"].startswith("new disks")
-        assert drain["stragglers"]["proxied"] > 0
+        until(lambda: box.status("9471")["drain"]["stragglers"]["proxied"] > 0, 5, "it is counted")
         shown = box.gslb("status", "--node", f"http://127.0.0.1:{box.ports['9471']}").stdout
         assert "proxied to other regions" in " ".join(shown.split())
     assert not client.failures, client.failures[:3]

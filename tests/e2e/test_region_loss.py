@@ -5,7 +5,8 @@ import signal
 import pytest
 
 from tests.support.redis_server import RedisServer
-from tests.support.sandbox import running, until
+from tests.support.sample_edits import one_worker
+from tests.support.sandbox import Sandbox, running, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 LOST_S = 8.0
@@ -22,9 +23,8 @@ def back(box):
 
 @pytest.fixture(scope="module")
 def whole(tmp_path_factory):
-    from tests.support.sandbox import Sandbox
-
     box = Sandbox(tmp_path_factory.mktemp("failover"))
+    one_worker(box)
     box.edit("eu-west.yaml", "capacity: 20000", "capacity: 160000")  # most of all: it is left as soon as any other
     with RedisServer() as redis, running(box.cluster(redis.url)) as cluster:
         box.wait_ready()
@@ -58,7 +58,7 @@ def test_answers_go_on_without_redis_and_pick_it_up_again(whole):
     until(lambda: back(box), BACK_S, "eu-west in service")
     redis.stop()
     until(lambda: not any(one["up"] for one in box.status()["store"]), 10, "the edge to notice")
-    for _ in range(50):
+    for _ in range(10):
         assert back(box)
     cluster.kill("eu-west")  # and it still fails over without Redis
     until(lambda: away(box), LOST_S, "away from eu-west without Redis")

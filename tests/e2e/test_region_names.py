@@ -9,6 +9,7 @@ import pytest
 
 from gslb.demo.clients import ask, get
 from tests.support.certificates import Authority
+from tests.support.sample_edits import one_worker, without_ap_south
 from tests.support.sandbox import free_port, running, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
@@ -26,7 +27,8 @@ def port(sandbox, authority) -> int:
     """The port of two regions with addresses of their own, whose URLs have names in our zone."""
     port, pair = free_port(), authority.issue("*.example.com", "*.apps.example.com").listen
     sandbox.edit("gslb.yaml", "probe: {", f'probe: {{ca: "{authority.file}", ')
-    (sandbox.config / "ap-south.yaml").unlink()
+    one_worker(sandbox)
+    without_ap_south(sandbox)
     for name, (address, sample) in REGIONS.items():
         file = sandbox.config / f"{name}.yaml"
         lines = file.read_text().splitlines(keepends=True)
@@ -41,7 +43,6 @@ def port(sandbox, authority) -> int:
                      "    - {match: {host: www.example.com}, pool: web}\n    - {match: {}, respond: {status: 418}}")
     shared = sandbox.config / "gslb.yaml"
     shared.write_text(shared.read_text().partition("  # A primary")[0])  # www.example.com is the only service
-    sandbox.edit("gslb.yaml", "regions: [eu-west, us-east, ap-south]", "regions: [eu-west, us-east]")
     sandbox.edit("gslb.yaml", "ttl: {min: 5s, max: 10s}", "ttl: {min: 1s, max: 3s}")
     return port
 

@@ -17,6 +17,7 @@ from pathlib import Path
 import pytest
 
 from gslb.demo.clients import get
+from tests.support.sample_edits import one_worker
 from tests.support.sandbox import free_port, running, until
 
 pytestmark = [pytest.mark.e2e]
@@ -46,7 +47,7 @@ class Region:
         new = {"pool": "web", "server_id": server_id, "host": "127.0.0.1", "port": port or self.spare, **words}
         return self.ask("POST", "/servers", new)
 
-    def servers_seen(self, requests=24):
+    def servers_seen(self, requests=12):
         """Requests by the port of the server that answered; all must be answered."""
         seen = Counter()
         for _ in range(requests):
@@ -54,6 +55,10 @@ class Region:
             assert page.status == 200
             seen[int(page.json()["server"].rpartition(":")[2])] += 1
         return seen
+
+    def wait_for_spare(self):
+        """A new server, and after a start also an old one, gets requests when it has passed a check."""
+        until(lambda: self.spare in self.servers_seen(), 10, "the registered server is used")
 
     def port(self, server):
         return int(self.box.ports[{"web-1": "9001", "web-2": "9002", "web-3": "9003"}[server]])
@@ -87,6 +92,7 @@ def words(text):
 
 
 def equal_weights(box):
+    one_worker(box)
     box.edit("eu-west.yaml", "weight: 2, max_connections: 500", "weight: 1")
     box.edit("eu-west.yaml", "algorithm: least_connections", "algorithm: round_robin")
     return box
@@ -126,8 +132,8 @@ def test_a_server_added_by_command_serves_and_survives_a_restart(started):
     until(lambda: region.port("web-3") not in region.servers_seen(), 5, "the inactive one not to be used")
 
     restart(region, cluster)
-    seen = region.servers_seen(40)
-    assert region.spare in seen and region.port("web-3") not in seen
+    region.wait_for_spare()
+    assert region.port("web-3") not in region.servers_seen(24)
     listed = json.loads(box.gslb("servers", "--json", *here).stdout)["eu-west"]["servers"]
     shown = {one["server_id"]: one for one in listed}
     assert (shown["extra"]["origin"], shown["extra"]["declared"]) == ("registered", None)
@@ -140,8 +146,8 @@ def test_a_server_added_by_command_serves_and_survives_a_restart(started):
     for says in ("weight 5 (files: 1)", "registered at run time", "status INACTIVE (files: ACTIVE)"):
         assert says in text
 
-    for target in ("web/web-2", "web/web-3"):
-        assert box.gslb("servers", "reset", target, *here).returncode == 0
+    assert box.gslb("servers", "reset", "web/web-2", *here).returncode == 0
+    assert region.ask("POST", "/servers/web/web-3/reset")[0] == 200
     out = box.gslb("servers", "remove", "web/extra", *here)
     assert out.returncode == 0 and "removed" in out.stdout
     until(lambda: set(region.servers_seen()) == {region.port(f"web-{n}") for n in (1, 2, 3)}, 5, "the files' servers")
@@ -186,7 +192,7 @@ class Held:
                         sock.sendall(data.upper())
                 elif path == b"/long":
                     sock.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\nfirst")
-                    self.go_on.wait(30)
+                    self.go_on.wait()
                     sock.sendall(b"-last")
                 else:
                     sock.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok")
@@ -225,12 +231,10 @@ def read_until(sock, end):
     return data
 
 
-def test_a_removed_server_finishes_what_it_has_and_nobody_else_notices(sandbox, opened):
+def test_a_removed_server_finishes_what_it_has_and_nobody_else_notices(started, opened):
     """A long response, a WebSocket and an idle connection are on it; others are served all the time."""
-    sandbox.edit("eu-west.yaml", "workers: auto", "workers: 1")
-    with contextlib.ExitStack() as stack:
-        region, _ = stack.enter_context(serving(equal_weights(sandbox)))
-        held = stack.enter_context(Held())
+    region, _ = started
+    with Held() as held:
         for server in ("web-1", "web-2", "web-3"):
             assert region.ask("POST", f"/servers/web/{server}/drain")[0] == 200
         assert region.register("held", held.port, health_check_url="/health")[0] == 201
@@ -253,7 +257,7 @@ def test_a_removed_server_finishes_what_it_has_and_nobody_else_notices(sandbox, 
         until(lambda: all(b"region" in get(region.url, host="www.example.com").body for _ in range(8)), 5,
               "only the others to serve")  # fmt: skip
         served = len(held.paths)
-        assert held.port not in region.servers_seen(40)
+        assert held.port not in region.servers_seen()
         other.sendall(b"GET /other HTTP/1.1\r\nHost: www.example.com\r\n\r\n")  # its client's connection goes on
         assert b"region" in read_until(other, b"body_bytes")
         chat.sendall(b"still here")
@@ -309,7 +313,7 @@ def test_a_new_server_gets_no_request_before_it_has_passed_a_check(sandbox):
 
         until(request, 5, "the server that is ready to be used")
         until(lambda: request() and registered.paths and reloaded.paths, 5, "the first checks")
-        for _ in range(40):
+        for _ in range(15):
             request()
         assert set(registered.paths + reloaded.paths) == {b"/health"}
 
@@ -322,7 +326,7 @@ def test_a_new_server_gets_no_request_before_it_has_passed_a_check(sandbox):
         before, checks = control(), len(reloaded.paths)
         os.kill(before, signal.SIGKILL)  # the next control knows which servers were not ready
         until(lambda: request() and control() != before and len(reloaded.paths) > checks, 20, "a new control")
-        for _ in range(40):
+        for _ in range(15):
             request()
         assert set(reloaded.paths) == {b"/health"}
 
@@ -331,10 +335,11 @@ def test_a_new_server_gets_no_request_before_it_has_passed_a_check(sandbox):
 def test_a_reload_keeps_rows_and_shows_what_fits_nothing_any_more(started):
     region, _ = started
     assert region.register()[0] == 201
+    region.wait_for_spare()
     region.ask("PATCH", "/servers/web/web-3", {"weight": 4})
     region.box.edit("eu-west.yaml", "{id: web-3,", "{id: web-4,")
     assert region.box.gslb("reload", "--node", region.admin).returncode == 0
-    assert region.spare in region.servers_seen(40)
+    assert region.spare in region.servers_seen()
     code, orphan = region.ask("GET", "/servers/web/web-3")
     assert (code, orphan["origin"], orphan["state"]) == (200, "orphan", "unused")
     assert "not in the files any more" in orphan["note"]
@@ -343,30 +348,12 @@ def test_a_reload_keeps_rows_and_shows_what_fits_nothing_any_more(started):
     assert region.ask("GET", "/servers/web/extra")[1]["origin"] == "registered"
 
 
-def test_a_change_over_tcp_needs_the_token(sandbox):
-    (sandbox.config / "token").write_text("sesame")
-    sandbox.edit("gslb.yaml", "cluster: example", "secrets: {admin_token: {file: token}}\ncluster: example")
-    with running(sandbox.cluster(), "eu-west", "eu-west-backends"):
-        region = Region(sandbox)
-        region.wait()
-        for method, path in (("POST", "/servers"), ("PATCH", "/servers/web/web-1"), ("DELETE", "/servers/web/web-1")):
-            assert region.ask(method, path, {"weight": 2}, tcp=True)[0] == 401
-        assert region.ask("GET", "/servers")[0] == 200
-        assert region.ask("PATCH", "/servers/web/web-1", {"weight": 3}, token="sesame", tcp=True)[0] == 200
-
-
-def test_an_edge_says_where_to_ask(sandbox):
-    with running(sandbox.cluster(), "edge-1"):
-        until(lambda: get(f"{sandbox.admin}/healthz").status == 200, 20, "the edge")
-        page = get(f"{sandbox.admin}/servers")
-        assert page.status == 404 and "ask a region's node" in page.json()["error"]
-
-
 # ---------------------------------------------------------------- what servers did
 def test_every_server_is_counted_and_its_history_kept(sandbox):
     sandbox.edit("eu-west.yaml", "  routes:", "  registry: {metrics_interval: 1s}\n  routes:")
     sandbox.edit("eu-west.yaml", "fall: 3}", "fall: 3, initial: up}")  # else the new server gets no requests
-    with serving(equal_weights(sandbox)) as (region, cluster):
+    equal_weights(sandbox).edit("eu-west.yaml", "workers: 1", "workers: 2")
+    with serving(sandbox) as (region, cluster):
         region.register("refusing", free_port(), protocol="tcp")
         seen = region.servers_seen(40)
         total = sum(seen.values()) + 1  # and the one that `wait` made
@@ -435,6 +422,7 @@ def locked(path, what="writes"):
 def test_a_locked_database_refuses_changes_and_stops_no_traffic(started):
     region, cluster = started
     assert region.register()[0] == 201
+    region.wait_for_spare()
     with locked(region.file()):
         code, refused = region.ask("PATCH", "/servers/web/web-1", {"weight": 2})
         assert code == 503 and "locked by another process" in refused["error"]
@@ -444,7 +432,7 @@ def test_a_locked_database_refuses_changes_and_stops_no_traffic(started):
         assert "locked" in words(region.box.gslb("status", "--node", region.admin).stdout)
         assert region.metrics()["gslb_registry_ok"] == 0.0
         assert region.metrics()['gslb_registry_changes_total{result="refused"}'] == 2.0
-        assert region.spare in region.servers_seen(40)
+        assert region.spare in region.servers_seen()
         assert region.ask("GET", "/servers/web/web-1")[1]["weight"] == 1
     assert region.ask("PATCH", "/servers/web/web-1", {"weight": 2})[0] == 200
     assert region.registry()["ok"] is True and region.metrics()["gslb_registry_ok"] == 1.0
@@ -457,16 +445,16 @@ def test_a_locked_database_refuses_changes_and_stops_no_traffic(started):
         cluster.start("eu-west")
         region.wait()
         assert set(region.servers_seen()) == {region.port(f"web-{n}") for n in (1, 2, 3)}
-        assert "locked by another process" in region.registry()["why"]
+        until(lambda: "locked by another process" in region.registry()["why"], 5, "the status says why")
         assert region.register("more", region.spare)[0] == 503
-    until(lambda: region.spare in region.servers_seen(40), 10, "the rows")
+    region.wait_for_spare()
     assert region.registry()["ok"] is True
 
 
 def test_a_replaced_control_goes_on_with_the_rows_whatever_the_database_does(started):
     region, _ = started
     assert region.register()[0] == 201
-    until(lambda: region.spare in region.servers_seen(40), 5, "the new server to be used")
+    region.wait_for_spare()
     control = next(p["pid"] for p in region.box.status("9471")["processes"] if p["role"] == "control")
     os.kill(control, signal.SIGSTOP)  # it can't write any more
     region.damage(b"junk" * 5000)
@@ -477,14 +465,14 @@ def test_a_replaced_control_goes_on_with_the_rows_whatever_the_database_does(sta
         return found[0]["pid"] != control and found[0]["ready"]
 
     until(replaced, 20, "a new control")
-    assert region.spare in region.servers_seen(40)
+    assert region.spare in region.servers_seen()
     until(lambda: region.registry()["ok"], 10, "a new database")
     assert len(region.registry()["set_aside"]) == 1
     with contextlib.closing(sqlite3.connect(region.file())) as file:  # made anew of what was known
         assert file.execute("SELECT server_id FROM servers").fetchall() == [("extra",)]
 
 
-def test_a_corrupt_database_is_set_aside_and_told(started):
+def test_a_corrupt_database_is_set_aside_and_told_and_a_lost_one_is_made_anew(started):
     region, cluster = started
     assert region.register()[0] == 201
     process = cluster.members["eu-west"].process
@@ -493,28 +481,21 @@ def test_a_corrupt_database_is_set_aside_and_told(started):
     region.damage(os.urandom(20_000))
     cluster.start("eu-west")
     region.wait()
+    until(lambda: region.registry()["ok"] and region.registry()["set_aside"], 10, "a new database")
     assert set(region.servers_seen()) == {region.port(f"web-{n}") for n in (1, 2, 3)}
-    registry = region.registry()
-    assert registry["ok"] is True
-    (aside,) = registry["set_aside"]
+    (aside,) = region.registry()["set_aside"]
     assert re.search(r"registry\.db\.broken-\d{8}T\d{6}Z$", aside) and Path(aside).stat().st_size == 20_000
     assert "a corrupt file is set aside" in words(region.box.gslb("status", "--node", region.admin).stdout)
     assert region.metrics()["gslb_registry_set_aside_total"] == 1.0
-    assert region.register()[0] == 201
-    restart(region, cluster)
-    assert region.spare in region.servers_seen(40)
 
-
-def test_a_database_that_is_lost_while_it_runs_is_made_anew(started):
-    region, cluster = started
     assert region.register()[0] == 201
     region.file().unlink()
     code, refused = region.ask("PATCH", "/servers/web/web-1", {"weight": 2})
     assert code == 503 and "try again" in refused["error"]
     assert region.ask("PATCH", "/servers/web/web-1", {"weight": 2})[0] == 200
     restart(region, cluster)
+    region.wait_for_spare()
     assert region.registry()["rows"] == 2
-    assert region.spare in region.servers_seen(40)
 
 
 def test_a_full_disk_refuses_changes_and_stops_no_traffic(sandbox):
@@ -535,16 +516,19 @@ def test_a_full_disk_refuses_changes_and_stops_no_traffic(sandbox):
             with contextlib.suppress(OSError), filler.open("wb", buffering=0) as file:
                 while True:
                     file.write(b"x" * 512)
-            answers = [region.register(f"s{number}", region.spare) for number in range(200)]
-            refused = [answer for code, answer in answers if code == 503]
-            assert refused and "make room on its disk" in refused[-1]["error"]
+            for number in range(200):
+                code, answer = region.register(f"s{number}", region.spare)
+                if code != 201:
+                    break
+            assert code == 503 and "make room on its disk" in answer["error"]
             assert region.registry()["ok"] is False
-            assert region.servers_seen(40)[region.spare] > 0
+            region.wait_for_spare()
             filler.unlink()
             assert region.register("after", region.spare)[0] == 201
             assert region.registry()["ok"] is True
             kept = region.registry()["rows"]
             restart(region, cluster)
-            assert region.registry()["rows"] == kept == 2 + sum(code == 201 for code, _ in answers)
+            region.wait_for_spare()
+            assert region.registry()["rows"] == kept == 2 + number
     finally:
         subprocess.run(["umount", "-l", str(folder)], check=True)

@@ -11,7 +11,10 @@ pytestmark = [pytest.mark.e2e]
 @pytest.fixture(scope="module")
 def region(tmp_path_factory):
     """One node for the tests that leave it as it was."""
-    with serving(equal_weights(Sandbox(tmp_path_factory.mktemp("region")))) as (found, _):
+    box = equal_weights(Sandbox(tmp_path_factory.mktemp("region")))
+    (box.config / "token").write_text("sesame")
+    box.edit("gslb.yaml", "cluster: example", "secrets: {admin_token: {file: token}}\ncluster: example")
+    with serving(box) as (found, _):
         yield found
 
 
@@ -48,7 +51,7 @@ def test_drain_and_undrain(region):
 
 
 def test_a_rows_own_check_takes_its_server_out_and_in(region):
-    assert region.register("checked", health_check_url="http://127.0.0.1:1/health", timeout_ms=200)[0] == 201
+    assert region.register("checked", health_check_url="http://127.0.0.1:1/health", timeout_ms=2000)[0] == 201
     until(lambda: region.ask("GET", "/servers/web/checked")[1]["state"] == "down", 15, "the check to fail")
     until(lambda: region.spare not in region.servers_seen(), 5, "it to be left alone")
     region.ask("PATCH", "/servers/web/checked", {"health_check_url": "/health"})
@@ -99,3 +102,11 @@ def test_registering_is_idempotent_by_id(region):
     assert (code, moved["port"], moved["weight"], moved["max_connections"]) == (200, other, 2, 7)
     assert region.ask("DELETE", "/servers/web/same")[0] == 200
     assert region.ask("DELETE", "/servers/web/same")[0] == 404
+
+
+def test_a_change_over_tcp_needs_the_token(region):
+    for method, path in (("POST", "/servers"), ("PATCH", "/servers/web/web-1"), ("DELETE", "/servers/web/web-1")):
+        assert region.ask(method, path, {"weight": 2}, tcp=True)[0] == 401
+    assert region.ask("GET", "/servers")[0] == 200
+    assert region.ask("PATCH", "/servers/web/web-1", {"weight": 3}, token="sesame", tcp=True)[0] == 200
+    assert region.ask("POST", "/servers/web/web-1/reset")[0] == 200

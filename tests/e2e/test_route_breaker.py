@@ -1,7 +1,5 @@
 """A route's breaker over two real workers: it answers at once while all behind it fails, and lets requests in again."""
 
-import time
-
 import pytest
 
 from tests.e2e.test_breakers import Traffic, breakers, region
@@ -23,19 +21,20 @@ def test_it_opens_in_every_worker_and_closes_by_probes(failing):
     box, servers, clients = failing
     for one in servers:
         one.status = 500
-    with Traffic(clients):
-        until(lambda: breakers(box)[NAME]["state"] == "open", 10, "open")
-    asked = sum(len(one.requests) for one in servers)
-    answers = [client.get() for client in clients for _ in range(3)]
-    assert {one.status for one in answers} <= {503, 500}  # 500: a probe, if it is half-open by now
-    assert sum(one.status == 503 for one in answers) >= 4
-    assert sum(len(one.requests) for one in servers) - asked <= 2
-    assert "failures in a row" in breakers(box)[NAME]["why"]
+
+    def answers_itself(client):
+        asked = sum(len(one.requests) for one in servers)
+        statuses = {client.get().status for _ in range(3)}
+        return statuses == {503} and sum(len(one.requests) for one in servers) == asked
+
+    for _ in range(4):
+        clients[0].get()
+    until(lambda: "failures in a row" in breakers(box)[NAME]["why"], 10, "open")
+    for client in clients:
+        until(lambda client=client: answers_itself(client), 10, "no request reaches a server")
     assert box.metric('gslb_breaker_opened_total{pool="route:any",server="all"}') >= 1
     for one in servers:
         one.status = 200
     with Traffic(clients):
         until(lambda: NAME not in breakers(box), 20, "closed")
-    begun = time.monotonic()
-    assert {client.get().status for client in clients for _ in range(10)} == {200}
-    assert time.monotonic() - begun < 10
+    until(lambda: {client.get().status for client in clients for _ in range(10)} == {200}, 3, "in both workers")

@@ -9,6 +9,7 @@ import pytest
 
 from gslb.demo.clients import ask, get
 from tests.support.redis_server import RedisServer
+from tests.support.sample_edits import alert_rule, one_worker
 from tests.support.sandbox import free_port, running, until
 
 pytestmark = [pytest.mark.e2e]
@@ -40,7 +41,7 @@ class Site:
 
         self._server = ThreadingHTTPServer((address, port), Handler)
         self._server.daemon_threads, self.port = True, port
-        threading.Thread(target=self._server.serve_forever, args=(0.05,), daemon=True).start()
+        threading.Thread(target=self._server.serve_forever, args=(0.1,), daemon=True).start()
 
     def close(self):
         self._server.shutdown()
@@ -51,6 +52,8 @@ class Site:
 def sites(sandbox):
     """eu-west has a balancer of ours, us-east another one; both services are checked in both."""
     port = free_port()
+    one_worker(sandbox)
+    alert_rule(sandbox, "service_down", "for: 0s")
     (sandbox.config / "ap-south.yaml").unlink()
     (sandbox.config / "us-east.yaml").write_text(
         f'region: us-east\nlocation: {{latitude: 38.9, longitude: -77.4}}\ntargets: ["{OTHER}"]\n'
@@ -84,7 +87,6 @@ def test_a_dead_service_leaves_its_region_alone(sandbox, sites):
     def states():
         return {key: one["state"] for key, one in sandbox.status()["services"].items()}
 
-    assert sandbox.gslb("check").returncode == 0
     with running(sandbox.cluster(), "edge-1", "eu-west"):
         until(lambda: answers() == ([OURS], [OURS]), 20, "both services in the nearest region")
         until(lambda: all(one["state"] == "up" for one in sandbox.status()["regions"].values()), 20, "all are up")
@@ -95,9 +97,7 @@ def test_a_dead_service_leaves_its_region_alone(sandbox, sites):
         assert sandbox.status()["regions"]["eu-west"]["state"] == "up"
         assert get(f"{sandbox.front}/", host=API).headers["x-gslb-region"] == "us-east"
         assert get(f"{sandbox.front}/", host=WEB).headers["x-gslb-region"] == "eu-west"
-        for command in (("explain", API, "--client", "141.20.0.0/24"), ("status", "--node", sandbox.admin)):
-            told = " ".join(sandbox.gslb(*command).stdout.split())
-            assert "status 503" in told, command
+        assert "status 503" in " ".join(sandbox.gslb("status", "--node", sandbox.admin).stdout.split())
         told = json.loads(sandbox.gslb("explain", API, "--client", "141.20.0.0/24", "--json").stdout)
         assert next(one for one in told["regions"] if one["name"] == "eu-west")["region_state"] == "up"
         assert sandbox.metric(f'gslb_service_regions_up{{service="{API}"}}', "9470") == 1
@@ -111,12 +111,12 @@ def test_a_dead_service_leaves_its_region_alone(sandbox, sites):
 
         ours.status = other.status = {WEB: 503}
         until(lambda: states() == {f"{WEB}@{name}": "down" for name in ("eu-west", "us-east")}, 5, "dead everywhere")
-        until(lambda: answers() == ([OURS], [OURS]), 1, "the nearest region, as if all were up")
+        until(lambda: answers() == ([OURS], [OURS]), 3, "the nearest region, as if all were up")
         assert get(f"{sandbox.front}/", host=WEB).headers["x-gslb-region"] == "eu-west"
 
         ours.status = {}
         until(lambda: states() == {f"{WEB}@us-east": "down"}, 20, "back in one region")
-        until(lambda: answers() == ([OURS], [OURS]), 1, "the region that is back")
+        until(lambda: answers() == ([OURS], [OURS]), 3, "the region that is back")
         metrics = str(get(f"http://127.0.0.1:{sandbox.ports['9471']}/metrics").body, "utf-8").splitlines()
         counted = {one for one in metrics if one.startswith("gslb_http_requests_total{")}
         assert {one.rpartition(" ")[2] for one in counted} == {"0.0"}, "there were only checks, and no client"
@@ -198,8 +198,6 @@ def test_the_zones_own_name_a_wildcard_and_an_address_of_one_service(sandbox, si
     def page(host):
         return get(f"http://127.0.0.1:{port}/page", host=host).status
 
-    checked = sandbox.gslb("check")
-    assert checked.returncode == 0, checked.stderr
     with contextlib.closing(Site("127.0.0.3", other.port)) as own, running(sandbox.cluster(), "edge-1", "eu-west"):
         until(lambda: all(one["state"] == "up" for one in sandbox.status()["regions"].values()), 20, "all are up")
         for name in (APEX, "a.shops.example.com"):

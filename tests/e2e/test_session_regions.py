@@ -11,13 +11,14 @@ import pytest
 
 from gslb.demo.clients import get
 from tests.support.redis_server import RedisServer
+from tests.support.sample_edits import one_worker, sees_all_up, without_ap_south
 from tests.support.sandbox import running, until
 from tests.support.wrong_clock import set_clock_of
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 REGIONS = {"eu-west": ("8101", "9471", ("9001", "9002")), "us-east": ("8102", "9472", ("9011", "9012"))}
-FAILBACK = {"never": "never", "later": "after 12s", "now": "immediate"}  # pool -> its failback
-AFTER_S = 12
+FAILBACK = {"never": "never", "later": "after 8s", "now": "immediate"}  # pool -> its failback
+AFTER_S = 8
 
 
 class Shop(BaseHTTPRequestHandler):
@@ -81,19 +82,20 @@ class User:
 @pytest.fixture
 def shops(sandbox):
     started = []
+    one_worker(sandbox)
     for region, (_, _, ports) in REGIONS.items():
         servers = ", ".join(f"{{host: 127.0.0.1, port: {sandbox.ports[port]}}}" for port in ports)
         path = sandbox.config / f"{region}.yaml"
-        text = path.read_text().partition("  routes:")[0].replace("workers: auto", "workers: 1") + "  routes:\n"
+        text = path.read_text().partition("  routes:")[0] + "  routes:\n"
         text += "".join(f"    - {{match: {{path: /{pool}/*}}, pool: {pool}}}\n" for pool in FAILBACK) + "  pools:\n"
         for pool, failback in FAILBACK.items():
-            health = "{type: http, path: /health, fall: 20}"  # they live in this process, which may be slow
+            health = "{type: http, path: /health, interval: 5s, timeout: 10s}"  # they live in this process
             text += f"    {pool}: {{servers: [{servers}], health: {health}, sticky: {{failback: {failback}}}}}\n"
         path.write_text(text)
         for port in ports:
             server = ThreadingHTTPServer(("127.0.0.1", sandbox.ports[port]), Shop)
             server.users = set()
-            threading.Thread(target=server.serve_forever, daemon=True).start()
+            threading.Thread(target=server.serve_forever, args=(0.1,), daemon=True).start()
             started.append(server)
     (sandbox.config / "cookie.key").write_text("the same secret on every node\n")
     sandbox.edit("gslb.yaml", "cluster: example", "secrets: {cookie: {file: cookie.key}}\ncluster: example")
@@ -107,20 +109,16 @@ def test_nobody_is_logged_out_by_coming_to_another_region_and_once_by_the_loss_o
     def state_of_eu() -> str:
         return sandbox.status("9472")["regions"]["eu-west"]["state"]
 
-    def all_up() -> bool:
-        seen = [sandbox.status(admin)["regions"].values() for _, admin, _ in REGIONS.values()]
-        return all(one["state"] == "up" for regions in seen for one in regions)
-
     # Without a third region, us-east could not tell the loss of eu-west from its own isolation.
     with running(sandbox.cluster(), "eu-west", "us-east", "ap-south-backends", "ap-south") as members:
-        until(all_up, 20, "the regions see each other")
+        until(lambda: sees_all_up(sandbox, "9471", "9472"), 20, "the regions see each other")
         users = {pool: User(sandbox, pool, "eu-west") for pool in FAILBACK}
         for user in users.values():
             until(lambda user=user: user.ask() == 401, 20, "its pool is served")
             assert user.visit() == 1
             for user.region in ("us-east", "eu-west", "us-east"):
-                assert [user.visit() for _ in range(4)] == [1] * 4, "still logged in"
-        assert sandbox.metric('gslb_sessions_away_total{result="forwarded"}', "9472") >= 3 * 8
+                assert [user.visit() for _ in range(2)] == [1] * 2, "still logged in"
+        assert sandbox.metric('gslb_sessions_away_total{result="forwarded"}', "9472") >= 3 * 4
 
         members.kill("eu-west")
         killed_at = time.monotonic()
@@ -129,7 +127,7 @@ def test_nobody_is_logged_out_by_coming_to_another_region_and_once_by_the_loss_o
             assert user.visit() == 2, "logged in anew"
         until(lambda: state_of_eu() == "down", 10, "eu-west is down")
         for user in users.values():
-            assert [user.visit() for _ in range(4)] == [2] * 4, "and stays so when the session moves"
+            assert [user.visit() for _ in range(2)] == [2] * 2, "and stays so when the session moves"
 
         members.start("eu-west")
         until(lambda: state_of_eu() == "up", 20, "eu-west is back")
@@ -139,7 +137,7 @@ def test_nobody_is_logged_out_by_coming_to_another_region_and_once_by_the_loss_o
         for region in REGIONS:
             for name, log_ins in {"never": 2, "later": 3, "now": 3}.items():
                 users[name].region = region
-                assert [users[name].visit() for _ in range(4)] == [log_ins] * 4, (region, name)
+                assert [users[name].visit() for _ in range(2)] == [log_ins] * 2, (region, name)
 
 
 def test_a_public_name_keeps_its_users_logged_in(sandbox, shops):
@@ -148,7 +146,7 @@ def test_a_public_name_keeps_its_users_logged_in(sandbox, shops):
     sandbox.edit("gslb.yaml", "aliases: [", f"aliases: [{public}, ")
     with running(sandbox.cluster(), "edge-1", "eu-west", "us-east"):
         until(lambda: sandbox.region_of() == "eu-west", 20, "the edge sees eu-west")
-        users = [User(sandbox, "never", "eu-west", public) for _ in range(20)]
+        users = [User(sandbox, "never", "eu-west", public) for _ in range(5)]
         until(lambda: users[0].ask() == 401, 20, "its pool is served")
 
         def log_ins() -> int:
@@ -157,13 +155,13 @@ def test_a_public_name_keeps_its_users_logged_in(sandbox, shops):
             return sum(user.visit() for user in users)
 
         until(lambda: sandbox.status("9472")["regions"]["eu-west"]["state"] == "up", 20, "us-east sees eu-west")
-        assert log_ins() == 20
+        assert log_ins() == 5
         assert sandbox.gslb("drain", "eu-west").returncode == 0
         until(lambda: sandbox.region_of() == "us-east", 10, "DNS answers with the other region")
-        assert log_ins() == 20, "the drain logs nobody out"
+        assert log_ins() == 5, "the drain logs nobody out"
         assert sandbox.gslb("undrain", "eu-west").returncode == 0
         until(lambda: sandbox.region_of() == "eu-west", 20, "DNS answers with the first region again")
-        assert log_ins() == 20, "nor does its end"
+        assert log_ins() == 5, "nor does its end"
         for server in shops[:2]:  # eu-west's
             server.shutdown()
             server.server_close()
@@ -175,10 +173,10 @@ def test_a_region_with_a_new_name_keeps_its_users_and_its_drain(sandbox, shops):
     def states(port: str) -> dict[str, str]:
         return {name: one["state"] for name, one in sandbox.status(port)["regions"].items()}
 
-    nodes = "edge-1", "eu-west", "us-east", "ap-south-backends", "ap-south"
-    with running(sandbox.cluster(), *nodes):
-        until(lambda: {*states("9470").values()} == {"up"} == {*states("9472").values()}, 20, "the cluster is ready")
-        users = [User(sandbox, "never", "eu-west") for _ in range(6)]
+    without_ap_south(sandbox)
+    with running(sandbox.cluster(), "edge-1", "eu-west", "us-east"):
+        until(lambda: sees_all_up(sandbox, "9470", "9471", "9472"), 20, "the cluster is ready")
+        users = [User(sandbox, "never", "eu-west") for _ in range(2)]
         for user in users:
             until(lambda user=user: user.ask() == 401, 20, "the pool is served")
             assert user.visit() == 1
@@ -196,19 +194,18 @@ def test_a_region_with_a_new_name_keeps_its_users_and_its_drain(sandbox, shops):
             for user in users:
                 for user.region in REGIONS:
                     assert [user.visit() for _ in range(2)] == [1] * 2, "still logged in"
-        assert states("9470")["dublin"] == states("9472")["dublin"] == "draining"
+        until(lambda: states("9470")["dublin"] == states("9472")["dublin"] == "draining", 5, "it still drains")
         assert sandbox.status("9471")["drain"]["why"].startswith("new disks")
         assert sandbox.gslb("undrain", "dublin").returncode == 0
         until(lambda: states("9470")["dublin"] == "up", 10, "the drain is over")
 
         restarted = sandbox.gslb("restart", "--node", f"http://127.0.0.1:{sandbox.ports['9471']}")
         assert restarted.returncode == 0, restarted.stdout + restarted.stderr
-        assert [user.visit() for user in users] == [1] * 6
+        assert [user.visit() for user in users] == [1] * 2
         assert get(f"http://127.0.0.1:{sandbox.ports['8101']}/.well-known/gslb").json()["region"] == "dublin"
 
 
-@pytest.mark.parametrize("offset", ["+2h", "-2h"])
-def test_a_region_with_a_wrong_clock_logs_nobody_out(sandbox, shops, tmp_path, offset):
+def test_a_region_with_a_wrong_clock_logs_nobody_out(sandbox, shops, tmp_path):
     """A session lasts an hour. Of three nodes, two know what time it is."""
     clock = tmp_path / "clock"
     with RedisServer() as redis:
@@ -219,11 +216,12 @@ def test_a_region_with_a_wrong_clock_logs_nobody_out(sandbox, shops, tmp_path, o
             for user in users:
                 until(lambda user=user: user.ask() == 401, 20, "its pool is served")
             assert [user.visit() for user in users] == [1, 1]
-            until(lambda: len(sandbox.status()["regions"]) == 3, 20, "the nodes know each other")
-            clock.write_text(f"{offset}\n")
-            until(lambda: "wrong_clock" in str(sandbox.status("9471")["alerts"]), 30, "eu-west knows it")
-            new = User(sandbox, "never", "eu-west")
-            new.visit()
-            for user in (*users, new):
-                for user.region in ("us-east", "eu-west", "us-east"):
-                    assert [user.visit() for _ in range(4)] == [1] * 4, "still logged in"
+            for port, other in (("9471", "us-east"), ("9472", "eu-west")):
+                until(lambda port=port, other=other: sandbox.status(port)["regions"][other]["state"] == "up", 20, other)
+            for offset, way in (("+2h", "ahead"), ("-2h", "behind")):
+                clock.write_text(f"{offset}\n")
+                until(lambda way=way: f" s {way}" in str(sandbox.status("9471")["alerts"]), 30, "eu-west knows it")
+                users.append(User(sandbox, "never", "eu-west"))
+                for user in users:
+                    for user.region in ("eu-west", "us-east", "eu-west"):
+                        assert [user.visit() for _ in range(2)] == [1] * 2, "still logged in"

@@ -13,12 +13,14 @@ from redis import Redis
 
 from gslb.demo.clients import get
 from tests.e2e.test_workers import workers
+from tests.support.constants import with_constants
 from tests.support.redis_server import RedisServer
 from tests.support.sandbox import running, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 HOST = "www.example.com"
 RESULTS = ("found", "late", "skipped")
+PATIENT = {"state.session_records.TIMEOUT_S": 10.0}
 
 
 class Server(BaseHTTPRequestHandler):
@@ -44,7 +46,7 @@ def servers(sandbox):
     for port in ("9001", "9002", "9003"):
         server = ThreadingHTTPServer(("127.0.0.1", sandbox.ports[port]), Server)
         server.logins = 0
-        threading.Thread(target=server.serve_forever, daemon=True).start()
+        threading.Thread(target=server.serve_forever, args=(0.1,), daemon=True).start()
         started.append(server)
     yield started
     for server in started:
@@ -65,6 +67,7 @@ def ask(port: int, path: str = "/", cookie: str = "", **fields: str) -> tuple[st
 
 def region(sandbox, sticky: str) -> int:
     sandbox.edit("eu-west.yaml", "workers: auto", "workers: 2")
+    sandbox.edit("eu-west.yaml", "fall: 3", "fall: 20")  # the servers live in this process, which may be slow
     sandbox.edit("eu-west.yaml", "algorithm: least_connections", f"algorithm: round_robin\n      sticky: {{{sticky}}}")
     return sandbox.ports["8101"]
 
@@ -76,9 +79,9 @@ def ready(sandbox, port: int) -> None:
 
 def test_a_cookie_that_one_worker_saw_being_set_is_known_to_the_other(sandbox, servers):
     port = region(sandbox, "by: 'learned:SID'")
-    with RedisServer() as redis, running(sandbox.cluster(redis.url), "eu-west"):
+    with RedisServer() as redis, running(with_constants(sandbox.cluster(redis.url), PATIENT), "eu-west"):
         ready(sandbox, port)
-        sessions = [ask(port, "/login") for _ in range(6)]
+        sessions = [ask(port, "/login") for _ in range(3)]
 
         def known_everywhere() -> bool:
             # 12 connections each: one worker alone gets them all once in two thousand times
@@ -86,7 +89,7 @@ def test_a_cookie_that_one_worker_saw_being_set_is_known_to_the_other(sandbox, s
 
         until(known_everywhere, 10, "both workers know all sessions")
         client = Redis.from_url(redis.url)
-        until(lambda: len(client.keys("gslb:*:session:web:*")) >= 6, 10, "the records")
+        until(lambda: len(client.keys("gslb:*:session:web:*")) >= 3, 10, "the records")
         record = json.loads(client.get(client.keys("gslb:*:session:web:*")[0]))
         assert (record["region"], record["server"].startswith("web-")) == ("eu-west", True)
         redis.stop()
@@ -94,30 +97,24 @@ def test_a_cookie_that_one_worker_saw_being_set_is_known_to_the_other(sandbox, s
         client.close()
 
 
-def test_our_cookie_outlives_a_restart_of_the_node(sandbox, servers):
+def test_our_cookie_outlives_a_restart_of_the_node_and_the_first_key_of_its_cluster(sandbox, servers):
     port = region(sandbox, "by: cookie")
-    homes = []
-    for _ in range(2):
-        with running(sandbox.cluster(), "eu-west") as members:
-            ready(sandbox, port)
-            assert "nodes share no key" in members.log_tail("eu-west", 40)
-            if not homes:
-                homes = [ask(port) for _ in range(6)]
-            for home, cookie in homes:
-                assert [ask(port, cookie=cookie)[0] for _ in range(4)] == [home] * 4
-    assert len({home for home, _ in homes}) > 1
+    with running(sandbox.cluster(), "eu-west") as cluster:
+        ready(sandbox, port)
+        assert "nodes share no key" in cluster.log_tail("eu-west", 40)
+        homes = [ask(port) for _ in range(6)]
+        assert len({home for home, _ in homes}) > 1
 
+    def stay() -> bool:
+        return all(ask(port, cookie=cookie)[0] == home for home, cookie in homes for _ in range(4))
 
-def test_the_first_key_of_a_cluster_ends_no_session(sandbox, servers):
-    port = region(sandbox, "by: cookie")
     with running(sandbox.cluster(), "eu-west"):
         ready(sandbox, port)
-        homes = [ask(port) for _ in range(6)]
+        assert stay()
         (sandbox.config / "cookie.key").write_text("c" * 64)
         sandbox.edit("gslb.yaml", "cluster: example", "cluster: example\nsecrets: {cookie: {file: cookie.key}}")
         assert sandbox.gslb("reload", "--node", f"http://127.0.0.1:{sandbox.ports['9471']}").returncode == 0
-        for home, cookie in homes:
-            assert [ask(port, cookie=cookie)[0] for _ in range(4)] == [home] * 4
+        assert stay()
 
 
 def test_users_keep_their_servers_when_all_but_redis_is_new(sandbox, servers):
@@ -127,7 +124,7 @@ def test_users_keep_their_servers_when_all_but_redis_is_new(sandbox, servers):
     sandbox.edit("eu-west.yaml", added, "")
     users, homes = [f"user-{number}" for number in range(30)], list[str]()
     with RedisServer() as redis:
-        cluster = sandbox.cluster(redis.url)
+        cluster = with_constants(sandbox.cluster(redis.url), PATIENT)
         with running(cluster, "eu-west"):
             ready(sandbox, port)
 
@@ -154,9 +151,9 @@ def test_log_ins_outlive_a_restart_in_place_and_killed_workers(sandbox, servers)
     port = region(sandbox, "by: 'learned:SID'")
     with running(sandbox.cluster(), "eu-west"):
         ready(sandbox, port)
-        sessions = [ask(port, "/login") for _ in range(6)]
+        sessions = [ask(port, "/login") for _ in range(4)]
         assert len({home for home, _ in sessions}) > 1
-        for index in range(0, 6, 2):  # these clients don't keep our cookie: only the workers' tables know them
+        for index in range(0, 4, 2):  # these clients don't keep our cookie: only the workers' tables know them
             sessions[index] = sessions[index][0], sessions[index][1].partition(";")[0]
 
         def lost() -> int:

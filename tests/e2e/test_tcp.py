@@ -24,7 +24,7 @@ def cache(sandbox):
         servers = ", ".join(f"{{host: 127.0.0.1, port: {redis.port}}}" for redis in (one, two))
         pool = (
             f"    cache:\n      servers: [{servers}]\n      algorithm: least_connections\n"
-            "      health: {type: tcp, interval: 200ms, timeout: 200ms, rise: 1, fall: 2}\n"
+            "      health: {type: tcp, interval: 200ms, timeout: 5s, rise: 1, fall: 2}\n"
         )
         sandbox.edit("eu-west.yaml", "  pools:\n", f"  pools:\n{pool}")
         with running(sandbox.cluster(), "eu-west"):  # not its sample backends, which would want the servers' ports

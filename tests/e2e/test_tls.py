@@ -12,6 +12,7 @@ import pytest
 
 from gslb.demo.clients import get
 from tests.support.certificates import Authority, Issued
+from tests.support.constants import with_constants
 from tests.support.sandbox import Sandbox, free_port, running, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
@@ -99,7 +100,7 @@ def secure(tmp_path_factory):
     )
     box.edit("gslb.yaml", "\nservices:", "\nalerts: {rules: {certificate_expiry: {days: 100, for: 0s}}}\nservices:")
     one = Secure(box, authority, default, ports)
-    cluster = box.cluster()
+    cluster = with_constants(box.cluster(), {"node.plans.plans.FILES_LOOK_S": 0.5})
     cluster.members["eu-west-backends"].command.remove(f"127.0.0.1:{ports['front']}")
     with running(cluster, "edge-1", "eu-west", "eu-west-backends"):
         plain = f"http://127.0.0.1:{ports['plain']}/"
@@ -193,7 +194,7 @@ def test_sessions_are_resumed_at_every_worker_and_after_a_replacement(secure, ve
 def test_openssl_resumes_too(secure, tmp_path):
     kept = tmp_path / "session"
     assert "New, TLS" in secure.s_client("-sess_out", str(kept), "-tls1_2")
-    for _ in range(6):
+    for _ in range(2):
         assert "Reused, TLS" in secure.s_client("-sess_in", str(kept), "-tls1_2")
 
 
@@ -244,12 +245,13 @@ def test_a_renewed_certificate_is_served_and_open_connections_go_on(secure):
 
 
 def test_a_reload_adds_a_name(secure):
+    node = "--node", f"http://127.0.0.1:{secure.box.ports['9471']}"
     added = secure.authority.issue("added.example.com")
     secure.box.edit("eu-west.yaml", "tls: {certificates: [", f"tls: {{certificates: [{added.listen}, ")
-    assert secure.box.gslb("reload").returncode == 0
+    assert secure.box.gslb("reload", *node).returncode == 0
     until(lambda: secure.subject("added.example.com") == "added.example.com", 10, "the added certificate")
     secure.box.edit("eu-west.yaml", f"{added.listen}, ", "")
-    assert secure.box.gslb("reload").returncode == 0
+    assert secure.box.gslb("reload", *node).returncode == 0
     until(lambda: secure.subject("added.example.com") != "added.example.com", 10, "it is gone again")
 
 

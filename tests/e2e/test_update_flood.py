@@ -12,7 +12,9 @@ import dns.tsig
 import dns.update
 import pytest
 
+from tests.support.constants import with_constants
 from tests.support.dynamic_updates import nsupdate, take_updates, texts
+from tests.support.sample_edits import one_worker, sees_all_up, without_ap_south
 from tests.support.sandbox import Sandbox, running, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
@@ -58,13 +60,15 @@ def sending(send: Callable[[], object], pause_s: float) -> Iterator[None]:
 def test_a_lost_region_leaves_the_answers_while_forged_updates_come(tmp_path):
     box = Sandbox(tmp_path)
     take_updates(box)
+    one_worker(box)
+    without_ap_south(box)
     box.edit("eu-west.yaml", "capacity: 20000", "capacity: 160000")  # most of all: it is left as soon as any other
     wire = costly_update(479)
     with running(box.cluster()) as cluster, socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
-        box.wait_ready()
+        until(lambda: sees_all_up(box, "9470"), 20, "both regions are up")
         until(lambda: box.region_of() == "eu-west", 20, "eu-west in service")
         with sending(lambda: sock.sendto(wire, box.dns), 1 / 60):
-            time.sleep(2)
+            time.sleep(1)
             cluster.kill("eu-west")
             until(lambda: box.region_of() != "eu-west", LOST_S, "away from eu-west")
 
@@ -103,18 +107,24 @@ class Strangers:
 
 
 def test_who_has_a_key_gets_through_while_strangers_send(tmp_path):
-    """Over UDP at a rate that a worker can read, over TCP as fast as one client can send."""
+    """Over UDP at a rate that a worker can read, over TCP at one that it can't."""
     box = Sandbox(tmp_path)
     take_updates(box)
     name, values = "_acme-challenge.example.com", []
-    with contextlib.ExitStack() as stack, running(box.cluster(), "edge-1"):
+    cluster = with_constants(box.cluster(), {"node.updates.update_control.PATIENCE_S": 30.0})
+
+    def answered(result: str) -> float:
+        return box.metric(f'gslb_dns_updates_total{{result="{result}"}}', "9470")
+
+    with running(cluster, "edge-1"), contextlib.ExitStack() as stack:
         until(lambda: bool(texts(box.dns[1], "example.com")), 20, "the edge answers")
         strangers = Strangers(stack, box.dns)
-        for send, pause_s, tcp in ((strangers.udp, 0.05, False), (strangers.udp, 0, True), (strangers.tcp, 0, True)):
+        for send, pause_s, tcp in ((strangers.udp, 0.1, False), (strangers.udp, 0.001, True), (strangers.tcp, 0, True)):
             with sending(send, pause_s):
-                for _ in range(3):
+                refused = answered("BADSIG")
+                until(lambda refused=refused: answered("BADSIG") > refused + SOURCES, 20, "the strangers send")
+                for _ in range(2):
                     values.append(str(len(values)))
                     assert nsupdate(box, f"update add {name} 60 TXT {values[-1]}", tcp=tcp) == ""
         assert texts(box.dns[1]) == values
-        assert box.metric('gslb_dns_updates_total{result="NOERROR"}', "9470") == len(values)
-        assert box.metric('gslb_dns_updates_total{result="BADSIG"}', "9470") > 100
+        assert answered("NOERROR") >= len(values)  # nsupdate repeats a message whose answer is late

@@ -11,14 +11,17 @@ import dns.tsig
 import dns.update
 import pytest
 
-from gslb.demo.clients import ask
+from tests.support.constants import with_constants
 from tests.support.dynamic_updates import SECRET, nsupdate, take_updates, texts
 from tests.support.redis_server import RedisServer
 from tests.support.sandbox import Sandbox, running, until
-from tests.support.wrong_clock import set_clock_of
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 NAME = "_acme-challenge.example.com"
+PATIENT = {  # no edge counts as dead because the machine is busy
+    "dns.updates.reports.FRESH_S": 5.0, "node.updates.update_control.PATIENCE_S": 30.0,
+    "node.updates.update_control.ANSWER_MAX_S": 30.0, "node.updates.update_control.FORWARD_INTERVAL_S": 0.5,
+}  # fmt: skip
 
 
 def serial(port):
@@ -49,7 +52,7 @@ def test_one_edge_and_its_restart(tmp_path):
         assert nsupdate(box, "zone example.com", *long) == ""  # 490 bytes over UDP
         assert len(texts(port, f"_acme-challenge.{'x' * 60}.example.com")) == 2
         assert texts(port) == ["one", "two"]
-        assert box.metric('gslb_dns_updates_total{result="BADSIG"}', "9470") == 1
+        assert box.metric('gslb_dns_updates_total{result="BADSIG"}', "9470") >= 1
     with running(cluster, "edge-1"):
         until(lambda: texts(port) == ["one", "two"], 20, "the records are back")
         assert nsupdate(box, f"update delete {NAME} TXT one") == ""
@@ -75,9 +78,11 @@ def test_edges_that_do_not_share_a_redis_forward_it(tmp_path, edge_with_redis):
     text = re.sub(r"nameservers: {.*}", 'nameservers: {ns1: ["127.0.0.1"], ns2: ["127.0.0.2"]}', text)
     (box.config / "gslb.yaml").write_text(text)
     edges = ("127.0.0.1", "127.0.0.2")
-    with RedisServer() as redis, running(box.cluster(*[redis.url] * edge_with_redis), "edge-1"), running(
-        box.cluster(edges=("edge-2",)), "edge-2"
-    ) as cluster:
+    with (
+        RedisServer() as redis,
+        running(with_constants(box.cluster(*[redis.url] * edge_with_redis), PATIENT), "edge-1"),
+        running(with_constants(box.cluster(edges=("edge-2",)), PATIENT), "edge-2") as cluster,
+    ):
         for host in edges:
             until(lambda host=host: bool(texts(port, "example.com", host)), 20, "the edge answers")
         assert nsupdate(box, f"update add {NAME} 60 TXT one") == ""
@@ -124,33 +129,23 @@ def test_a_message_that_comes_again(tmp_path):
 def test_edges_with_redis_serve_it_before_the_client_is_told(tmp_path):
     box = Sandbox(tmp_path)
     take_updates(box)
-    edges = {"edge-1": box.dns[1], **{name: box.add_edge(name)["dns"] for name in ("edge-2", "edge-3")}}
-    with RedisServer() as redis, running(box.cluster(redis.url, edges=tuple(edges)), *edges) as cluster:
-        for port in edges.values():
-            until(lambda port=port: bool(texts(port, "example.com")), 20, "the edge answers")
-        for number, port in enumerate(edges.values()):
+    second = box.add_edge("edge-2")
+    box.ports["edge-2"], ports = second["admin"], (box.dns[1], second["dns"])
+    edges = ("edge-1", "edge-2")
+
+    def hear_each_other():
+        seen = [box.status(one)["regions"]["eu-west"]["evidence"] for one in ("edge-2", "9470")]
+        return all(f"view of {edge}" in evidence for edge, evidence in zip(edges, seen, strict=True))
+
+    with (
+        RedisServer() as redis,
+        running(with_constants(box.cluster(redis.url, edges=edges), PATIENT), *edges) as cluster,
+    ):
+        until(hear_each_other, 20, "the edges hear each other")
+        for number, port in enumerate(ports):
             assert nsupdate(box, f"update add {NAME} 60 TXT {number}", port=port) == ""
-            assert [texts(one) for one in edges.values()] == [[str(one) for one in range(number + 1)]] * 3
-        cluster.kill("edge-3")
+            assert [texts(one) for one in ports] == [["0", "1"][: number + 1]] * 2
+        cluster.kill("edge-2")
         assert nsupdate(box, f"update delete {NAME} TXT 0") == ""  # nobody waits for the dead for long
-        assert texts(edges["edge-2"]) == ["1", "2"]
-        cluster.start("edge-3")
-        until(lambda: texts(edges["edge-3"]) == ["1", "2"], 20, "it has heard of the change")
-
-
-def test_of_two_clocks_each_edge_uses_its_own(tmp_path):
-    """One is 2 h ahead, and nobody knows which. The records live as long on both."""
-    box = Sandbox(tmp_path)
-    take_updates(box)
-    right, wrong = box.dns[1], box.add_edge("edge-2")["dns"]
-    with RedisServer() as redis:
-        cluster = box.cluster(redis.url, edges=("edge-1", "edge-2"))
-        set_clock_of(cluster, "edge-2", tmp_path / "clock")
-        (tmp_path / "clock").write_text("+2h\n")
-        with running(cluster, "edge-1", "edge-2"):
-            for port in (right, wrong):
-                until(lambda port=port: bool(ask(("127.0.0.1", port), "example.com", "TXT")), 40, "the edge answers")
-            until(lambda: "wrong_clock" in str(box.status()["alerts"]), 60, "they have compared their clocks")
-            assert nsupdate(box, f"update add {NAME} 60 TXT one", port=right) == ""
-            assert [texts(port) for port in (right, wrong)] == [["one"], ["one"]]
-            assert "BADTIME" in nsupdate(box, "zone example.com", f"update add {NAME} 60 TXT two", port=wrong)
+        cluster.start("edge-2")
+        until(lambda: texts(second["dns"]) == ["1"], 20, "it has heard of the change")

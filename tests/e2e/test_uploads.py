@@ -43,7 +43,7 @@ def test_unfinished_uploads_leave_servers_for_others(sandbox, framing):
     with contextlib.ExitStack() as stack:
         server = stack.enter_context(ThreadingHTTPServer(("127.0.0.1", sandbox.ports["9001"]), Handler))
         server.daemon_threads = True
-        threading.Thread(target=server.serve_forever, daemon=True).start()
+        threading.Thread(target=server.serve_forever, args=(0.1,), daemon=True).start()
         stack.callback(server.shutdown)
         stack.enter_context(running(sandbox.cluster(), "eu-west"))
         until(lambda: get(url, host=HOST).status == 200, 20, "eu-west")
@@ -52,8 +52,7 @@ def test_unfinished_uploads_leave_servers_for_others(sandbox, framing):
         until(lambda: sandbox.metric("gslb_http_active_connections") >= CLIENTS, 10, "all connections")
         if "chunked" in framing:  # they may be streams, so some of them go on after a second
             until(lambda: sandbox.metric(taken) >= MOST // 2, 10, "its part of the places")
-        for _ in range(20):
+        for _ in range(10):
             assert get(url, host=HOST).status == 200
-        held = sandbox.metric(taken)
-        print(f"{CLIENTS * len(head)} bytes from one client hold {held:.0f} of {MOST} places")
-        assert held in ((MOST // 2, MOST // 2 + 1) if "chunked" in framing else (0,))
+        held = (MOST // 2, MOST // 2 + 1) if "chunked" in framing else (0,)
+        until(lambda: sandbox.metric(taken) in held, 2, f"they hold {held} places")

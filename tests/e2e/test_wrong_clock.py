@@ -5,13 +5,17 @@ import re
 import pytest
 
 from gslb.demo.clients import ask, get
+from gslb.state.directory import StateDirectory
+from tests.support.constants import with_constants
 from tests.support.dynamic_updates import nsupdate, take_updates, texts
 from tests.support.redis_server import RedisServer
 from tests.support.sandbox import Sandbox, free_port, running, until
 from tests.support.wrong_clock import set_clock_of
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
-LIFETIME_S = 60  # the least that the configuration accepts
+LIFETIME_S = 600
+EDGES = ("edge-1", "edge-2")
+CONSTANTS = {"node.monitor.node_monitor.COMPARE_S": 1.0, "node.updates.update_control.PATIENCE_S": 30.0}
 REGION = """
 region: {name}
 location: {{latitude: {latitude}, longitude: 0}}
@@ -34,7 +38,7 @@ def cluster(tmp_path):
     second = box.add_edge("edge-2")
 
     with RedisServer() as redis:
-        cluster = box.cluster(redis.url, edges=("edge-1", "edge-2"))
+        cluster = with_constants(box.cluster(redis.url, edges=EDGES), CONSTANTS)
         set_clock_of(cluster, "edge-2", clock)
         with running(cluster):
             yield Edges(box, cluster, second, clock)
@@ -70,25 +74,46 @@ class Edges:
         done = self.box.gslb("drain", region, "--for", how_long, "--node", self.admin[edge])
         assert done.returncode == 0, done.stderr
 
+    def drain_ends_in(self, least_s, most_s):
+        """Whether both edges say so."""
+        ends = [one["ends_in_s"] for status in self.status() for one in status["overrides"]]
+        return len(ends) == 2 and all(least_s < one <= most_s for one in ends)
+
+    def stand_still(self, seconds):
+        """Starts both edges again, with files that say that they were away for so long."""
+        for edge in EDGES:
+            self.cluster.kill(edge)
+            directory = StateDirectory(self.cluster.folder / "state", edge)
+            kept = directory.load("dns-updates")
+            kept["clock"]["monotonic_s"] -= seconds
+            assert directory.save("dns-updates", kept)
+            directory.close()
+        self.cluster.start(*EDGES)
+
 
 def test_drains_and_acme_records_end_in_time_whatever_one_clock_shows(cluster):
+    add = "zone example.com\nupdate add _acme-challenge.example.com 60 TXT "
     until(lambda: cluster.addresses() == [["127.0.0.2"]] * 2, 40, "eu-west is up")
     cluster.drain("eu-west", "10m")
-    assert nsupdate(cluster.box, "update add _acme-challenge.example.com 60 TXT one") == ""
+    assert nsupdate(cluster.box, f"{add}one") == ""
     until(lambda: cluster.addresses() == [["127.0.0.3"]] * 2, 20, "eu-west drains")
+    cluster.set_clock("+1h", 3600)
+    cluster.cluster.kill("edge-2")
+    cluster.cluster.start("edge-2")  # now its own clock is wrong, too, not only its host's
+    until(lambda: cluster.addresses() == [["127.0.0.3"]] * 2, 40, "edge-2 is back")
     for offset, seconds in (("+1h", 3600), ("-2h", 7200)):
         cluster.set_clock(offset, seconds)
         assert cluster.addresses() == [["127.0.0.3"]] * 2
         assert cluster.texts() == [["one"]] * 2
-        for status in cluster.status():
-            [drain] = status["overrides"]
-            assert 300 < drain["ends_in_s"] < 600
-    cluster.cluster.kill("edge-2")
-    cluster.cluster.start("edge-2")
-    until(lambda: cluster.addresses() == [["127.0.0.3"]] * 2, 40, "edge-2 is back")
-    assert cluster.texts() == [["one"]] * 2
-    for edge in range(2):  # by either edge, while one clock is wrong
-        cluster.drain("eu-west", "10s", edge)
-        until(lambda: cluster.addresses() == [["127.0.0.3"]] * 2, 10, "eu-west drains")
-        until(lambda: cluster.addresses() == [["127.0.0.2"]] * 2, 30, "the drain is over")
-    until(lambda: cluster.texts() == [[]] * 2, LIFETIME_S + 20, "the record has ended")
+        assert cluster.drain_ends_in(300, 600)
+    assert "BADTIME" in nsupdate(cluster.box, f"{add}two", port=cluster.dns[1])
+    assert nsupdate(cluster.box, f"{add}two") == ""
+    until(lambda: cluster.texts() == [["one", "two"]] * 2, 10, "a new record is on both")
+
+    cluster.drain("eu-west", "4m", edge=1)
+    until(lambda: cluster.drain_ends_in(120, 241), 10, "an order by the wrong clock")
+    cluster.drain("eu-west", "2s")
+    until(lambda: cluster.addresses() == [["127.0.0.2"]] * 2, 30, "an order by the right one has ended")
+
+    cluster.stand_still(LIFETIME_S - 10)
+    until(lambda: cluster.texts() == [[]] * 2, 20, "the records have ended")

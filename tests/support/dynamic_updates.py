@@ -28,7 +28,7 @@ def nsupdate(
 ) -> str:
     """Sends one update; returns what nsupdate prints, "" for success."""
     text = "\n".join((f"server {host} {port or box.dns[1]}", *lines, "send\n"))
-    words = ["nsupdate", "-y", key, *(["-v"] if tcp else [])]
+    words = ["nsupdate", "-y", key, "-r", "14", *(["-v"] if tcp else [])]
     done = subprocess.run(words, input=text, text=True, capture_output=True, timeout=50, check=False)
     return (done.stdout + done.stderr).strip()
 
@@ -37,6 +37,7 @@ def texts(port: int, name: str = "_acme-challenge.example.com", host: str = "127
     """The TXT records of a name."""
     resolver = dns.resolver.Resolver(configure=False)
     resolver.nameservers, resolver.port = [host], port
+    resolver.lifetime = 20.0
     try:
         answer = resolver.resolve(name, dns.rdatatype.TXT, search=False)
     except (dns.resolver.NXDOMAIN, dns.resolver.NoAnswer):

@@ -35,6 +35,22 @@ def inside(namespace: str) -> Iterator[None]:
             join_network(here.fileno())
 
 
+def end_group(process: subprocess.Popen[bytes] | ForkedProcess, number: signal.Signals = signal.SIGKILL) -> None:
+    """Ends a process group, and waits until only zombies are left: init may take seconds to remove them."""
+
+    def runs(pid: str) -> bool:
+        with contextlib.suppress(OSError):
+            if os.getpgid(int(pid)) == process.pid:
+                status = Path("/proc", pid, "status").read_text()
+                return "State:\tZ" not in status or "Threads:\t1\n" not in status
+        return False
+
+    with contextlib.suppress(ProcessLookupError):
+        os.killpg(process.pid, number)
+    process.wait(60)
+    until(lambda: not any(runs(one.name) for one in Path("/proc").glob("[0-9]*")), 20, "its processes have ended")
+
+
 class Network:
     """`with Network(folder, {"edge-1": "192.0.2.1"}, resolver="192.0.2.9") as network: network.run("edge-1", "dig")`"""
 
@@ -101,18 +117,7 @@ class Network:
 
     def stop(self, name: str, number: signal.Signals = signal.SIGKILL) -> None:
         """Ends it and the processes that it started, so that their ports are free."""
-        process = self.running.pop(name)
-
-        def ended() -> bool:
-            process.poll()
-            with contextlib.suppress(ProcessLookupError):
-                os.killpg(process.pid, 0)
-                return False
-            return True
-
-        with contextlib.suppress(ProcessLookupError):
-            os.killpg(process.pid, number)
-        until(ended, 20, f"{name} has ended")
+        end_group(self.running.pop(name), number)
 
     def run(self, host: str, *words: str, folder: Path | None = None) -> subprocess.CompletedProcess[str]:
         """Runs a command in `folder` to its end."""

@@ -1,0 +1,25 @@
+"""Gives nodes other values for constants of gslb: a pause that a test would wait for, a timeout that it isn't about.
+
+The module `sitecustomize` (see wrong_clock.py) sets them in each process that a node forks.
+"""
+
+import importlib
+import json
+from collections.abc import Mapping
+
+from gslb.demo.cluster import Cluster
+
+
+def constants_environment(values: Mapping[str, float]) -> dict[str, str]:
+    """What a node of the fork server needs in its environment. Names are like `state.quotas.TIMEOUT_S`."""
+    for name in values:
+        module, _, constant = name.rpartition(".")
+        assert hasattr(importlib.import_module(f"gslb.{module}"), constant), name
+    return {"GSLB_TEST_CONSTANTS": json.dumps(values)}
+
+
+def with_constants(cluster: Cluster, values: Mapping[str, float]) -> Cluster:
+    """Lets all nodes of the cluster start with these."""
+    launch, own = cluster.launch, constants_environment(values)
+    cluster.launch = lambda command, *, env, **options: launch(command, env=env | own, **options)
+    return cluster
