@@ -1,11 +1,15 @@
-"""Servers that come and go by load: real processes, started and ended by the demo's driver."""
+"""Servers that come and go by load: real processes, started and ended by the demo's driver, or by a webhook."""
 
+import contextlib
 import json
 import os
 import shutil
 import signal
 import subprocess
 import sys
+import threading
+import time
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 import pytest
@@ -16,6 +20,7 @@ from gslb.demo.scaler import pid_files
 from tests.e2e.test_workers import Load, alive
 from tests.support.constants import with_constants
 from tests.support.redis_server import RedisServer
+from tests.support.sample_edits import alert_rule
 from tests.support.sandbox import free_port, running, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
@@ -86,7 +91,7 @@ def test_a_server_comes_with_the_load_and_goes_after_it(box):
 
 
 def test_a_driver_that_fails_is_told_and_left_alone_for_a_while(box):
-    box.edit("us-east.yaml", "[python3, -m, gslb.demo.scaler]", "[python3, -c, 'raise SystemExit(\"no quota\")']")
+    box.edit("us-east.yaml", "[python3, -m, gslb.demo.scaler]", "[sh, -c, 'echo no quota >&2; false']")
     box.edit("us-east.yaml", "min: 3", "min: 4")
     with running(box.cluster(), "us-east", "us-east-backends"):
         until(lambda: bool(events(box, "up")), 20, "an event")
@@ -98,103 +103,123 @@ def test_a_driver_that_fails_is_told_and_left_alone_for_a_while(box):
         assert len(serving(box)) == 3
 
 
-def test_a_new_control_goes_on_with_a_server_that_is_leaving(box):
-    box.edit("us-east.yaml", "min: 3", "min: 4")
-    with running(box.cluster(), "us-east", "us-east-backends"):
+class Cloud(BaseHTTPRequestHandler):
+    """A driver by webhook. Its servers are members of the cluster, which start much sooner than those of the demo."""
+
+    def do_POST(self):
+        event, cloud = json.loads(self.rfile.read(int(self.headers["Content-Length"]))), self.server
+        cloud.calls.append((event["action"], event["id"]))
+        if event["action"] == "up":
+            cloud.may_start.wait()
+        with cloud.lock:
+            orders = [one["id"] for one in cloud.servers.values()]
+            if event["action"] == "up" and event["id"] not in orders:
+                name = f"extra-{(port := free_port())}"
+                command = [sys.executable, "-m", "gslb.demo.backends", "us-east", f"127.0.0.1:{port}"]
+                cloud.cluster.members[name] = ProcessGroup(name, command)
+                cloud.cluster.start(name)
+                cloud.servers[name] = {"server_id": name, "host": "127.0.0.1", "port": port, "id": event["id"]}
+            elif event["action"] == "end" and cloud.servers.pop(name := event["server"]["server_id"], None):
+                cloud.cluster.kill(name)
+            found = [one for one in cloud.servers.values() if event["action"] == "list" or one["id"] == event["id"]]
+        body = json.dumps({"servers": found}).encode()
+        with contextlib.suppress(OSError):  # nobody waits for a late answer
+            self.send_response(200)
+            self.send_header("Content-Length", str(len(body)))
+            self.end_headers()
+            self.wfile.write(body)
+
+    def log_message(self, *_):
+        pass
+
+
+@pytest.fixture
+def cloud(box):
+    """The driver of us-east, which needs a fourth server."""
+    with ThreadingHTTPServer(("127.0.0.1", free_port()), Cloud) as server:
+        url = f"http://127.0.0.1:{server.server_port}/"
+        box.edit("us-east.yaml", "exec: [python3, -m, gslb.demo.scaler]", f'webhook: "{url}"')
+        box.edit("us-east.yaml", "min: 3", "min: 4")
+        server.cluster = with_constants(box.cluster(), {"balancing.reconciler.RETRY_S": 2.0})
+        server.servers, server.calls, server.lock, server.may_start = {}, [], threading.Lock(), threading.Event()
+        server.may_start.set()
+        threading.Thread(target=server.serve_forever, args=(0.1,), daemon=True).start()
+        yield server
+        server.may_start.set()
+        server.shutdown()
+    server.cluster.stop()  # a server of a call that came in the end
+
+
+def calls(cloud, action):
+    """The ids of the driver's calls."""
+    return [order for name, order in cloud.calls if name == action]
+
+
+def kill_control(box):
+    os.kill(next(one["pid"] for one in box.status("9472")["processes"] if one["role"] == "control"), signal.SIGKILL)
+
+
+def alerts(box):
+    return {one["rule"]: one["text"] for one in box.status("9472")["alerts"]}
+
+
+def test_a_new_control_goes_on_with_a_server_that_is_leaving(box, cloud):
+    with running(cloud.cluster, "us-east", "us-east-backends"):
         until(lambda: len(serving(box)) == 4, 20, "a fourth server")
-        (pid,) = scaled(box)
         box.edit("us-east.yaml", "min: 4", "min: 3")
         box.edit("us-east.yaml", "drain: 1s", "drain: 60s")
         assert box.gslb("reload", "--node", admin(box)).returncode == 0
-        until(lambda: bool(scaling(box)["pools"]["web"]["leaving"]), 30, "a server that leaves")
-        control = next(one["pid"] for one in box.status("9472")["processes"] if one["role"] == "control")
-        os.kill(control, signal.SIGKILL)
-        until(lambda: not alive(pid), 30, "its end")
+        until(lambda: scaling(box)["pools"]["web"]["leaving"] or not cloud.servers, 30, "a server that leaves")
+        kill_control(box)
+        until(lambda: not cloud.servers, 30, "its end")
         until(lambda: len(serving(box)) == 3, 10, "the declared servers")
 
 
-# Starts servers like the demo's driver, but so late that its call has timed out, and notes every call.
-LATE_DRIVER = """
-import json, os, subprocess, sys, time
-from pathlib import Path
-from gslb.demo import scaler
-
-folder, text = Path(os.environ[scaler.FOLDER]), sys.stdin.read()
-event = json.loads(text)
-if sys.argv[1:] == ["goes-on"]:
-    time.sleep(1.5)
-    scaler.come(event["region"], event["count"], event["id"], folder)
-    raise SystemExit
-with (folder / "calls").open("a") as calls:
-    calls.write(f"{event['action']} {event['id']}\\n")
-if event["action"] == "up":
-    one = subprocess.Popen([sys.executable, __file__, "goes-on"], stdin=subprocess.PIPE, start_new_session=True)
-    one.communicate(text.encode(), timeout=60)
-elif event["action"] == "end":
-    scaler.end(event["server"], folder)
-else:
-    print(json.dumps({"servers": [*scaler.servers(folder), {"server_id": "theirs", "host": "127.0.0.1", "port": 1}]}))
-"""
-
-
-def calls(box, action):
-    """The ids of the driver's calls."""
-    file = box.folder / "run/calls"
-    lines = file.read_text().splitlines() if file.exists() else []
-    return [line.partition(" ")[2] for line in lines if line.startswith(f"{action} ")]
-
-
 @pytest.mark.parametrize("killed", [True, False])
-def test_servers_of_a_late_driver_are_found_even_if_control_died_meanwhile(box, killed):
-    (box.config / "late.py").write_text(LATE_DRIVER)
-    wait = "" if killed else ", timeout: 1s"
-    box.edit("us-east.yaml", "[python3, -m, gslb.demo.scaler], list: true", f"[python3, late.py], list: true{wait}")
-    box.edit("us-east.yaml", "min: 3", "min: 4")
-    cluster = with_constants(box.cluster(), {"balancing.reconciler.RETRY_S": 2.0})
-    with running(cluster, "us-east", "us-east-backends"):
-        until(lambda: len(calls(box, "up")) == 1, 40, "a call for a fourth server")
+def test_servers_of_a_late_driver_are_found_even_if_control_died_meanwhile(box, cloud, killed):
+    cloud.servers["theirs"] = {"server_id": "theirs", "host": "127.0.0.1", "port": 1, "id": ""}
+    cloud.may_start.clear()
+    if not killed:
+        box.edit("us-east.yaml", "list: true", "list: true, timeout: 2s")
+    with running(cloud.cluster, "us-east", "us-east-backends"):
+        until(lambda: calls(cloud, "up"), 40, "a call for a fourth server")
         if killed:
-            control = next(one["pid"] for one in box.status("9472")["processes"] if one["role"] == "control")
-            os.kill(control, signal.SIGKILL)
+            kill_control(box)
+        else:
+            until(lambda: [one for one in events(box, "up") if one["result"] == "failed"], 10, "its timeout")
+        cloud.may_start.set()
         until(lambda: len(serving(box)) == 4, 60, "the fourth server")
-        assert len(scaled(box)) == 1
-        (order,) = set(calls(box, "up"))
+        (order,) = set(calls(cloud, "up"))
         (machine,) = scaling(box)["pools"]["web"]["machines"]
         assert machine["order"] == order
-
-        def alerts():
-            return {one["rule"]: one["text"] for one in box.status("9472")["alerts"]}
-
-        until(lambda: "theirs at 127.0.0.1" in alerts().get("unknown_servers", ""), 20, "an alert of an unknown server")
-        assert calls(box, "end") == []
+        until(lambda: "theirs at 127.0.0.1" in alerts(box)["unknown_servers"], 20, "an alert of an unknown server")
+        assert calls(cloud, "end") == []
 
 
-def test_a_dead_server_is_replaced_at_max_but_not_if_half_of_the_pool_is_down(box):
-    box.edit("us-east.yaml", "min: 3", "min: 4")
-    box.edit("gslb.yaml", "cluster: example", "cluster: example\nalerts: {rules: {scaling_held: {for: 0s}}}")
-    with running(box.cluster(), "us-east", "us-east-backends") as cluster:
+def test_a_dead_server_is_replaced_at_max_but_not_if_half_of_the_pool_is_down(box, cloud):
+    alert_rule(box, "scaling_held", "for: 0s")
+    with running(cloud.cluster, "us-east", "us-east-backends") as cluster:
         until(lambda: len(serving(box)) == 4, 40, "a fourth server")
-        (pid,) = scaled(box)
-        os.kill(pid, signal.SIGKILL)
+        (first,) = cloud.servers
+        cluster.kill(first)
         until(lambda: len(events(box, "end")) == 1 and len(serving(box)) == 4, 60, "another one in its place")
         assert "down for more than 2 s" in events(box, "up")[0]["why"]
-        assert len(scaled(box)) == 1
-        cluster.signal("us-east-backends", signal.SIGKILL)
-        until(lambda: "scaling_held" in [one["rule"] for one in box.status("9472")["alerts"]], 30, "an alert")
-        assert "3 of 4 servers are down" in scaling(box)["pools"]["web"]["problems"][0]
-        assert len(events(box, "up")) == 2
-        assert len(scaled(box)) == 1
+        assert first not in cloud.servers
+        cluster.kill("us-east-backends")
+        until(lambda: "3 of 4 servers are down" in str(scaling(box)["pools"]["web"]["problems"]), 30, "it is held")
+        until(lambda: "scaling_held" in alerts(box), 10, "an alert")
+        time.sleep(3)  # longer than `window`, after which a dead server is replaced
+        assert (len(events(box, "up")), len(cloud.servers)) == (2, 1)
 
 
-def test_a_server_that_an_operator_removes_is_ended(box):
-    box.edit("us-east.yaml", "min: 3", "min: 4")
-    with running(box.cluster(), "us-east", "us-east-backends"):
+def test_a_server_that_an_operator_removes_is_ended(box, cloud):
+    with running(cloud.cluster, "us-east", "us-east-backends"):
         until(lambda: len(serving(box)) == 4, 40, "a fourth server")
-        (pid,) = scaled(box)
-        (machine,) = scaling(box)["pools"]["web"]["machines"]
-        done = box.gslb("servers", "remove", f"web/{machine['server_id']}", "--node", admin(box))
+        (name,) = cloud.servers
+        cloud.may_start.clear()  # no other one takes its place
+        done = box.gslb("servers", "remove", f"web/{name}", "--node", admin(box))
         assert done.returncode == 0, done.stderr
-        until(lambda: not alive(pid), 20, "its end")
+        until(lambda: name not in cloud.servers, 20, "its end")
 
 
 def add_node(box, cluster, redis):
@@ -212,23 +237,21 @@ def add_node(box, cluster, redis):
     return f"http://127.0.0.1:{ports[1]}"
 
 
-def test_two_nodes_of_a_region_start_one_server_and_both_use_it(box):
-    box.edit("us-east.yaml", "min: 3", "min: 4")
-
+def test_two_nodes_of_a_region_start_one_server_and_both_use_it(box, cloud):
     def registered(url):
         rows = json.loads(get(f"{url}/servers").body)["servers"]
         return [one["server_id"] for one in rows if one["origin"] == "registered" and one["state"] == "up"]
 
     with RedisServer() as redis:
-        cluster = with_constants(box.cluster(redis.url), {"node.registry.region_peers.LOST_S": 7.0})
+        cloud.cluster = cluster = with_constants(box.cluster(redis.url), {"node.registry.region_peers.LOST_S": 7.0})
         second = add_node(box, cluster, redis.url)
         with running(cluster, "us-east", "second", "us-east-backends"):
             until(lambda: registered(admin(box)) and registered(admin(box)) == registered(second), 60, "one in both")
-            (pid,) = scaled(box)
+            (first,) = cloud.servers
             assert json.loads(get(f"{second}/scaling").body)["pools"]["web"]["leader"] == "us-east/demo"
             cluster.kill("us-east")
-            os.kill(pid, signal.SIGKILL)
-            until(lambda: len(scaled(box)) == 1 and scaled(box) != [pid], 90, "the second node replaces it")
+            cluster.kill(first)
+            until(lambda: len(cloud.servers) == 1 and first not in cloud.servers, 90, "the second node replaces it")
 
 
 def test_the_driver_outside_the_demo_says_so():
