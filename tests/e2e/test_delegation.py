@@ -10,6 +10,7 @@ import shutil
 import sys
 from collections.abc import Iterator
 
+import dns.asyncquery
 import dns.asyncresolver
 import dns.exception
 import dns.message
@@ -128,7 +129,8 @@ def delegated(tmp_path_factory) -> Iterator[Delegated]:
 
 @pytest.fixture(autouse=True)
 def resolver(delegated, monkeypatch):
-    """This process uses the operator's resolv.conf."""
+    """This process uses the operator's resolv.conf, and waits for servers on a busy machine."""
+    monkeypatch.setattr("gslb.delegation.queries.TRY_S", 20.0)
     file = f"/etc/netns/{delegated.network.namespace('operator')}/resolv.conf"
     monkeypatch.setattr(dns.asyncresolver, "default_resolver", dns.asyncresolver.Resolver(file))
 
@@ -173,16 +175,20 @@ def test_a_cname_without_its_alias(delegated):
     assert delegated.found(config="unlisted") == set()
 
 
-@pytest.fixture
-def one_try(monkeypatch):
-    """For tests that wait for a silent server."""
-    monkeypatch.setattr("gslb.delegation.queries.TRIES", 1)
+def expect_silence(monkeypatch):
+    """The command doesn't wait long for the host `faulty` over UDP."""
+    udp = dns.asyncquery.udp
+
+    def ask(query, where, timeout, *more, **options):
+        return udp(query, where, 0.2 if where == ADDRESSES["faulty"] else timeout, *more, **options)
+
+    monkeypatch.setattr(dns.asyncquery, "udp", ask)
 
 
-@pytest.mark.usefixtures("one_try")
-def test_a_server_that_is_not_the_parents(delegated):
+def test_a_server_that_is_not_the_parents(delegated, monkeypatch):
+    expect_silence(monkeypatch)
     delegated.parent(delegated.records)
-    assert delegated.found("--parent", ADDRESSES["edge-2"] + ":54") == {"parent_lame"}
+    assert delegated.found("--parent", ADDRESSES["faulty"] + ":54") == {"parent_lame"}
 
 
 def test_the_resolver_is_silent(delegated, monkeypatch):
@@ -205,8 +211,8 @@ def with_faulty(delegated) -> Delegated:
     return delegated
 
 
-@pytest.mark.usefixtures("one_try")
-def test_a_name_server_is_silent(with_faulty):
+def test_a_name_server_is_silent(with_faulty, monkeypatch):
+    expect_silence(monkeypatch)
     if "faulty" in with_faulty.network.running:
         with_faulty.network.stop("faulty")
     assert with_faulty.found(config="faulty") == {"silent"}
@@ -224,15 +230,16 @@ def test_a_resolver_has_the_place_of_a_name_server(with_faulty):
     assert with_faulty.found(config="faulty") == {"lame"}
 
 
-@pytest.mark.usefixtures("one_try")
 @pytest.mark.parametrize("transport", ["tcp", "udp"])
-def test_a_name_server_lacks_a_transport(transport, with_faulty):
+def test_a_name_server_lacks_a_transport(transport, with_faulty, monkeypatch):
     """An edge always has both, so unbound serves a copy of its zone."""
     dig = ("dig", "+noall", "+answer", f"@{ADDRESSES['edge-1']}", ZONE, "SOA", ZONE, "NS", f"www.{ZONE}", "A")
     zone = with_faulty.folder / "copy.zone"
     zone.write_text(with_faulty.network.run("operator", *dig).stdout)
     more = f"  do-{transport}: no\nauth-zone:\n  name: {ZONE}\n  zonefile: {zone}\n  for-upstream: no\n"
     with_faulty.start("faulty", *unbound(with_faulty.folder / f"no-{transport}", ADDRESSES["faulty"], more=more))
+    if transport == "udp":
+        expect_silence(monkeypatch)
     assert with_faulty.found(config="faulty") == {transport}
 
 

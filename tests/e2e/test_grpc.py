@@ -195,7 +195,8 @@ def test_a_restart_ends_no_call(regions, door, node):
         until(lambda: {who(channel) for _ in range(4)} == {"eu-1", "eu-2"}, WAIT_S, "no call is forwarded any more")
         with conversation(channel) as old, calling(channel) as seen:
             old(b"before")
-            assert regions.box.gslb("restart", "--node", f"http://127.0.0.1:{ports[node]}").returncode == 0
+            done = regions.box.gslb("restart", "--node", f"http://127.0.0.1:{ports[node]}", timeout_s=4 * WAIT_S)
+            assert done.returncode == 0, done.stderr
             before = seen.total()
             until(lambda: seen.total() > before + 10, WAIT_S, "more calls")
             assert old(b"after").endswith(b" after")

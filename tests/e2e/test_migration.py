@@ -140,6 +140,7 @@ def old(tmp_path: Path, monkeypatch) -> Iterator[OldProvider]:
     monkeypatch.setattr("gslb.migration.old_server.PER_SECOND", 10_000)
     monkeypatch.setattr("gslb.migration.dns_answers.SAMPLE", 300)
     monkeypatch.setattr("gslb.migration.dns_answers.COUNTRIES_MAX", 10)
+    monkeypatch.setattr("gslb.delegation.queries.TRY_S", 20.0)  # the machine may be busy
     provider = OldProvider(tmp_path)
     try:
         yield provider
@@ -211,7 +212,7 @@ def test_a_signed_domain_is_refused_until_its_ds_record_is_gone(old, config, mon
     refused = old.plan(config)
     assert refused.exit_code == 2
     assert "DS record" in refused.stderr and "SERVFAIL" in refused.stderr
-    monkeypatch.setattr("gslb.delegation.queries.TRIES", 1)
+    monkeypatch.setattr("gslb.delegation.queries.TRY_S", 1.0)  # nothing listens there
     unseen = old.plan(config, "--parent", f"127.0.0.1:{free_port()}")
     assert unseen.exit_code == 1
     assert "nobody could tell whether the parent zone has a DS record" in unseen.stdout

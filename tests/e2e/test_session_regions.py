@@ -199,7 +199,7 @@ def test_a_region_with_a_new_name_keeps_its_users_and_its_drain(sandbox, shops):
         assert sandbox.gslb("undrain", "dublin").returncode == 0
         until(lambda: states("9470")["dublin"] == "up", 10, "the drain is over")
 
-        restarted = sandbox.gslb("restart", "--node", f"http://127.0.0.1:{sandbox.ports['9471']}")
+        restarted = sandbox.gslb("restart", "--node", f"http://127.0.0.1:{sandbox.ports['9471']}", timeout_s=240)
         assert restarted.returncode == 0, restarted.stdout + restarted.stderr
         assert [user.visit() for user in users] == [1] * 2
         assert get(f"http://127.0.0.1:{sandbox.ports['8101']}/.well-known/gslb").json()["region"] == "dublin"

@@ -161,7 +161,8 @@ def test_log_ins_outlive_a_restart_in_place_and_killed_workers(sandbox, servers)
 
         before = workers(sandbox, "9471")
         until(lambda: lost() == 0, 10, "both workers know all sessions")
-        assert sandbox.gslb("restart", "--node", f"http://127.0.0.1:{sandbox.ports['9471']}").returncode == 0
+        node = f"http://127.0.0.1:{sandbox.ports['9471']}"
+        assert sandbox.gslb("restart", "--node", node, timeout_s=240).returncode == 0
         assert lost() == 0
         after = workers(sandbox, "9471")
         assert not set(before.values()) & set(after.values())
