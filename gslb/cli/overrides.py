@@ -22,6 +22,7 @@ from gslb.health.overrides import PERCENT_MAX
 
 NOT_HERE = 404
 COST_S = 3.0  # the longest wait for the cost: the order must not wait longer
+DRY_RUN_S = 30.0  # the same if no order follows: a busy node needs longer
 LOOK_S = 0.5  # the progress of a drain is read once in this time
 _progress = Console(highlight=False, soft_wrap=True, stderr=True)  # standard output has only what programs read
 
@@ -150,10 +151,11 @@ def _cost(urls: Mapping[str, str], words: Mapping[str, Any], *, must_know: bool)
     If no node can, there are none; or, if the caller `must_know`, raises why.
     """
     leave = "yes" if words["action"] == "down" or words.get("sessions_until") else "no"
+    answer_s = DRY_RUN_S if must_know else COST_S
     problem: client.NodeUnreachable | client.NodeRefused | None = None
     for name, url in urls.items():
         try:
-            answer = client.ask(url, "/drain-cost", answer_s=COST_S, target=words["target"], leave=leave)
+            answer = client.ask(url, "/drain-cost", answer_s=answer_s, target=words["target"], leave=leave)
         except client.NodeRefused as error:
             problem = error
         except client.NodeUnreachable as error:

@@ -6,6 +6,7 @@ import threading
 import pytest
 
 from gslb.demo.clients import get
+from tests.support.sample_edits import one_worker
 from tests.support.sandbox import free_port, running, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
@@ -46,9 +47,10 @@ class Line(socketserver.StreamRequestHandler):
 
 def test_a_text_agent_takes_its_server_out_by_share_by_drain_and_by_its_word_that_it_is_down(sandbox):
     port = free_port()
+    one_worker(sandbox)
     sandbox.edit("eu-west.yaml", "least_connections", "round_robin")
     sandbox.edit("eu-west.yaml", "weight: 2, max_connections: 500", "weight: 1")
-    agent = f"      agent: {{type: text, port: {port}, send: 'state\\n', interval: 200ms}}\n"
+    agent = f"      agent: {{type: text, port: {port}, send: 'state\\n', interval: 200ms, timeout: 10s}}\n"
     sandbox.edit("eu-west.yaml", "      health:", f"{agent}      health:")
     for server in ("web-2", "web-3"):
         text = (sandbox.config / "eu-west.yaml").read_text()
@@ -66,8 +68,8 @@ def test_a_text_agent_takes_its_server_out_by_share_by_drain_and_by_its_word_tha
 
         with running(sandbox.cluster(), "eu-west", "eu-west-backends"):
             until(lambda: row()["agent"]["says"] == "100%", 20, "it is heard")
-            assert "Connection refused" in row("other")["agent"]["problem"], "and that is no failure"
-            assert row("other")["state"] == "up"
+            until(lambda: "Connection refused" in row("other")["agent"]["problem"], 5, "the other has no agent")
+            assert row("other")["state"] == "up", "and that is no failure"
             server.said = b"drain 0%\n"
             until(lambda: row()["state"] == "draining", 5, "it drains")
             server.said = b"ready 0%\n"

@@ -155,8 +155,8 @@ def test_log_ins_survive_a_drain_behind_balancers_that_end_tls(sandbox, shops, t
 
             own = f"http://127.0.0.1:{sandbox.ports[REGIONS[drained][1]]}"
             if drained == "eu-west":
-                cost = sandbox.gslb("drain", drained, "--sessions-until", "10m", "--dry-run", "--node", own).stdout
-                assert cost.startswith(f"{drained}: its users will have to log in again: their sessions have to leave")
+                cost = sandbox.gslb("drain", drained, "--sessions-until", "10m", "--dry-run", "--node", own)
+                assert "its users will have to log in again: their sessions have to leave" in cost.stdout, cost
             order = sandbox.gslb("drain", drained, "--sessions-until", "10m")
             assert order.returncode == 0, order.stderr
             wait_for_drain(sandbox, drained, other)

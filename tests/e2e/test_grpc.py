@@ -33,7 +33,7 @@ url: "{url}"
 balancer:
   workers: 1
   admin: "127.0.0.1:{admin}"
-  timeouts: {{connect: 10s}}
+  timeouts: {{connect: 10s, idle: 10m}}
   listen:
     - {{address: "127.0.0.1:{plain}", http2: true}}
     - {{address: "127.0.0.1:{secure}", http2: true, tls: {{certificates: [{certificates}]}}}}

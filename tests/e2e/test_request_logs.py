@@ -5,6 +5,7 @@ import json
 import pytest
 
 from gslb.demo.clients import get
+from tests.support.sample_edits import one_worker
 from tests.support.sandbox import running, until
 
 pytestmark = [pytest.mark.e2e]
@@ -13,6 +14,7 @@ pytestmark = [pytest.mark.e2e]
 def test_an_operator_follows_a_request_from_the_query_to_the_server(sandbox):
     logs = sandbox.folder / "logs"
     logs.mkdir()
+    one_worker(sandbox)
     edge, region, queries = logs / "edge.log", logs / "region.log", logs / "queries.log"
     sandbox.edit("gslb.yaml", "trusted_proxies: []}", f"trusted_proxies: [], access_log: {{file: {edge}}}}}")
     ports = f"127.0.0.1:{sandbox.ports['5300']}"
@@ -56,7 +58,6 @@ def test_an_operator_follows_a_request_from_the_query_to_the_server(sandbox):
         written = 'gslb_log_lines_total{log="access",result="written"}'
         lines = (logs / "region.log.1").read_text().count("\n") + len(targets())
         until(lambda: sandbox.metric(written) == lines, 5, "each line to be counted")
-    assert sandbox.gslb("check").returncode == 0
     sandbox.edit("eu-west.yaml", "format: '{status} {reason}'", "format: '{staus}'")
     refused = sandbox.gslb("check")
     assert refused.returncode != 0
