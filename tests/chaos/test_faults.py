@@ -118,7 +118,7 @@ def test_a_full_disk_stops_nothing_and_leaves_the_last_good_state_whole(hosts):
         pytest.skip("this kernel mounts no tmpfs")
     try:
         hosts.node("edge-1")
-        until(lambda: (folder / "last-good").exists() and hosts.answers() == BOTH_EU, 40, "it knows what is good")
+        until(lambda: '"eu-west":"up"' in (folder / "last-good").read_text(), 40, "it has saved what is good")
         with contextlib.suppress(OSError), (folder / "filler").open("wb", buffering=0) as file:
             while True:
                 file.write(b"x" * 512)
