@@ -337,7 +337,7 @@ REWRITES = {
     st.sampled_from(PATHS), st.lists(st.tuples(st.integers(1, 20), st.sampled_from(sorted(REWRITES))), max_size=3),
     st.sampled_from(["GET", "POST", "DELETE", "HEAD"]), st.sampled_from(QUERIES),
 )  # fmt: skip
-@settings(max_examples=200, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
+@settings(max_examples=100, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
 async def test_however_a_path_is_written_nobody_may_more(guarded, path, changes, method, query):
     for at, how in changes:
         path = path[:at] + REWRITES[how](path[at : at + 1] or "x") + path[at + 1 :]

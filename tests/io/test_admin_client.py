@@ -33,7 +33,7 @@ class Node(BaseHTTPRequestHandler):
 @pytest.fixture
 def node():
     with HTTPServer(("127.0.0.1", 0), Node) as server:
-        threading.Thread(target=server.serve_forever, daemon=True).start()
+        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
         yield f"http://127.0.0.1:{server.server_port}"
         server.shutdown()
 
@@ -52,12 +52,11 @@ def test_a_command_without_the_token_says_where_to_put_it(node):
     assert refused.value.body["error"] == str(refused.value)  # some commands show the body
 
 
-def test_a_node_that_hangs_is_not_one_that_does_not_run(monkeypatch):
-    monkeypatch.setattr(client, "TIMEOUT_S", 0.1)
+def test_a_node_that_hangs_is_not_one_that_does_not_run():
     with socket.create_server(("127.0.0.1", 0)) as listening:
         url = f"http://127.0.0.1:{listening.getsockname()[1]}"
         with pytest.raises(client.NodeUnreachable, match="timed out") as hangs:
-            client.ask(url, "/status")
+            client.ask(url, "/status", answer_s=0.1)
     with pytest.raises(client.NodeUnreachable) as ended:
         client.ask(url, "/status")
     assert [one.value.answer.get("silent") for one in (hangs, ended)] == [None, True]

@@ -1,6 +1,7 @@
 """The connections of the admin API are bounded: whoever holds many keeps nobody out, and control has descriptors."""
 
 import asyncio
+import contextlib
 import socket
 import ssl
 from pathlib import Path
@@ -47,7 +48,7 @@ async def hurried(monkeypatch):
 
     async def large(request):
         del request
-        return web.Response(body=bytes(50 << 20))
+        return web.Response(body=bytes(16 << 20))
 
     app = web.Application()
     app.router.add_get("/large", large)
@@ -71,18 +72,22 @@ async def answered(address):
     return line == b"HTTP/1.1 200 OK\r\n"
 
 
-async def left(readers):
-    """How many connections are still open, after a moment for the others to end."""
-    await asyncio.wait([asyncio.ensure_future(reader.read()) for reader in readers], timeout=0.3)
-    return sum(not reader.at_eof() and reader.exception() is None for reader in readers)
+async def left(held):
+    """A task for each connection that is still open, after a moment for the others to end. It ends with it."""
+
+    async def read(reader):
+        with contextlib.suppress(ConnectionError):
+            await reader.read()
+
+    return (await asyncio.wait([asyncio.create_task(read(reader)) for reader, _ in held], timeout=0.3))[1]
 
 
 @pytest.mark.parametrize("data", [b"", HALF, WHOLE], ids=["silent", "half a head", "keep-alive"])
 async def test_who_holds_many_connections_keeps_nobody_out(served, data):
     address, _ = served
-    held = [await connected(address, data) for _ in range(600)]
+    held = [await connected(address, data) for _ in range(3 * admin.CONNECTIONS_MAX)]
     assert await answered(address)
-    assert await left([reader for reader, _ in held]) <= admin.CONNECTIONS_MAX
+    assert len(await left(held)) <= admin.CONNECTIONS_MAX
     for _, writer in held:
         writer.close()
 
@@ -135,15 +140,15 @@ async def test_an_idle_connection_ends_by_itself(hurried, data):
 
 
 async def test_who_does_not_read_the_response_is_disconnected(hurried):
-    def descriptors():
-        return sum(1 for _ in Path("/proc/self/fd").iterdir())
+    def sockets():
+        return sum(one.is_socket() for one in Path("/proc/self/fd").iterdir())
 
     with socket.create_connection(hurried) as client:
-        before = descriptors()
+        before = sockets()
         client.sendall(WHOLE.replace(b"/", b"/large", 1))
         async with asyncio.timeout(60):
             await asyncio.to_thread(client.recv, 1, socket.MSG_PEEK)  # it is accepted: the response has begun
-            while descriptors() > before:
+            while sockets() > before:
                 await asyncio.sleep(0.05)
 
 
@@ -155,7 +160,7 @@ async def secure(tmp_path, monkeypatch):
     Clients from 127.0.0.2 seem to be on another host.
     """
     monkeypatch.setattr(admin, "is_loopback", lambda _: False)
-    monkeypatch.setattr(admin, "IDLE_MAX_S", 1.0)
+    monkeypatch.setattr(admin, "IDLE_MAX_S", 4.0)
     authority = Authority(tmp_path)
     issued = authority.issue("127.0.0.1")
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -193,13 +198,13 @@ async def test_from_elsewhere_only_https_is_served_and_http_is_told_so(secure):
 
 
 @pytest.mark.parametrize("data", [b"", b"\x16", b"\x16\x03\x01\x02\x00\x01", b"\x16" * 20_000, b"\0"], ids=len)
+@pytest.mark.quick_clock
 async def test_a_handshake_that_never_ends_keeps_nobody_out_and_is_closed(secure, data):
     address, trusting = secure
-    held = [await connected(address, data, **ELSEWHERE) for _ in range(300)]
+    held = [await connected(address, data, **ELSEWHERE) for _ in range(2 * admin.CONNECTIONS_MAX + 10)]
     assert (await said(address, ssl=trusting, **ELSEWHERE)).endswith(b"https")
-    assert await left([reader for reader, _ in held]) <= admin.CONNECTIONS_MAX
-    async with asyncio.timeout(60):
-        while await left([reader for reader, _ in held]):
-            pass
+    reading = await left(held)
+    assert len(reading) <= admin.CONNECTIONS_MAX
+    await asyncio.wait_for(asyncio.gather(*reading), 60)
     for _, writer in held:
         writer.close()

@@ -46,7 +46,7 @@ def told(tmp_path, monkeypatch):
         task = asyncio.create_task(receiver.run())
         for message in messages:
             receiver.take(message)
-        await until(lambda: receiver.told + receiver.failed == len(messages), 20)
+        await until(lambda: receiver.told + receiver.failed == len(messages))
         task.cancel()
         return receiver
 

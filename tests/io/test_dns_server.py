@@ -82,9 +82,19 @@ async def until(true) -> None:
 
 
 def framed(name: str, kind: str = "A", ident: int = 1) -> bytes:
-    query = dns.message.make_query(name, kind, id=ident)
-    wire = query.to_wire()
-    return struct.pack("!H", len(wire)) + wire
+    wire = query_wire(name, kind)
+    return struct.pack("!HH", len(wire), ident) + wire[2:]
+
+
+@functools.cache
+def query_wire(name: str, kind: str) -> bytes:
+    return dns.message.make_query(name, kind).to_wire()
+
+
+async def read_id(reader: asyncio.StreamReader) -> int:
+    """The ID of the next answer."""
+    async with asyncio.timeout(DEADLINE_S):
+        return int.from_bytes((await reader.readexactly(int.from_bytes(await reader.readexactly(2))))[:2])
 
 
 async def read_answer(reader: asyncio.StreamReader) -> dns.message.Message:
@@ -131,7 +141,7 @@ async def test_what_is_cut_over_udp_is_whole_over_tcp():
 
 async def dig(edge: Edge, *words: str) -> str:
     process = await asyncio.create_subprocess_exec(
-        "dig", "+tries=1", "+time=5", f"@{edge.host}", "-p", str(edge.port), *words, stdout=subprocess.PIPE
+        "dig", "+tries=1", "+time=60", f"@{edge.host}", "-p", str(edge.port), *words, stdout=subprocess.PIPE
     )
     out, _ = await process.communicate()
     return out.decode()
@@ -243,7 +253,7 @@ async def test_an_answer_that_cannot_be_sent_is_counted_and_the_next_is_sent(mon
 async def test_pipelined_queries_are_answered_in_order_however_they_are_cut():
     async with Edge() as edge:
         reader, writer = await edge.open()
-        names = ["www.example.com", "nx.example.com", "example.org", "big.example.com"] * 200  # several turns
+        names = ["www.example.com", "nx.example.com", "example.org", "big.example.com"] * 75  # several turns
         stream = b"".join(framed(name, ident=ident) for ident, name in enumerate(names))
         for at in range(0, len(stream), 997):
             writer.write(stream[at : at + 997])
@@ -268,12 +278,12 @@ async def test_a_client_that_pipelines_leaves_their_turns_to_others(monkeypatch)
         await read_answer(other)
         assert sum(turns) < 1000
         for ident in range(1000):
-            assert (await read_answer(reader)).id == ident
+            assert await read_id(reader) == ident
         assert max(turns) <= server_module.QUERIES_PER_TURN_MAX
         turns.clear()
         writer.write(b"".join(framed("huge.example.com", "TXT", ident) for ident in range(5)))
         for ident in range(5):
-            assert (await read_answer(reader)).id == ident
+            assert await read_id(reader) == ident
         assert turns == [1] * 5
         for each in (writer, other_writer):
             each.close()
@@ -286,7 +296,7 @@ async def test_a_half_closed_client_gets_its_answers_and_then_the_end():
         writer.write(b"".join(framed("www.example.com", ident=ident) for ident in range(600)))
         writer.write_eof()
         for ident in range(600):
-            assert (await read_answer(reader)).id == ident
+            assert await read_id(reader) == ident
         assert await reader.read() == b""
         writer.close()
 
@@ -296,13 +306,13 @@ async def test_a_client_that_does_not_read_is_not_read_from_and_loses_nothing(mo
     monkeypatch.setattr(server_module, "WRITE_BYTES_MAX", 1 << 16)
     async with Edge() as edge:
         reader, writer = await edge.open()
-        count = 400  # of 50 KiB each: more than any socket buffer
+        count = 200  # of 50 KiB each: more than the socket buffers hold
         writer.write(b"".join(framed("huge.example.com", "TXT", ident) for ident in range(count)))
         await until(lambda: edge.counters.read("gslb_dns_queries_total", transport="tcp"))
         await asyncio.sleep(0.3)
         assert edge.counters.read("gslb_dns_queries_total", transport="tcp") < count
         for ident in range(count):
-            assert (await read_answer(reader)).id == ident
+            assert await read_id(reader) == ident
         writer.close()
 
 
@@ -378,7 +388,7 @@ async def test_a_malformed_message_is_answered_and_the_connection_goes_on():
         reader, writer = await edge.open()
         writer.write(b"\0\0" + b"\0\x05abcde" + b"\0\x0c" + bytes(12) + framed("www.example.com", ident=9))
         assert (await read_answer(reader)).rcode() == dns.rcode.FORMERR
-        assert (await read_answer(reader)).id == 9
+        assert await read_id(reader) == 9
         writer.close()
 
 

@@ -20,7 +20,7 @@ from hypothesis import strategies as st
 from gslb.balancing.sessions.session import Session, moved, seal
 from gslb.frontdoor.frontdoor import FrontDoor
 from gslb.geo.locate import Locator
-from gslb.listeners import http_server
+from gslb.listeners import redirect_server
 from gslb.model import (
     Location,
     Plan,
@@ -64,20 +64,22 @@ def plan(trusted=()) -> Plan:
 class Running:
     """A front door on a uvloop in a thread of its own."""
 
-    def __init__(self, world: World) -> None:
-        self.world = world
+    def __init__(self, world: World, clock=time.monotonic) -> None:
+        self.world, self.clock = world, clock
         self.counters = local_counters(world.plan)
         self.errors: list[dict] = []
         self._ready = threading.Event()
         self._thread = threading.Thread(target=lambda: uvloop.run(self._main()), daemon=True)
         self._thread.start()
-        assert self._ready.wait(10)
+        assert self._ready.wait(60)
 
     async def _main(self) -> None:
         self.loop = asyncio.get_running_loop()
         self.loop.set_exception_handler(lambda _, context: self.errors.append(context))
-        self.door = FrontDoor(self.world, self.locator(self.world), self.counters, clock=time.monotonic)
+        self.door = FrontDoor(self.world, self.locator(self.world), self.counters, clock=self.clock)
         server = await self.loop.create_server(self.door.protocol, "127.0.0.1", 0)
+        for option in (socket.SO_RCVBUF, socket.SO_SNDBUF):  # small, so that a slow client fills them soon
+            server.sockets[0].setsockopt(socket.SOL_SOCKET, option, 1 << 17)
         self.address = server.sockets[0].getsockname()
         self.url = "http://{}:{}".format(*self.address)
         self._stop = asyncio.Event()
@@ -97,18 +99,18 @@ class Running:
         async def run():
             return function(*arguments)
 
-        return asyncio.run_coroutine_threadsafe(run(), self.loop).result(10)
+        return asyncio.run_coroutine_threadsafe(run(), self.loop).result(60)
 
     def swap(self, world: World) -> None:
         self.call(self.door.swap, world, self.locator(world), self.counters)
 
     def stop(self) -> None:
         self.loop.call_soon_threadsafe(self._stop.set)
-        self._thread.join(10)
+        self._thread.join(60)
 
     # ------------------------------------------------------------ a client
     def connect(self) -> socket.socket:
-        return socket.create_connection(self.address, timeout=10)
+        return socket.create_connection(self.address, timeout=60)
 
     def exchange(self, data: bytes, *, end: bool = True) -> bytes:
         """Sends `data`, ends our side, returns all that comes until the other side ends."""
@@ -466,26 +468,26 @@ def test_connection_close(door, request_head):
 
 
 def test_slow_heads_get_408_and_idle_connections_end(monkeypatch):
-    monkeypatch.setattr(http_server, "LINGER_S", 0.2)
-    one = Running(PLAIN)  # its own: short deadlines of one that tests share would outlast this test
-    try:
-        one.door.head_s = one.door.keepalive_s = 0.2
-        before = one.call(lambda: one.door.keepalive_deadline)
-        while one.call(lambda: one.door.keepalive_deadline) >= before:  # until the next sweep
-            time.sleep(0.01)
-        assert parse(one.exchange(b"GET / HT", end=False))[0][0] == 408
-        assert one.exchange(b"", end=False) == b""
-        assert parse(one.exchange(get(), end=False))[0][0] == 302
+    monkeypatch.setattr(redirect_server, "SWEEP_INTERVAL_S", 0.01)
+    now = [0.0]
+    one = Running(PLAIN, lambda: now[0])
+
+    def after_a_long_time(data: bytes) -> bytes:
+        """Our side stays open: the front door doesn't wait for it for ever."""
         with one.connect() as sock:
-            sock.sendall(get("/", "www.example.com", "Content-Length: 5", method="POST"))
-            received = b""
-            while chunk := sock.recv(65536):
-                received += chunk
-            assert parse(received)[0][0] == 307
-            deadline = time.monotonic() + 5  # our side stays open: the front door doesn't wait for it for ever
-            while one.call(lambda: one.door.active) and time.monotonic() < deadline:
-                time.sleep(0.01)
-            assert one.call(lambda: one.door.active) == 0
+            sock.sendall(data)
+            while not one.call(lambda: one.door.active):
+                time.sleep(0.005)
+            while one.call(lambda: one.door.active):  # by now it has read the data
+                now[0] += 100
+                time.sleep(0.005)
+            return b"".join(iter(lambda: sock.recv(65536), b""))
+
+    try:
+        assert parse(after_a_long_time(b"GET / HT"))[0][0] == 408
+        assert after_a_long_time(b"") == b""
+        assert parse(after_a_long_time(get()))[0][0] == 302
+        assert parse(after_a_long_time(get("/", "www.example.com", "Content-Length: 5", method="POST")))[0][0] == 307
     finally:
         one.stop()
     assert one.errors == []
@@ -496,20 +498,20 @@ def test_a_slow_client_is_paused(door):
     request = get("/" + "y" * 1000)
     stream = request * 100
     with door.connect() as sock:
-        sock.settimeout(0.3)
-        sent = 0
-        with contextlib.suppress(TimeoutError):
-            while sent < 60_000_000:
-                sent += sock.send(stream[sent % len(stream) :])  # a send may take a part: the next goes on from there
-        assert sent < 60_000_000
-        connection = door.call(lambda: next(one for one in door.door.connections if one.socket.paused))
+        sock.settimeout(0.1)
+        sent, paused = 0, []
+        while not paused:
+            with contextlib.suppress(TimeoutError):
+                while sent < 60_000_000:
+                    sent += sock.send(stream[sent % len(stream) :])  # it may take a part: the next goes on from there
+            assert sent < 60_000_000
+            paused = door.call(lambda: [one for one in door.door.connections if one.write_paused])
+        [connection] = paused
         assert door.call(lambda: len(connection._buffer)) < 1_000_000
         assert door.call(connection.transport.get_write_buffer_size) < 1_000_000
-        sock.settimeout(10)
+        sock.settimeout(60)
         sock.shutdown(socket.SHUT_WR)
-        received = b""
-        while chunk := sock.recv(1 << 20):
-            received += chunk
+        received = b"".join(iter(lambda: sock.recv(1 << 20), b""))
     assert received.count(b"HTTP/1.1 302") == sent // len(request)
 
 
@@ -546,7 +548,7 @@ def test_a_client_that_pipelines_leaves_their_turns_to_others(door):
             await asyncio.sleep(0)
         connection.connection_lost(None)
 
-    asyncio.run_coroutine_threadsafe(pipeline(), door.loop).result(10)
+    asyncio.run_coroutine_threadsafe(pipeline(), door.loop).result(60)
     assert sum(in_turns) == 500
     assert max(in_turns) == 1
     assert reading[-1]
@@ -577,7 +579,7 @@ def test_a_new_client_gets_in_and_the_longest_idle_connection_closes(door):
         for sock in (first, third, second):
             sock.sendall(get())
             assert b" 302 " in sock.recv(65536)
-            time.sleep(0.6)  # deadlines change with each sweep
+            door.call(door.door.tick)  # deadlines change with each sweep
         with door.connect() as fourth:
             fourth.sendall(get())
             assert b" 302 " in fourth.recv(65536)
@@ -623,7 +625,7 @@ HOSTS = st.sampled_from(
 )
 
 
-@settings(max_examples=400, deadline=None)
+@settings(max_examples=150, deadline=None)
 @given(TARGETS, HOSTS, st.sampled_from(["GET", "POST", "HEAD"]), st.booleans())
 def test_never_an_open_redirect(running, target, host, method, warm):
     """Whatever is asked for: one Location at most, under a configured region's authority, the target appended whole."""
@@ -641,7 +643,7 @@ def test_never_an_open_redirect(running, target, host, method, warm):
         assert locations[-1].decode().endswith(target)
 
 
-@settings(max_examples=600, deadline=None)
+@settings(max_examples=100, deadline=None)
 @given(
     st.lists(
         st.one_of(

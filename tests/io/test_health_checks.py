@@ -23,7 +23,7 @@ from tests.support.dns_server import DnsServer
 from tests.support.redis_server import RedisServer
 
 
-async def verdict(check, port, scheme="http", timeout_s=10.0, keys=None, **options):
+async def verdict(check, port, scheme="http", timeout_s=60.0, keys=None, **options):
     """What the first probe says."""
     target = ProbeTarget(check, f"{scheme}://127.0.0.1:{port}", 5.0, 5.0, timeout_s, **options)
     async with running({"a": target}, keys=keys) as (_, results):
@@ -50,7 +50,7 @@ def redis():
     ],
 )
 async def test_a_redis_is_asked(redis, check, ok, why):
-    found = await verdict(check, redis.port, timeout_s=0.4)
+    found = await verdict(check, redis.port, timeout_s=0.4 if "no answer" in why else 60.0)
     assert found[0] is ok
     assert why in found[1]
 
@@ -254,7 +254,7 @@ def script(tmp_path, text):
 )
 async def test_a_program_says_how_it_is(tmp_path, monkeypatch, text, ok, why):
     monkeypatch.setenv("GSLB_SECRET", "not for checks")
-    found = await verdict(script(tmp_path, text), 1234, timeout_s=5.0)
+    found = await verdict(script(tmp_path, text), 1234)
     assert found[0] is ok, found
     assert why in found[1]
 

@@ -4,7 +4,6 @@ import asyncio
 import json
 import ssl
 import sys
-import time
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
@@ -15,11 +14,13 @@ from aiohttp import web
 from gslb.model import ScalingDriver
 from gslb.node.runtime.hooks import REPLY_MAX_BYTES, HookFailed, call
 from tests.support.certificates import Authority
+from tests.support.proxy_harness import until
+from tests.support.steady_loop import QUICK
 
 EVENT = {"action": "up", "count": 2, "pool": "web"}
 
 
-def command(text, timeout_s=10.0):
+def command(text, timeout_s=60.0):
     return ScalingDriver(exec=(sys.executable, "-c", text), timeout_s=timeout_s)
 
 
@@ -66,15 +67,13 @@ def alive(pid):
 
 
 async def test_a_command_that_takes_too_long_is_killed_with_its_children(tmp_path):
-    text = "import subprocess, sys; p = subprocess.Popen(['sleep', '60']); open('pid', 'w').write(str(p.pid)); p.wait()"
-    begun = time.monotonic()
+    driver = ScalingDriver(exec=("sh", "-c", "sleep 900 & echo $! >new; mv new pid; wait"), timeout_s=8.0)
+    calling = asyncio.create_task(call(driver, EVENT, tmp_path))
+    await until((tmp_path / "pid").exists)
+    asyncio.get_running_loop().speed = QUICK
     with pytest.raises(HookFailed, match="not done within"):
-        await call(command(text, 1.5), EVENT, tmp_path)
-    assert time.monotonic() - begun < 10
-    pid = int((tmp_path / "pid").read_text())
-    async with asyncio.timeout(60):
-        while alive(pid):
-            await asyncio.sleep(0.01)
+        await calling
+    await until(lambda: not alive(int((tmp_path / "pid").read_text())))
 
 
 # ---------------------------------------------------------------- webhooks
@@ -118,6 +117,7 @@ async def test_a_webhook_gets_the_event_and_the_token(hook, tmp_path):
         (200, "", {}, 5.0, "not done within 1 s"),
     ],
 )
+@pytest.mark.quick_clock
 async def test_a_webhook_that_fails_says_why(hook, tmp_path, status, text, fields, delay_s, why):
     hook.status, hook.text, hook.headers, hook.delay_s = status, text, fields, delay_s
     with pytest.raises(HookFailed, match=why):

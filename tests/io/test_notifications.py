@@ -36,7 +36,7 @@ def told(tmp_path, monkeypatch):
         task = asyncio.create_task(receiver.run())
         for message in messages or (MESSAGE,):
             receiver.take(message)
-        await until(lambda: receiver.told + receiver.failed >= len(messages or (1,)), 10)
+        await until(lambda: receiver.told + receiver.failed >= len(messages or (1,)))
         task.cancel()
         return receiver
 
@@ -196,7 +196,7 @@ def test_a_program_that_ends_at_once_gets_its_notification(tmp_path):
         task = asyncio.create_task(receiver.run())
         for _ in range(20):
             receiver.take(MESSAGE)
-        await until(lambda: receiver.told + receiver.failed == 20, 20)
+        await until(lambda: receiver.told + receiver.failed == 20)
         task.cancel()
         return receiver.describe()
 

@@ -28,25 +28,23 @@ async def test_a_notice_comes_again_until_it_is_answered(monkeypatch, caplog):
     monkeypatch.setattr(notifier, "ANSWER_MAX_S", 0.5)
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
         sock.bind(("127.0.0.1", 0))
-        sock.setblocking(False)
+        sock.settimeout(60)
         zone = make_zone("example.com", {"ns1.example.com": ("127.0.0.1",)})
         zone = dataclasses.replace(zone, secondaries=(Secondary("k", "hmac-sha256", b"x" * 32, (sock.getsockname(),)),))
         publisher, scoreboard = SimpleNamespace(status=Status(), slots=[]), Scoreboard(1)
         ours = Notifier(SimpleNamespace(scoreboard=scoreboard, **clock_fields()), publisher)
         ours.configure(Plan("test", 1, {}, {}, {zone.origin: zone}))
         task = asyncio.create_task(ours.run())
-        loop = asyncio.get_running_loop()
 
         async def receive(rcode=None):
-            async with asyncio.timeout(30):
-                wire, peer = await loop.sock_recvfrom(sock, 512)
+            wire, peer = await asyncio.to_thread(sock.recvfrom, 512)
             message = dns.message.from_wire(wire, keyring=KEYRING)
             assert message.opcode() == dns.opcode.NOTIFY
             assert str(message.question[0]) == "example.com. IN SOA"
             if rcode is not None:
                 answer = dns.message.make_response(message)
                 answer.set_rcode(rcode)
-                await loop.sock_sendto(sock, answer.to_wire(), peer)
+                sock.sendto(answer.to_wire(), peer)
 
         await asyncio.sleep(0.05)
         assert not ours._notices, "the workers don't serve it yet"

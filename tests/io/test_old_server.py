@@ -89,6 +89,6 @@ def endless() -> bytes:
 
 @pytest.mark.parametrize("message", [endless(), b"", b"\0" * 12, b"\xff" * 600], ids=["endless", "empty", "0", "odd"])
 def test_a_transfer_is_bounded(message, monkeypatch):
-    monkeypatch.setattr(old_server, "TRANSFER_BYTES_MAX", 1 << 20)
+    monkeypatch.setattr(old_server, "TRANSFER_BYTES_MAX", 1 << 16)
     with Flood(message) as port:
         assert asyncio.run(OldServer(("old", "127.0.0.1", port), lambda _: None).names(ZONE)) is None

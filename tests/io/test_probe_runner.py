@@ -17,7 +17,10 @@ from gslb.health.probing.prober import Prober
 from gslb.health.probing.probes import ProbeTarget
 from gslb.health.probing.runner import ProbeRunner
 from tests.support.faulty_server import faulty_servers
-from tests.support.sandbox import free_port, patience
+from tests.support.sandbox import free_port
+from tests.support.steady_loop import now_s
+
+pytestmark = pytest.mark.quick_clock
 
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nready"
 
@@ -63,7 +66,7 @@ async def running(targets, changing=lambda key: False, keys=None, **options):
     results: list[tuple] = []
     runner = ProbeRunner(
         lambda *result: results.append(result),
-        clock=time.monotonic,
+        clock=now_s,
         rng=random.Random(1),
         changing=changing,
         **options,
@@ -122,7 +125,7 @@ async def test_one_probe(reply, check, ok, why):
     assert (key, found) == ("a", ok), reason
     assert why in reason
     assert 0 <= rtt_s < 1
-    assert now <= time.monotonic()
+    assert now <= now_s()
     assert (body is None) == (not ok and "lacks" not in why and "status" not in why)
 
 
@@ -153,7 +156,7 @@ async def test_a_result_that_its_receiver_cannot_use_is_a_failure_of_this_target
         taken.append((key, ok, why))
 
     async with backend() as server:
-        runner = ProbeRunner(take, clock=time.monotonic, rng=random.Random(1), changing=lambda _: False)
+        runner = ProbeRunner(take, clock=now_s, rng=random.Random(1), changing=lambda _: False)
         runner.set_targets({key: target(server.url) for key in "ab"})  # one probe serves both
         await runner.start()
         await until(lambda: len(taken) >= 4)
@@ -273,10 +276,10 @@ async def test_7_the_traffic_is_the_same_at_no_and_at_all_failures():
     async with backend() as gone:
         refusing = gone.url
     async with backend() as good, backend(None) as frozen:
-        urls, interval_s = {"good": good.url, "frozen": frozen.url, "refusing": refusing}, 0.1 * patience()
+        urls, interval_s = {"good": good.url, "frozen": frozen.url, "refusing": refusing}, 0.2
         targets = {name: target(url, interval_s=interval_s, timeout_s=interval_s / 2) for name, url in urls.items()}
         async with running(targets) as (_, results):
-            await until(lambda: len(results) >= 45, 100 * interval_s)
+            await until(lambda: len(results) >= 45)
     counts = Counter(result[0] for result in results)
     assert max(counts.values()) - min(counts.values()) <= 3, counts
 
@@ -363,10 +366,10 @@ async def test_the_rate_of_probes_is_bounded():
     """However many targets there are, and however many of them are in doubt."""
     async with backend() as server:
         many = {number: target(server.url, HttpCheck(f"/{number}"), interval_s=0.01) for number in range(20)}
-        started = time.monotonic()
+        started = now_s()
         async with running(many, changing=lambda _: True, rate_max=50) as (_, results):
             await until(lambda: len(results) >= 30)
-            assert time.monotonic() - started >= 29 / 50
+            assert now_s() - started >= 29 / 50
             assert {key for key, *_ in results} == {*many}
 
 

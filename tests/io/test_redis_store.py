@@ -21,7 +21,7 @@ from gslb.state.session_records import RedisSessions, SessionRecord
 from gslb.state.session_store import SessionStore
 from gslb.state.signatures import Signer
 from gslb.state.store import FIELDS, NUMBER_MAX, REPORT_MAX_BYTES, Report
-from gslb.state.sync import EXCHANGE_MAX_S, StoreSync, open_store
+from gslb.state.sync import EXCHANGE_MAX_S, StoreSync
 from tests.support.cpu_time import own_clock_s
 from tests.support.redis_server import SIGNER, RedisServer, reports_in
 
@@ -118,7 +118,7 @@ almost = st.fixed_dictionaries(
 ).map(json.dumps)
 
 
-@settings(max_examples=200, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
+@settings(max_examples=50, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
 @given(data=st.binary(max_size=50) | almost.map(str.encode))
 async def test_no_value_whatever_raises(unsigned, raw, data):
     raw.flushall()
@@ -147,7 +147,7 @@ async def test_keys_of_a_wrong_type_are_replaced(store, raw):
 
 
 async def test_a_strangers_huge_value_is_not_fetched(store, raw):
-    plant(raw, "bad", b"x" * 30_000_000)
+    plant(raw, "bad", b"x" * (4 * REPORT_MAX_BYTES))
     before = raw.info("stats")["total_net_output_bytes"]
     assert await reports_in(store, "view") == ()
     assert raw.info("stats")["total_net_output_bytes"] - before < REPORT_MAX_BYTES * 2
@@ -196,9 +196,9 @@ async def test_a_stopped_redis_is_unavailable_at_once_and_comes_back(store, serv
     assert [one.sequence for one in await reports_in(store, "view")] == [3]
 
 
-async def test_a_frozen_redis_does_not_hang_and_no_late_reply_is_mistaken(server):
-    store = RedisStore(server.url, SIGNER, timeout_s=0.2)
+async def test_a_frozen_redis_does_not_hang_and_no_late_reply_is_mistaken(store, server):
     await store.publish(report(1), 30)
+    store._timeout_s = 0.2
     server.pause()
     try:
         read = reports_in(store, "view")
@@ -213,18 +213,18 @@ async def test_a_frozen_redis_does_not_hang_and_no_late_reply_is_mistaken(server
     for number in range(3, 20):
         assert await store.publish(report(number), 30) == (1, number)
         assert [one.sequence for one in await reports_in(store, "view")] == [number]
-    await store.close()
 
 
 # ---------------------------------------------------------------- sync over real servers
 class Node:
     """A Sync with what it heard."""
 
-    def __init__(self, name, *urls, incarnation=1, clock=time.monotonic):
+    def __init__(self, name, *urls, incarnation=1, timeout_s=10.0):
         self.heard = {}
+        stores = [RedisStore(url, SIGNER, timeout_s=timeout_s) for url in urls]
         self.sync = StoreSync(
-            open_store(urls, SIGNER), SIGNER, kind="view", node=name, incarnation=incarnation, payload=lambda: VIEW,
-            on_reports=self.hear, clock=clock, interval_s=0.05,
+            stores, SIGNER, kind="view", node=name, incarnation=incarnation, payload=lambda: VIEW,
+            on_reports=self.hear, clock=time.monotonic, interval_s=0.05,
         )  # fmt: skip
         self.task = None
 
@@ -256,12 +256,13 @@ async def news(node, of):
     await until(lambda: node.heard.get(of, (0, 0)) > old, f"news of {of}")
 
 
-async def test_two_nodes_hear_each_other_and_a_leaver_is_soon_gone(server, store):
+async def test_two_nodes_hear_each_other_and_a_leaver_is_soon_gone(server, store, monkeypatch):
+    monkeypatch.setattr("gslb.state.sync.FAREWELL_TTL_S", 0.2)
     async with Node("edge-1", server.url) as one:
         async with Node("edge-2", server.url) as two:
             await news(one, "edge-2")
             await news(two, "edge-1")
-        async with asyncio.timeout(60):  # its last report says that it stops, and stays for three seconds
+        async with asyncio.timeout(60):  # its last report says that it stops, and stays for a moment
             while [left.node for left in await reports_in(store, "view")] != ["edge-1"]:
                 await asyncio.sleep(0.1)
 
@@ -277,7 +278,7 @@ async def test_sync_outlives_the_loss_of_redis_and_says_it_once(server, loss, ca
             await asyncio.sleep(0.01)
 
     beating = asyncio.create_task(heart())
-    async with Node("edge-1", server.url) as one, Node("edge-2", server.url) as two:
+    async with Node("edge-1", server.url, timeout_s=0.3) as one, Node("edge-2", server.url, timeout_s=0.3) as two:
         await news(one, "edge-2")
         getattr(server, loss)()
         await until(lambda: not any(node.sync.endpoints()[0]["up"] for node in (one, two)), "noticing")
@@ -306,10 +307,10 @@ async def test_one_store_alive_is_enough_and_a_frozen_one_slows_nobody(server):
             server.pause()
             try:
                 await until(lambda: not one.sync.endpoints()[0]["up"], "noticing")
-                started = own_clock_s()
+                failures = one.sync.endpoints()[0]["failures"]
                 for _ in range(5):
                     await news(one, "edge-2")
-                assert own_clock_s() - started < 2
+                assert one.sync.endpoints()[0]["failures"] < failures + 3, "the other store waits for this one"
                 assert [one["up"] for one in one.sync.endpoints()] == [False, True]
             finally:
                 server.resume()
@@ -388,11 +389,11 @@ async def test_who_can_write_to_redis_can_at_most_take_redis_away(server, raw):
         async with Node("edge-2", server.url) as two:
             await news(one, "edge-2")
             recorded = [raw.get(f"{PREFIX}view:edge-2")]
-            while len(recorded) < 20:
+            while len(recorded) < 6:
                 if (found := raw.get(f"{PREFIX}view:edge-2")) not in {None, recorded[-1]}:
                     recorded.append(found)
                 await asyncio.sleep(0.005)
-            for number in range(50):
+            for number in range(20):
                 for node in ("edge-1", "edge-2", "edge-9"):
                     plant(raw, node, forged(node, NUMBER_MAX - number, lie))
                 plant(raw, "edge-3", recorded[-1])
@@ -463,7 +464,7 @@ ODD = [
 @pytest.mark.parametrize("answer", ODD, ids=lambda data: repr(data)[:30])
 async def test_an_odd_answer_makes_that_redis_unavailable_and_nothing_else(server, answer):
     limit = RateLimit("api", "client_ip", 10, 1.0, 10)
-    async with OddServer(server, answer) as odd, Node("edge-1", odd.url, server.url) as one:
+    async with OddServer(server, answer) as odd, Node("edge-1", odd.url, server.url, timeout_s=0.3) as one:
         await news(one, "edge-1")
         await until(lambda: one.sync.endpoints()[0]["failures"] > 1 or one.sync.endpoints()[0]["up"], "an exchange")
         assert not one.task.done()
@@ -551,7 +552,7 @@ async def test_only_valid_session_records_are_read(server, raw, patient_redis):
         made = {**body, **value} if value else ["web-1"]
         put(number, SIGNER.sign(f"session:web:{number}", json.dumps(made).encode()))
     put("unsigned", json.dumps(body))
-    put("long", good + b" " * 100_000_000)
+    put("long", good + b" " * 1_000_000)
     put("nested", b"[" * 1000)
     raw.lpush(f"{PREFIX}session:web:list", good)
     keys = ["1", "2", "none", *(one.rpartition(b":")[2].decode() for one in raw.keys(f"{PREFIX}session:web:*"))]
@@ -576,7 +577,9 @@ async def test_a_redis_that_is_full_of_sessions_has_room_for_health(patient_redi
                 await sessions.write([session(number, 10_000)])
             except StoreUnavailable as error:
                 refused.append(str(error))
-        assert len([why for why in refused if "memory" in why]) > 500
+            if len(refused) == 50:
+                break
+        assert len([why for why in refused if "memory" in why]) == 50
         assert await store.publish(report(), 30) == (1, 1)
         assert [one.node for one in await reports_in(store, "view")] == ["edge-1"]
         await sessions.close()

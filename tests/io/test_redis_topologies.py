@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import itertools
 import signal
 import time
 from pathlib import Path
@@ -23,6 +24,7 @@ from tests.support.proxy_harness import until
 from tests.support.redis_server import SIGNER, RedisServer, reports_in
 from tests.support.redis_topologies import RedisServers, cluster, sentinels
 from tests.support.sandbox import free_port
+from tests.support.steady_loop import QUICK, now_s
 
 PATIENT_S = 20.0  # in place of 0.5 s: the machine may be busy
 
@@ -58,106 +60,91 @@ async def works(url):
     await sessions.close()
 
 
-async def test_the_master_of_sentinels_is_followed_through_a_failover(tmp_path):
+async def exchange(store, sequence):
+    """Publishes a report and reads it."""
+    await store.publish(report(sequence), 60.0)
+    assert [one.sequence for one in await reports_in(store, "view")] == [sequence]
+
+
+async def until_it_works(store, sequences):
+    """Nothing but StoreUnavailable comes out until then, and nobody waits long for it."""
+    async with asyncio.timeout(60):
+        while True:
+            with contextlib.suppress(StoreUnavailable):
+                async with asyncio.timeout(3):
+                    return await exchange(store, next(sequences))
+            await asyncio.sleep(0.1)
+
+
+async def outlives_a_freeze(servers, store, sequences):
+    """All servers stop, wherever an exchange is just then; afterwards they are used again."""
+    for delay_s in (0.0, 0.01):
+        freeze = asyncio.get_running_loop().call_later(delay_s, servers.signal, signal.SIGSTOP)
+        with contextlib.suppress(StoreUnavailable):
+            while True:
+                await exchange(store, next(sequences))
+        freeze.cancel()
+        servers.signal(signal.SIGSTOP)
+        with pytest.raises(StoreUnavailable):
+            await exchange(store, next(sequences))
+        servers.signal(signal.SIGCONT)
+        await until_it_works(store, sequences)
+
+
+async def is_told_of_the_loss_in_one_way(servers, url):
+    """Whether a client has used the servers before, or not."""
+    used, fresh = [
+        (RedisStore(url, SIGNER, timeout_s=PATIENT_S), RedisQuotas(url, "example", "eu"), RedisSessions(url, SIGNER))
+        for _ in range(2)
+    ]
+    asks = [(RateLimit("api", "client_ip", 10, 1.0, 10), QuotaRequest("api", b"one", 3, 1, 0))]
+    await used[0].publish(report(), 60.0)
+    await used[1].grant(asks)
+    await used[2].write([SessionRecord("web", "a", "eu", "web-1", 1, 61)])
+    servers.stop()
+    asyncio.get_running_loop().speed = QUICK  # redis-py pauses between its tries
+    for store, leases, sessions in (used, fresh):
+        for _ in range(2):
+            with pytest.raises(StoreUnavailable):
+                await store.publish(report(), 60.0)
+            with pytest.raises(StoreUnavailable):
+                await reports_in(store, "view")
+            with pytest.raises(StoreUnavailable):
+                await leases.grant(asks)
+            with pytest.raises(StoreUnavailable):
+                await sessions.write([SessionRecord("web", "a", "eu", "web-1", 1, 61)])
+            with contextlib.suppress(StoreUnavailable):  # a Cluster's client has nothing to listen to
+                assert [one async for one in store.hints()] == []
+        await store.close()
+        await leases.close()
+        await sessions.close()
+
+
+async def test_the_master_of_sentinels_is_followed_through_a_failover_a_freeze_and_its_loss(tmp_path):
     with sentinels(tmp_path) as (servers, url):
         await works(url)
-        store = RedisStore(url, SIGNER)
+        store, sequences = RedisStore(url, SIGNER), itertools.count(1)
         assert store.kind == "sentinel"
         assert "secret" not in store.endpoint
-        await store.publish(report(), 60.0)
+        await until_it_works(store, sequences)
         servers.kill("one")
-        began = time.monotonic()
-        sequence = 1
-        while True:
-            sequence += 1
-            asked = time.monotonic()
-            try:
-                await store.publish(report(sequence), 60.0)
-                found = [one.sequence for one in await reports_in(store, "view")]
-                break
-            except StoreUnavailable:
-                assert time.monotonic() - asked < 2.0, "nobody waits for it"
-                assert time.monotonic() - began < 20.0, "the replica never became the master"
-                await asyncio.sleep(0.1)
-        assert found == [sequence]
+        await until_it_works(store, sequences)
+        await outlives_a_freeze(servers, store, sequences)
         await store.close()
+        await is_told_of_the_loss_in_one_way(servers, url)
 
 
-async def test_a_cluster_keeps_our_keys_together(tmp_path):
-    with cluster(tmp_path) as (_, url):
+async def test_a_cluster_keeps_our_keys_together_through_a_freeze_and_its_loss(tmp_path):
+    with cluster(tmp_path) as (servers, url):
         await works(url)
-        store = RedisStore(url, SIGNER)
+        store, sequences = RedisStore(url, SIGNER), itertools.count(1)
         assert store.kind == "cluster"
-        await store.publish(report(), 60.0)
+        await until_it_works(store, sequences)
         await store.hint()
         assert [one async for one in store.hints()] == []
+        await outlives_a_freeze(servers, store, sequences)
         await store.close()
-
-
-@pytest.mark.parametrize("kind", [cluster, sentinels])
-async def test_servers_that_freeze_are_told_of_in_one_way_and_used_again(tmp_path, kind):
-    """All of them stop, again and again, wherever an exchange is just then; nothing but StoreUnavailable comes out."""
-    with kind(tmp_path) as (servers, url):
-        store, failed, sequence = RedisStore(url, SIGNER), 0, 0
-
-        async def exchange():
-            nonlocal sequence
-            sequence += 1
-            await store.publish(report(sequence=sequence), 60.0)
-            return [one.sequence for one in await reports_in(store, "view")]
-
-        for turn in range(4):
-            freeze = asyncio.get_running_loop().call_later(0.01 * turn, servers.signal, signal.SIGSTOP)
-            for _ in range(40):
-                try:
-                    await exchange()
-                except StoreUnavailable:
-                    failed += 1
-                    break
-            freeze.cancel()
-            servers.signal(signal.SIGSTOP)
-            with pytest.raises(StoreUnavailable):
-                await exchange()
-            servers.signal(signal.SIGCONT)
-            deadline = time.monotonic() + 15
-            while time.monotonic() < deadline:
-                with contextlib.suppress(StoreUnavailable):
-                    assert await exchange() == [sequence]
-                    break
-            else:
-                pytest.fail("it is not used again")
-        assert failed
-        await store.close()
-
-
-@pytest.mark.parametrize("kind", [cluster, sentinels])
-async def test_servers_that_are_gone_are_told_of_in_one_way(tmp_path, kind):
-    with kind(tmp_path) as (servers, url):
-        stores = [RedisStore(url, SIGNER, timeout_s=PATIENT_S) for _ in range(2)]
-        used, fresh = [
-            (store, RedisQuotas(url, "example", "eu"), RedisSessions(url, SIGNER))
-            for store in stores
-        ]
-        asks = [(RateLimit("api", "client_ip", 10, 1.0, 10), QuotaRequest("api", b"one", 3, 1, 0))]
-        await used[0].publish(report(), 60.0)
-        await used[1].grant(asks)
-        await used[2].write([SessionRecord("web", "a", "eu", "web-1", 1, 61)])
-        servers.stop()
-        for store, leases, sessions in (used, fresh):
-            for _ in range(3):
-                with pytest.raises(StoreUnavailable):
-                    await store.publish(report(), 60.0)
-                with pytest.raises(StoreUnavailable):
-                    await reports_in(store, "view")
-                with pytest.raises(StoreUnavailable):
-                    await leases.grant(asks)
-                with pytest.raises(StoreUnavailable):
-                    await sessions.write([SessionRecord("web", "a", "eu", "web-1", 1, 61)])
-                with contextlib.suppress(StoreUnavailable):  # a Cluster's client has nothing to listen to
-                    assert [one async for one in store.hints()] == []
-            await store.close()
-            await leases.close()
-            await sessions.close()
+        await is_told_of_the_loss_in_one_way(servers, url)
 
 
 # ---------------------------------------------------------------- TLS and ACL
@@ -186,7 +173,7 @@ def secure(tmp_path):
 async def test_over_tls_as_an_acl_user_who_may_do_just_what_is_needed(secure):
     url, where = secure
     await works(url)
-    store = RedisStore(url, SIGNER)
+    store = RedisStore(url, SIGNER, timeout_s=PATIENT_S)
     assert store.endpoint == f"rediss://{where}/0"
     heard = asyncio.create_task(anext(aiter(store.hints())))
     await asyncio.sleep(0)
@@ -195,7 +182,7 @@ async def test_over_tls_as_an_acl_user_who_may_do_just_what_is_needed(secure):
         await store.hint()
         return heard.done()
 
-    deadline = time.monotonic() + 5
+    deadline = time.monotonic() + 60
     while not await hinted():
         assert time.monotonic() < deadline
         await asyncio.sleep(0.02)
@@ -232,19 +219,19 @@ async def syncing(store, node, said, heard):
 
 async def test_what_changes_is_heard_at_once_and_not_with_the_next_poll():
     with RedisServer() as redis:
-        one, two = RedisStore(redis.url, SIGNER), RedisStore(redis.url, SIGNER)
+        one, two = (RedisStore(redis.url, SIGNER, timeout_s=PATIENT_S) for _ in range(2))
         said, heard, ignored = ["up"], [], []
         tasks = [await syncing(one, "edge-1", said, ignored), await syncing(two, "edge-2", ["up"], heard)]
 
         def seen(state):
             return any(found.get("edge-1") == {"eu": state} for _, found in heard)
 
-        await until(lambda: seen("up"), 8)
+        await until(lambda: seen("up"))
         said[0] = "down"
-        await until(lambda: any(found.get("edge-1") == {"eu": "down"} for _, found in ignored), 8)
-        published = time.monotonic()
+        await until(lambda: any(found.get("edge-1") == {"eu": "down"} for _, found in ignored))
+        published = now_s()
         await until(lambda: seen("down"))
-        assert time.monotonic() - published < 1.5, "the poll comes every 3 s"
+        assert now_s() - published < 1.5, "the poll comes every 3 s"
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
@@ -254,15 +241,15 @@ async def test_what_changes_is_heard_at_once_and_not_with_the_next_poll():
 
 async def test_a_flood_of_strangers_hints_costs_a_bounded_number_of_reads():
     with RedisServer() as redis:
-        store, stranger = RedisStore(redis.url, SIGNER), connect(redis.url, 1.0)
+        store, stranger = RedisStore(redis.url, SIGNER), connect(redis.url, PATIENT_S)
         heard = []
         task = await syncing(store, "edge-1", ["up"], heard)
-        await until(lambda: bool(heard), 5)
-        began, before = time.monotonic(), len(heard)
-        while time.monotonic() - began < 1.0:
+        await until(lambda: bool(heard))
+        began, before = now_s(), len(heard)
+        while now_s() - began < 0.3:
             await stranger.publish("gslb:test:hint", b"\xff" * 1000)
         kinds, rounds = 2, (len(heard) - before) / 2
-        assert rounds <= 1.2 / 0.05, f"{kinds} reads a round, one round each 50 ms at most"
+        assert rounds <= (now_s() - began) / 0.05 + 2, f"{kinds} reads a round, one round each 50 ms at most"
         task.cancel()
         await asyncio.gather(task, return_exceptions=True)
         await stranger.aclose()

@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import os
 import socket
 import subprocess
 import sys
@@ -13,7 +14,7 @@ import pytest
 from gslb.admin.views.cluster_view import cluster_view
 from gslb.cli.answers import ask_first
 from tests.support.cluster_facts import cause, facts
-from tests.support.sandbox import Sandbox
+from tests.support.sandbox import FORK_SERVER, Sandbox
 
 
 @contextlib.contextmanager
@@ -33,7 +34,7 @@ def node_at(port):
             pass
 
     with ThreadingHTTPServer(("127.0.0.1", port), Handler) as server:
-        thread = threading.Thread(target=server.serve_forever)
+        thread = threading.Thread(target=server.serve_forever, args=(0.02,))
         thread.start()
         yield said
         server.shutdown()
@@ -64,11 +65,17 @@ def test_a_node_that_hangs_delays_nothing(box):
 
 def test_in_a_pipe_only_news_are_printed(box):
     command = [sys.executable, "-m", "gslb", "status", "--follow", "--config", str(box.config)]
-    with node_at(box.ports["9470"]) as said, subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
-        first = list(iter(process.stdout.readline, "\n")), list(iter(process.stdout.readline, "\n"))
+    reading, writing = os.pipe()
+    with node_at(box.ports["9470"]) as said, os.fdopen(reading) as out, contextlib.ExitStack() as stack:
+        with os.fdopen(writing, "wb") as pipe:
+            process = FORK_SERVER.popen(
+                command, stdin=subprocess.DEVNULL, stdout=pipe, stderr=pipe, env=os.environ, start_new_session=False
+            )
+        stack.callback(process.kill)
+        first = list(iter(out.readline, "\n")), list(iter(out.readline, "\n"))
         assert first[0] == ["Clients notice nothing.\n"]
         said += [facts(now_s=1.0), facts(causes=[cause("the disk of edge-1 is full")])]
-        second = "".join(process.stdout.readline() for _ in range(4))
+        second = "".join(out.readline() for _ in range(4))
         assert "the disk of edge-1 is full" in second
         process.terminate()
-        assert process.wait(20) == 143
+        assert process.wait(60) == 143

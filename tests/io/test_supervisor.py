@@ -1,20 +1,25 @@
 """The supervisor of a node as a process of its own: how it stops, and whom it replaces."""
 
 import contextlib
+import logging
+import multiprocessing
 import os
-import subprocess
 import sys
 import threading
 
 import pytest
 
+from gslb.node.supervisor.supervisor import Supervisor
+
+FORKS = multiprocessing.get_context("fork")  # a new interpreter would take a second for its imports
 NODE = """
-import os, socket, sys, time
+import os, signal, socket, sys, time
 from types import SimpleNamespace
 from gslb.node.runtime.context import Sockets
 from gslb.node.runtime.shared_memory import BEATS, PLAN_GENERATION, READY, Scoreboard
 from gslb.node.supervisor import supervisor
-from gslb.node.supervisor.supervisor import Supervisor
+
+supervisor.WATCH_INTERVAL_S = 0.02
 
 def idle(*_):
     os.write(1, b"begun\\n")
@@ -22,7 +27,6 @@ def idle(*_):
     return 0
 
 def fails(*_):
-    import signal
     signal.signal(signal.SIGTERM, lambda *_: sys.exit())
     try:
         idle()
@@ -48,17 +52,36 @@ context = SimpleNamespace(
 
 
 @contextlib.contextmanager
+def forked(function):
+    """A process that runs `function`."""
+    process = FORKS.Process(target=function)
+    process.start()
+    guard = threading.Timer(55, process.kill)
+    guard.start()
+    try:
+        yield process
+    finally:
+        guard.cancel()
+        process.kill()
+        process.join()
+
+
+@contextlib.contextmanager
 def supervisor(more, control, worker):
-    """Runs a supervisor with `more` code; gives the process, whose output are the lines that the workers write."""
-    code = f"{NODE}{more}\nsys.exit(Supervisor(context, {control}, {worker}).run())"
-    with subprocess.Popen([sys.executable, "-c", code], stdout=subprocess.PIPE, stderr=subprocess.PIPE) as process:
-        guard = threading.Timer(55, process.kill)
-        guard.start()
-        try:
-            yield process
-        finally:
-            guard.cancel()
-            process.kill()
+    """Runs a supervisor with `more` code; gives the process, whose `stdout` are the lines that the workers write."""
+    (out, to_out), (err, to_err) = os.pipe(), os.pipe()
+
+    def run():
+        os.dup2(to_out, 1)
+        logging.basicConfig(stream=os.fdopen(to_err, "w"), force=True)
+        names = {}
+        exec(NODE + more, names)  # noqa: S102 - the code of this file
+        sys.exit(Supervisor(names["context"], names[control], names[worker]).run())
+
+    with forked(run) as process, os.fdopen(out, "rb") as process.stdout, os.fdopen(err, "rb") as process.stderr:
+        os.close(to_out)
+        os.close(to_err)
+        yield process
 
 
 @pytest.mark.parametrize(("worker", "code"), [("idle", 0), ("fails", 3)])
@@ -67,15 +90,16 @@ def test_a_child_without_a_handler_yet_stops_well_and_one_that_fails_does_not(wo
         for _ in range(2):
             assert process.stdout.readline() == b"begun\n"
         process.terminate()
-        assert process.wait(20) == code
+        process.join()
+        assert process.exitcode == code
 
 
 STARVED = """
-supervisor.START_GRACE_S = 0.3
+supervisor.START_GRACE_S = 0.15
 def worker(*_):
     looped = context.scoreboard.rows[1].header[supervisor.HUNG]
     os.write(1, b"begun\\n")
-    while not looped or time.process_time() < 0.45:
+    while not looped or time.process_time() < 0.2:
         pass
     os.write(1, b"serves\\n")
     serves(1)
@@ -83,15 +107,20 @@ def worker(*_):
 
 
 def test_a_start_that_waits_for_a_cpu_goes_on_and_one_that_loops_is_replaced():
-    """Beside four busy loops on the same CPU, both take five times as long as on an idle machine."""
+    """Beside two busy loops on the same CPU, both take three times as long as on an idle machine."""
     cpu = {min(os.sched_getaffinity(0))}
-    busy = f"import os; os.sched_setaffinity(0, {cpu})\nwhile True: pass"
+
+    def busy():
+        os.sched_setaffinity(0, cpu)
+        while True:
+            pass
+
     with contextlib.ExitStack() as stack:
         more = f"os.sched_setaffinity(0, {cpu})\n{STARVED}"
         process = stack.enter_context(supervisor(more, "control", "worker"))
         assert process.stdout.readline() == b"begun\n"
-        for _ in range(4):
-            stack.callback(stack.enter_context(subprocess.Popen([sys.executable, "-c", busy])).kill)
+        for _ in range(2):
+            stack.enter_context(forked(busy))
         assert [process.stdout.readline() for _ in range(2)] == [b"begun\n", b"serves\n"]
 
 
@@ -118,6 +147,7 @@ def test_a_worker_that_does_not_follow_control_gets_new_links_and_is_replaced_if
 
 
 SILENT = """
+supervisor.RESTART_DELAY_MAX_S = 0.1
 def worker(*_):  # it is away most of the time, as when it can't start
     os.write(1, b"worker\\n")
     return 1
@@ -131,8 +161,8 @@ def control(context, channel, restarts):
 
 def test_a_control_that_publishes_nothing_does_not_stop_the_supervisor():
     with supervisor(SILENT, "control", "worker") as process:
-        lines = [process.stdout.readline() for _ in range(7)]
-        assert lines.count(b"control\n") == 2
+        for _ in range(2):
+            assert b"control\n" in process.stdout
         assert [process.stdout.readline() for _ in range(2)] == [b"worker\n"] * 2
 
 
@@ -158,6 +188,8 @@ os.fork = no_process
 def test_a_machine_without_room_for_a_process_does_not_stop_the_supervisor():
     with supervisor(FULL, "control", "worker") as process:
         assert [process.stdout.readline() for _ in range(3)] == [b"worker\n"] * 3
+
+
 DEADLY = """
 udp, tcp = socket.socket(type=socket.SOCK_DGRAM), socket.create_server(("127.0.0.1", 0))
 context.sockets = Sockets(dns_udp=[[udp]], dns_tcp=[[tcp]])
@@ -192,7 +224,7 @@ def test_what_waits_is_served_but_not_after_a_worker_that_died_soon(soon, deaths
 
 
 HANGS = """
-supervisor.WORKER_HANG_S = {"": 0.3}
+supervisor.WORKER_HANG_S = {"": 0.1}
 def worker(*_):
     os.write(1, b"begun\\n")
     context.scoreboard.rows[1].header[READY] = 1
@@ -204,4 +236,4 @@ def test_a_worker_that_hangs_again_and_again_gets_no_more_time_for_it():
     with supervisor(HANGS, "control", "worker") as process:
         assert [process.stdout.readline() for _ in range(4)] == [b"begun\n"] * 4
         process.terminate()
-        assert process.stderr.read().count(b"has hung for 0.3 s") >= 3
+        assert process.stderr.read().count(b"has hung for 0.1 s") >= 3

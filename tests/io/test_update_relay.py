@@ -25,6 +25,7 @@ from gslb.node.runtime.messages import DnsUpdate, DnsUpdateAnswer, LostUpdates
 from gslb.node.worker import update_relay
 from gslb.node.worker.update_relay import UpdateRelay
 from tests.support.counters import local_counters
+from tests.support.proxy_harness import until
 from tests.support.zones import make_zone
 
 KEY = UpdateKey("k", "hmac-sha256", b"x" * 32, ("*",), frozenset({16}), 60.0)
@@ -242,9 +243,11 @@ async def test_other_clients_have_their_turn_between_the_queries_of_one():
         while turns.total() < 50:
             turn += 1
             await asyncio.sleep(0)
-    assert max(turns.values()) == QUERY_BYTES_PER_TURN // len(wire) + 1
     writer.close()
     server.close()
+    await until(lambda: not server.connections)
+    at_once = QUERY_BYTES_PER_TURN // len(wire) + 1
+    assert at_once <= max(turns.values()) <= 2 * at_once  # uvloop may go on once, just after it has read
 
 
 async def test_a_long_udp_update_is_read_whole_when_it_comes_again():

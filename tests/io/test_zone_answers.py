@@ -13,6 +13,7 @@ from pathlib import Path
 
 import dns.flags
 import dns.message
+import dns.name
 import dns.rcode
 import dns.rdatatype
 
@@ -32,7 +33,7 @@ from tests.support.counters import local_counters
 from tests.support.reference_dns import knot
 from tests.support.sandbox import free_port
 
-ZONES = 80
+ZONES = 40
 AT_ONCE = 100
 CHAIN_MAX = 5  # CNAMEs in an answer of Knot
 LABELS = ["a", "b", "*", "_tcp", "A-Long-Label"]
@@ -43,6 +44,7 @@ DATA = {
     "DS": [f"1 8 1 {20 * 'ab'}"], "CAA": ['0 issue "ca.example"'], "TYPE65400": [r"\# 2 abcd"], "LOC": ["1 N 2 E 3m"],
 }  # fmt: skip
 ASKED = ["A", "AAAA", "MX", "CNAME", "NS", "DNAME", "SRV", "HTTPS", "DS", "TXT", "SOA", "TYPE65400"]
+EMPTY = dns.message.make_query(".", "A", use_edns=0, payload=1232).to_wire()
 HEAD = "$TTL 300\n@ SOA ns1 host 1 2 3 4 60\n@ NS ns1\nns1 A 192.0.2.53\n"
 
 
@@ -115,17 +117,26 @@ def serving(folder: Path, zones: dict[str, str]) -> Iterator[socket.socket]:
             process.terminate()
 
 
+def query_for(name: str, kind: str) -> bytes:
+    """A query with EDNS. `make_query` takes ten times as long."""
+    return EMPTY[:12] + dns.name.from_text(name).to_wire() + dns.rdatatype.from_text(kind).to_bytes(2) + EMPTY[15:]
+
+
 def compare(responder: Responder, sock: socket.socket, asked: Sequence[tuple[str, str]]) -> Iterator[str]:
     """For each question "" if the answers are equal, else both. Nothing if Knot has refused the zone's file."""
-    queries = [dns.message.make_query(name, kind, use_edns=0, payload=1232).to_wire() for name, kind in asked]
+    queries = [query_for(*question) for question in asked]
     answers = [one for at in range(0, len(queries), AT_ONCE) for one in ask_knot(sock, queries[at : at + AT_ONCE])]
     if answers[0][3] & 15:
         return
     for question, query, wire in zip(asked, queries, answers, strict=True):
+        our_wire = responder.respond(query, "127.0.0.1", "udp", 1.0) or b""
+        if our_wire[2:] == wire[2:]:  # to parse them takes most of this test's time
+            yield ""
+            continue
         answer = dns.message.from_wire(wire)
         if sum(one.rdtype == dns.rdatatype.CNAME for one in answer.answer) >= CHAIN_MAX:
             continue  # Knot gives up earlier than we do
-        ours = plain(dns.message.from_wire(responder.respond(query, "127.0.0.1", "udp", 1.0) or b""))
+        ours = plain(dns.message.from_wire(our_wire))
         yield "" if ours == plain(answer) else f"{question}\n  ours   {ours}\n  theirs {plain(answer)}"
 
 

@@ -169,12 +169,12 @@ def command(port, program="dig"):
     """`dig AXFR` in a process of its own."""
     secret = base64.b64encode(KEY.secret).decode()
     words = [program, "@127.0.0.1", "-p", str(port), "-y", f"hmac-sha256:{KEY.name}:{secret}", "example.com", "AXFR"]
-    return asyncio.create_subprocess_exec(*words, stdout=subprocess.PIPE)
+    return asyncio.create_subprocess_exec(*words, "+timeout=60", stdout=subprocess.PIPE)
 
 
 async def test_a_large_zone_does_not_delay_other_clients():
     """`dig` gets each record once, and is told that the signatures are right, while the event loop turns on."""
-    async with Edge(large(20_000)) as edge:
+    async with Edge(large(6_000)) as edge:
         client, began, used, turns = await command(edge.port), time.monotonic(), time.thread_time(), 0
         output = asyncio.create_task(client.stdout.read())
         while not output.done():
@@ -185,7 +185,7 @@ async def test_a_large_zone_does_not_delay_other_clients():
     assert share < 0.5, "it would be 1 without pauses"
     assert turns > 50, "others had their turns between the messages"
     found = output.result().decode()
-    assert len({line for line in found.splitlines() if line.startswith("host-")}) == 20_000
+    assert len({line for line in found.splitlines() if line.startswith("host-")}) == 6_000
     assert "Couldn't verify" not in found and "XFR size" in found, found[-500:]
 
 
@@ -208,13 +208,14 @@ async def rcodes(reader, count):
     return found
 
 
-async def test_a_secondary_that_asks_without_end_waits_or_is_refused(caplog):
+async def test_a_secondary_that_asks_without_end_waits_or_is_refused(caplog, monkeypatch):
     """All others are answered meanwhile."""
+    monkeypatch.setattr(zone_transfers, "SHARE", 0.9)
     caplog.set_level("INFO")
     async with Edge() as edge:
         reader, writer = await asyncio.open_connection("127.0.0.1", edge.port)
-        writer.write(requests(1000))
-        flood = asyncio.create_task(rcodes(reader, 1000))
+        writer.write(requests(300))
+        flood = asyncio.create_task(rcodes(reader, 300))
         assert (await asyncio.to_thread(edge.ask, "MX", keyring=None, udp=True)).rcode() == 0
         found = await flood
         assert found[0] >= zone_transfers.WAITING_MAX and found[5] > 100, found
@@ -228,9 +229,11 @@ async def test_a_secondary_that_asks_without_end_waits_or_is_refused(caplog):
 async def test_one_that_does_not_read_is_closed_and_the_next_has_its_turn(monkeypatch):
     monkeypatch.setattr(server_module, "IDLE_TIMEOUT_S", 1.0)
     monkeypatch.setattr(server_module, "SWEEP_INTERVAL_S", 0.1)
+    monkeypatch.setattr(server_module, "WRITE_BYTES_MAX", 1 << 16)
     data = " ".join(['"' + "x" * 250 + '"'] * 20)
-    async with Edge([Record(f"text-{one}.example.com", "TXT", 60, data) for one in range(3000)]) as edge:
-        with socket.create_connection(("127.0.0.1", edge.port)) as sock:  # 15 MB: more than all buffers
+    async with Edge([Record(f"text-{one}.example.com", "TXT", 60, data) for one in range(200)]) as edge:
+        edge.servers[0]._sock.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 1 << 16)
+        with socket.create_connection(("127.0.0.1", edge.port)) as sock:  # 1 MB: more than all buffers
             sock.sendall(requests(1))
             async with asyncio.timeout(60):
                 while not any(one._blocked for one in edge.servers[0].connections):

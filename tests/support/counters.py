@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from array import array
+import mmap
 
 from gslb.balancing.server_stats import ServerStats, stats_of
 from gslb.model import Plan
@@ -13,7 +13,8 @@ def local_counters(plan: Plan) -> Counters:
     """Counters for `plan` and its servers, as a worker has them in shared memory."""
     table, pools = SeriesTable(), plan.balancer.pools.values() if plan.balancer is not None else ()
     table.assign_servers([f"{pool.name}/{server.id}" for pool in pools for server in pool.servers], 1, 0)
-    return Counters(array("q", bytes(8 * MAX_SERIES)), {**table.assign(plan), **table.servers})
+    cells = memoryview(mmap.mmap(-1, 8 * MAX_SERIES, mmap.MAP_PRIVATE)).cast("q")  # only pages that are used cost time
+    return Counters(cells, {**table.assign(plan), **table.servers})
 
 
 def server_stats(counters: Counters, server: str) -> ServerStats:

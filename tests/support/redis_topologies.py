@@ -65,13 +65,13 @@ def sentinels(folder: Path) -> Iterator[tuple[RedisServers, str]]:
     """A master ("one"), a replica ("two") and three Sentinels that call the master `gslb`; yields the URL."""
     servers = RedisServers(folder)
     try:
-        one = servers.start("one", free_port(), "requirepass secret", "masterauth secret")
+        one = servers.start("one", free_port(), "requirepass secret", "masterauth secret", "repl-diskless-sync-delay 0")
         servers.start("two", free_port(), f"replicaof 127.0.0.1 {one}", "requirepass secret", "masterauth secret")
         ports = []
         for number in range(3):
             lines = (
                 f"sentinel monitor gslb 127.0.0.1 {one} 2", "sentinel auth-pass gslb secret",
-                "sentinel down-after-milliseconds gslb 500", "sentinel failover-timeout gslb 2000",
+                "sentinel down-after-milliseconds gslb 1500", "sentinel failover-timeout gslb 2000",
             )  # fmt: skip
             ports.append(servers.start(f"sentinel-{number}", free_port(), *lines, sentinel=True))
         deadline = time.monotonic() + START_S

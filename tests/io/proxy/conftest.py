@@ -1,26 +1,20 @@
-"""A running proxy and backends, on uvloop as in production."""
+"""A running proxy and backends."""
 
 from __future__ import annotations
 
 import asyncio
 import socket
 import ssl
-import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from functools import partial
 
 import pytest
-import uvloop
 
 from gslb.listeners.http2.connection import Http2Connection
 from gslb.model import Plan, Pool, Status, World
 from gslb.proxy.proxy import Proxy
 from tests.support.counters import local_counters
 from tests.support.proxy_harness import OK, Backend, Handler, RunningProxy, answer_ok, plan_of, pool_of
-
-
-def pytest_asyncio_loop_factories(config, item):
-    return {"uvloop": uvloop.new_event_loop}
 
 
 @pytest.fixture
@@ -30,7 +24,7 @@ async def start() -> AsyncIterator[Callable[..., Awaitable[RunningProxy]]]:
 
     async def run(plan: Plan, status: Status | None = None) -> RunningProxy:
         counters = local_counters(plan)
-        proxy = Proxy(plan, counters, clock=time.monotonic)
+        proxy = Proxy(plan, counters, clock=asyncio.get_running_loop().time)
         proxy.swap(World(plan, status or Status()))
         listener = await asyncio.get_running_loop().create_server(proxy.protocol, "127.0.0.1", 0)
         started.append(RunningProxy(proxy, plan, counters, listener.sockets[0].getsockname()[1], listener))

@@ -14,6 +14,8 @@ from gslb.listeners.client_socket import RESET_ON_CLOSE
 from gslb.model import RequestLogRule, Respond, Retries, Route, World
 from tests.support.proxy_harness import FAST, OK, one_response, parsed, plan_of, pool_of, read_head, talk, until
 
+pytestmark = pytest.mark.quick_clock
+
 CLOSING = b"GET %b HTTP/1.1\r\nHost: www.example.com\r\nConnection: close\r\n%b\r\n"
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import re
 
 import pytest
@@ -15,7 +16,20 @@ from tests.support.malformed.heads import HOSTS, LIMITS, LINES, REQUEST_LINES
 from tests.support.malformed.responses import BAD_HEADS, TRUNCATED
 from tests.support.proxy_harness import FAST, one_response, parsed, plan_of, pool_of, talk, until
 
+pytestmark = pytest.mark.quick_clock
+
 REFUSED = {**FRAMING, **LINES, **HOSTS, **REQUEST_LINES, **LIMITS, **CHUNKS}
+
+
+async def in_pieces(port: int, request: bytes) -> bytes:
+    """Sends a request byte by byte; returns the reply."""
+    reader, writer = await asyncio.open_connection("127.0.0.1", port)
+    with contextlib.closing(writer):
+        with contextlib.suppress(ConnectionError):
+            for byte in request:
+                writer.write(bytes((byte,)))
+                await asyncio.sleep(0)
+        return await asyncio.wait_for(reader.read(), 60)
 
 
 @pytest.mark.parametrize("name", REFUSED)
@@ -32,25 +46,9 @@ async def test_a_refused_request_is_answered_and_not_forwarded(name, start, back
     assert server.connections == 0
     assert server.heads == []
     assert running.count("gslb_http_refused_total", code=str(status)) == 1
-
-
-@pytest.mark.parametrize("name", [name for name, row in REFUSED.items() if len(row[0]) < 2_000])
-async def test_a_request_in_pieces_gets_the_same_answer(name, start, backend):
-    """The same status byte by byte. The backend must not get a complete request if its body is invalid."""
-    request, status, _reason, _source = REFUSED[name]
-    server = await backend()
-    running = await start(plan_of(pool_of([server])))
-    reader, writer = await asyncio.open_connection("127.0.0.1", running.port)
-    try:
-        for byte in request:
-            writer.write(bytes((byte,)))
-            await asyncio.sleep(0)
-    except ConnectionError:
-        pass
-    reply = await asyncio.wait_for(reader.read(), 60)
-    writer.close()
-    assert parsed(reply).status == status
-    assert server.bodies == []
+    if len(request) < 2_000:  # the same status byte by byte; then the server may get a part of it
+        assert parsed(await in_pieces(running.port, request)).status == status
+        assert server.bodies == []
 
 
 async def test_an_invalid_chunk_after_valid_ones_aborts_the_request(start, backend):

@@ -10,6 +10,8 @@ from tests.support.malformed.builders import CHUNKED
 from tests.support.malformed.responses import BAD_HEADS, TRUNCATED, reply
 from tests.support.proxy_harness import fields_of, one_response, parsed, plan_of, pool_of, read_head, talk
 
+pytestmark = pytest.mark.quick_clock
+
 REQUEST = b"GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n"
 KEPT = b"GET / HTTP/1.1\r\nHost: a\r\n\r\n"
 

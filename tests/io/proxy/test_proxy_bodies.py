@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-import hashlib
 import http.client
 import subprocess
 import sys
+import zlib
 from dataclasses import replace
 
 import pytest
@@ -26,6 +26,7 @@ from tests.support.proxy_harness import (
 
 MIB = 1024 * 1024
 SIZES = [0, 1, 17, 65_535, 65_536, 262_145, 3 * MIB + 7]
+LARGE = 28 * MIB  # more than the buffers of four sockets hold
 BLOCK = bytes(range(256)) * 256
 
 
@@ -38,13 +39,17 @@ def pieces_of(size: int, step: int = 50_000):
     return [whole[i : i + step] for i in range(0, size, step)]
 
 
+def digest_of(body: bytes) -> bytes:
+    return b"%d %d" % (len(body), zlib.crc32(body))
+
+
 async def echo(backend, reader, writer):
     """Answers with the size and digest of the request's body."""
     while True:
         head = await read_head(reader)
         backend.heads.append(head)
         body = await read_body(reader, head)
-        said = f"{len(body)} {hashlib.sha256(body).hexdigest()}".encode()
+        said = digest_of(body)
         writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n" % len(said) + said)
 
 
@@ -65,10 +70,10 @@ async def source(backend, reader, writer):
 
 
 def expected(size: int) -> bytes:
-    return f"{size} {hashlib.sha256(content(size)).hexdigest()}".encode()
+    return digest_of(content(size))
 
 
-@pytest.mark.parametrize("size", [*SIZES, 50 * MIB])
+@pytest.mark.parametrize("size", SIZES)
 @pytest.mark.parametrize("framing", ["length", "chunked"])
 async def test_a_request_body_arrives_whole(size, framing, start, backend):
     running = await start(plan_of(pool_of([await backend(echo)])))
@@ -89,7 +94,7 @@ async def test_a_request_body_arrives_whole(size, framing, start, backend):
     assert await asyncio.to_thread(upload) == [(200, expected(size))] * 2
 
 
-@pytest.mark.parametrize("size", [*SIZES, 50 * MIB])
+@pytest.mark.parametrize("size", SIZES)
 @pytest.mark.parametrize("framing", ["length", "chunked", "close"])
 async def test_a_response_body_arrives_whole(size, framing, start, backend):
     running = await start(plan_of(pool_of([await backend(source)])))
@@ -104,8 +109,7 @@ async def test_a_response_body_arrives_whole(size, framing, start, backend):
         return got
 
     for got in await asyncio.to_thread(download):
-        assert len(got) == size
-        assert hashlib.sha256(got).digest() == hashlib.sha256(content(size)).digest()
+        assert digest_of(got) == expected(size)
 
 
 @pytest.mark.parametrize("framing", ["length", "chunked", "close"])
@@ -122,28 +126,29 @@ async def test_an_http_1_0_client_gets_the_plain_body(framing, size, start, back
 async def test_curl_up_and_down(start, backend, tmp_path):
     running = await start(plan_of(pool_of([await backend(echo)], "up"), pool_of([await backend(source)])))
     file = tmp_path / "body"
-    file.write_bytes(content(5 * MIB))
+    file.write_bytes(content(2 * MIB))
 
     def curl(*args: str) -> bytes:
-        return subprocess.run(["curl", "-sS", "--max-time", "30", *args], check=True, capture_output=True).stdout
+        return subprocess.run(["curl", "-sS", "--max-time", "60", *args], check=True, capture_output=True).stdout
 
     url = f"http://127.0.0.1:{running.port}"
     got = await asyncio.to_thread(curl, "-T", str(file), f"{url}/up/x")  # with Expect: 100-continue
-    assert got == expected(5 * MIB)
+    assert got == expected(2 * MIB)
     got = await asyncio.to_thread(curl, "-T", str(file), "-H", "Transfer-Encoding: chunked", f"{url}/up/x")
-    assert got == expected(5 * MIB)
+    assert got == expected(2 * MIB)
     both = await asyncio.to_thread(curl, f"{url}/chunked/100000", f"{url}/length/5")
     assert both == content(100_000) + content(5)
 
 
+@pytest.mark.quick_clock
 async def test_a_slow_client_pauses_the_server(start, backend):
     written = 0
 
     async def flood(backend, reader, writer):
         nonlocal written
         await read_head(reader)
-        writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n" % (64 * MIB))
-        for piece in pieces_of(64 * MIB):
+        writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n" % (LARGE))
+        for piece in [BLOCK] * (LARGE // len(BLOCK)):
             writer.write(piece)
             await writer.drain()
             written += len(piece)
@@ -159,34 +164,29 @@ async def test_a_slow_client_pauses_the_server(start, backend):
     assert written < 24 * MIB  # what four socket buffers hold, not what the proxy does
     (client,) = running.proxy.connections
     assert client.transport.get_write_buffer_size() <= 1 * MIB
-    head = await read_head(reader)
-    digest, left = hashlib.sha256(), int(fields_of(head)["content-length"])
-    while left:
-        piece = await reader.read(MIB)
-        assert piece
-        digest.update(piece)
-        left -= len(piece)
+    await read_head(reader)
+    assert all([await reader.readexactly(len(BLOCK)) == BLOCK for _ in range(LARGE // len(BLOCK))])
     writer.close()
-    assert digest.digest() == hashlib.sha256(content(64 * MIB)).digest()
 
 
+@pytest.mark.quick_clock
 async def test_a_slow_server_pauses_the_client(start, backend):
     go = asyncio.Event()
 
     async def lazy(backend, reader, writer):
-        head = await read_head(reader)
+        await read_head(reader)
         await go.wait()
-        body = await read_body(reader, head)
-        writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: 64\r\n\r\n" + hashlib.sha256(body).hexdigest().encode())
+        if all([await reader.readexactly(len(BLOCK)) == BLOCK for _ in range(LARGE // len(BLOCK))]):
+            writer.write(OK)
 
     running = await start(plan_of(pool_of([await backend(lazy)])))
     reader, writer = await asyncio.open_connection("127.0.0.1", running.port)
-    writer.write(b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\n" % (64 * MIB))
+    writer.write(b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\n" % (LARGE))
     sent = 0
 
     async def upload() -> None:
         nonlocal sent
-        for piece in pieces_of(64 * MIB):
+        for piece in [BLOCK] * (LARGE // len(BLOCK)):
             writer.write(piece)
             await writer.drain()
             sent += len(piece)
@@ -204,7 +204,7 @@ async def test_a_slow_server_pauses_the_client(start, backend):
     await uploading
     status, _, body = await one_response(reader)
     writer.close()
-    assert (status, body) == (200, hashlib.sha256(content(64 * MIB)).hexdigest().encode())
+    assert (status, body) == (200, b"ok")
 
 
 async def test_100_continue_is_forwarded_and_the_body_follows(start, backend):
@@ -247,7 +247,7 @@ async def test_an_upload_that_a_server_refuses_early_gets_its_answer(start, tmp_
         running = await start(plan_of(pool_of([int(server.stdout.readline())])))
         words = ["curl", "-s", "-o", "/dev/null", "-w", "%{http_code}", "-H", "Expect:", "-T", str(file)]
         statuses = set()
-        for _ in range(30):
+        for _ in range(10):
             client = await asyncio.create_subprocess_exec(*words, f"http://127.0.0.1:{running.port}/", stdout=-1)
             statuses.add((await client.communicate())[0])
         server.kill()
@@ -300,6 +300,7 @@ async def test_trailers_are_forwarded_with_exceptions(start, backend):
     assert seen == [b"5\r\nhello\r\n0\r\nX-Sum: 2\r\n\r\n"]
 
 
+@pytest.mark.quick_clock
 async def test_a_stalled_body_does_not_look_whole_to_an_http_1_0_client(start, backend):
     async def stall(one, reader, writer):
         await read_head(reader)

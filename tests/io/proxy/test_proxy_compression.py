@@ -179,7 +179,7 @@ async def test_the_next_request_on_the_connection_is_served(start, backend):
 async def test_curl_reads_it(start, backend):
     running = await start(plan(await replying(backend, CHUNKED)))
     words = ["curl", "-s", "--compressed", "-D", "-", f"http://127.0.0.1:{running.port}/"]
-    done = await asyncio.to_thread(subprocess.run, words, capture_output=True, timeout=20, check=True)
+    done = await asyncio.to_thread(subprocess.run, words, capture_output=True, timeout=60, check=True)
     head, _, body = done.stdout.partition(b"\r\n\r\n")
     assert b"Content-Encoding: " in head
     assert body == TEXT

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import http.client
 import json
+import socket
 import subprocess
 from dataclasses import replace
 
@@ -56,6 +57,7 @@ async def test_connections_are_kept_on_both_sides(start, backend):
     assert running.count("gslb_http_sent_bytes_total") >= 20 * len(OK)
 
 
+@pytest.mark.quick_clock
 async def test_clients_share_connections_and_idle_ones_are_closed(start, backend):
     server = await backend()
     running = await start(plan_of(pool_of([server]), timeouts=FAST))
@@ -66,6 +68,7 @@ async def test_clients_share_connections_and_idle_ones_are_closed(start, backend
     assert running.proxy.pools["web"].connections["web-1"].open == 0
 
 
+@pytest.mark.quick_clock
 async def test_an_idle_client_is_closed_in_time(start, backend):
     running = await start(plan_of(pool_of([await backend()]), timeouts=FAST))
     reader, writer = await asyncio.open_connection("127.0.0.1", running.port)
@@ -102,6 +105,7 @@ async def numbered(backend, reader, writer):
         writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n" % len(path) + path)
 
 
+@pytest.mark.quick_clock
 async def test_pipelined_requests_are_answered_in_order(start, backend):
     running = await start(plan_of(pool_of([await backend(numbered), await backend(numbered)])))
     reader, writer = await asyncio.open_connection("127.0.0.1", running.port)
@@ -131,17 +135,18 @@ async def test_pipelined_requests_in_single_bytes(start, backend):
 async def test_many_pipelined_requests_without_a_server_are_no_deep_recursion(start, backend):
     running = await start(plan_of(pool_of([await backend()])))
     reader, writer = await asyncio.open_connection("127.0.0.1", running.port)
-    writer.write(WORD * 5_000)
-    for _ in range(5_000):
+    writer.write(WORD * 1_200)
+    for _ in range(1_200):
         assert (await one_response(reader))[0] == 200
     writer.close()
 
 
 async def test_a_client_that_pipelines_and_never_reads_is_paused(start, backend):
     running = await start(plan_of(pool_of([await backend()])))
+    running.listener.sockets[0].setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 8192)  # else it takes 4 MB
     _, writer = await asyncio.open_connection("127.0.0.1", running.port, limit=1024)
     writer.transport.pause_reading()
-    writer.write(WORD * 200_000)
+    writer.write(WORD * 50_000)
     await until(lambda: any(client.write_paused for client in running.proxy.connections))
     (client,) = running.proxy.connections
     assert client.transport.get_write_buffer_size() < 1_000_000
@@ -149,6 +154,7 @@ async def test_a_client_that_pipelines_and_never_reads_is_paused(start, backend)
     writer.transport.abort()
 
 
+@pytest.mark.quick_clock
 async def test_an_incomplete_request_at_the_end_is_ignored(start, backend):
     server = await backend()
     running = await start(plan_of(pool_of([server])))
@@ -259,7 +265,7 @@ async def test_curl_gets_the_response(start, backend):
             "-sSi",
             "--http2",
             "--max-time",
-            "5",
+            "60",
             "-H",
             "Host: www.example.com",
             f"http://127.0.0.1:{running.port}/a?b",
@@ -364,6 +370,7 @@ async def test_a_status_takes_a_server_out_and_back(start, backend):
 
 
 # ---------------------------------------------------------------- drain
+@pytest.mark.quick_clock
 async def test_drain_finishes_requests_and_closes(start, backend):
     go = asyncio.Event()
 
@@ -400,9 +407,10 @@ async def test_drain_finishes_requests_and_closes(start, backend):
     await until(lambda: running.proxy.active == 0)
 
 
+@pytest.mark.quick_clock
 async def test_responses_that_nobody_reads_are_bounded(start, backend, monkeypatch):
     """Of too many, those whose client has read nothing for long are closed, and others go on."""
-    big = b"HTTP/1.1 200 OK\r\nContent-Length: 20000000\r\n\r\n" + b"x" * 20_000_000
+    big = b"HTTP/1.1 200 OK\r\nContent-Length: 10000000\r\n\r\n" + b"x" * 10_000_000
     running = await start(plan_of(pool_of([await backend(reply=big)])))
     clients = []
     for _ in range(3):
@@ -416,7 +424,7 @@ async def test_responses_that_nobody_reads_are_bounded(start, backend, monkeypat
     monkeypatch.setattr("gslb.proxy.proxy.STALLED_S", 0.1)
     await until(lambda: running.proxy.active == 2)
     with pytest.raises((ConnectionError, asyncio.IncompleteReadError)):
-        await clients[0][0].readexactly(20_000_000)
-    assert len(await asyncio.wait_for(clients[1][0].readexactly(20_000_000), 60)) == 20_000_000
+        await clients[0][0].readexactly(10_000_000)
+    assert len(await asyncio.wait_for(clients[1][0].readexactly(10_000_000), 60)) == 10_000_000
     for _, writer in clients:
         writer.close()

@@ -20,6 +20,8 @@ from gslb.proxy.tunnel import Tunnel
 from tests.io.proxy.test_proxy_region_failover import BOTH_UP, GET, region_plan
 from tests.support.proxy_harness import one_response, parsed, pool_of, read_head, talk, until
 
+pytestmark = pytest.mark.quick_clock
+
 KEPT = GET.replace(b"Connection: close\r\n", b"")
 SIZES = (0, 1, 124, 125, 126, 127, 128, 1000, 65_535, 65_536, 200_000)
 
@@ -89,7 +91,7 @@ async def websockets(start):
         with contextlib.suppress(ConnectionError):  # it is closing
             while not reading.done():
                 await socket.send_bytes(chance.choice((b"a", b"\x88", b"\x00")) * chance.choice(SIZES))
-                await asyncio.sleep(chance.choice((0, 0.01, 0.05)))
+                await asyncio.sleep(float(request.query.get("pause_s", chance.choice((0, 0.01, 0.05)))))
         codes.append((await reading).data)
         return socket
 
@@ -106,9 +108,9 @@ async def websockets(start):
 
 async def read_all(socket) -> int | None:
     """Reads whole messages until the close frame; returns its code."""
-    while (message := await socket.receive(10)).type is aiohttp.WSMsgType.BINARY:
+    while (message := await socket.receive(60)).type is aiohttp.WSMsgType.BINARY:
         assert len(message.data) in SIZES
-        assert len(set(message.data)) <= 1
+        assert message.data == message.data[:1] * len(message.data)
     assert message.type is aiohttp.WSMsgType.CLOSE, message
     return message.data
 
@@ -124,7 +126,7 @@ async def test_websockets_leave_with_their_sessions_between_two_frames(websocket
         assert not any(task.done() for task in reading), "they stay with their sessions"
         units = sorted(connection.tunnel.session_unit for connection in here.proxy.connections)
         here.proxy.swap(World(here.plan, drain(units[10])))
-        await until(lambda: sum(task.done() for task in reading) == 10, 15)
+        await until(lambda: sum(task.done() for task in reading) == 10)
         here.proxy.swap(World(here.plan, drain(0.0)))
         assert await asyncio.gather(*reading) == [1012] * 20
         await until(lambda: not here.proxy.connections)
@@ -140,7 +142,7 @@ async def test_websockets_leave_evenly_before_their_node_stops(websockets, grace
     alone = region_plan("eu-west", [next(iter(here.plan.balancer.pools["web"].servers)).port], {})
     here.proxy.swap(World(replace(alone, generation=2), Status()))
     async with aiohttp.ClientSession() as client:
-        url = f"http://127.0.0.1:{here.port}/ws?seed="
+        url = f"http://127.0.0.1:{here.port}/ws?pause_s=1&seed="
         sockets = [await client.ws_connect(f"{url}{seed}", max_msg_size=0) for seed in range(20)]
         reading = [asyncio.create_task(read_all(socket)) for socket in sockets]
         here.proxy.drain(grace_s)

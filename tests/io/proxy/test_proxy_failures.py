@@ -24,6 +24,8 @@ from tests.support.proxy_harness import (
     until,
 )
 
+pytestmark = pytest.mark.quick_clock
+
 GET = b"GET / HTTP/1.1\r\nHost: a\r\n\r\n"
 CLOSING = b"GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n"
 

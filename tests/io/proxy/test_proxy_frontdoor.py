@@ -6,7 +6,6 @@ import socket
 import ssl
 import subprocess
 import sys
-import time
 from dataclasses import replace
 
 import pytest
@@ -22,6 +21,7 @@ from gslb.tls.material import TlsSecrets
 from tests.support.certificates import Authority
 from tests.support.counters import local_counters
 from tests.support.proxy_harness import OK, answer_ok, fields_of, one_response, read_head, until
+from tests.support.steady_loop import now_s
 
 WWW, NAMES, CLIENT = "www.example.com", ("eu", "us", "ap"), "127.0.0.77"
 ORDER = ["eu", "ap", "us"]  # of steering: not that of the pool
@@ -77,7 +77,7 @@ class Cluster:
             await self._listen(name, proxy[0])
         self.world = World(self.plan(secret=secret, **options), states())
         self.counters = local_counters(self.world.plan)
-        self.door = FrontDoor(self.world, Locator(None, self.world.plan.services), self.counters, clock=time.monotonic)
+        self.door = FrontDoor(self.world, Locator(None, self.world.plan.services), self.counters, clock=now_s)
         await self._listen("edge", self.door)
         return self
 
@@ -351,7 +351,7 @@ async def test_a_drain_finishes_an_upload(cluster):
 
 async def test_beyond_the_limit_it_redirects_what_survives_that(cluster):
     await cluster.run(door={"mode": "proxy", "max_rate": 1})
-    runtime, start = cluster.door.proxy.runtime, time.monotonic()
+    runtime, start = cluster.door.proxy.runtime, now_s()
     runtime.clock, runtime.now = lambda: start, start  # time stands still: there is no second token
     asked = [("GET",), ("GET",), ("POST",), ("GET", TOKEN), ("GET", ORIGIN), ("GET", "Cookie: a=b")]
     assert [await cluster.who(*words) for words in asked] == ["eu", 302, 307, "eu", "eu", "eu"]

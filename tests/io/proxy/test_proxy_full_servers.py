@@ -5,9 +5,13 @@ from __future__ import annotations
 import asyncio
 from dataclasses import replace
 
+import pytest
+
 from gslb.model import Backoff, Queue, RequestLogRule, Retries, Status
 from tests.io.proxy.test_proxy_region_failover import BOTH_UP, region_plan
 from tests.support.proxy_harness import OK, parsed, plan_of, pool_of, read_head, talk, until
+
+pytestmark = pytest.mark.quick_clock
 
 GET = b"GET /%b HTTP/1.1\r\nHost: www.example.com\r\nConnection: close\r\n\r\n"
 

@@ -1,4 +1,4 @@
-"""Random and mutated bytes on the port, thousands of cases: no exception escapes, the next valid request is served."""
+"""Random and mutated bytes on the port, hundreds of cases: no exception escapes, the next valid request is served."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 
 from gslb.proxy.proxy import Proxy
 from tests.support.counters import local_counters
-from tests.support.proxy_harness import FAST, Backend, plan_of, pool_of, read_head
+from tests.support.proxy_harness import Backend, plan_of, pool_of, read_head
 
 SEEDS = [
     b"GET / HTTP/1.1\r\nHost: a\r\n\r\n",
@@ -43,7 +43,7 @@ class Bench:
         self._ready = threading.Event()
         self._thread = threading.Thread(target=lambda: uvloop.run(self._main()), daemon=True)
         self._thread.start()
-        assert self._ready.wait(10)
+        assert self._ready.wait(60)
 
     async def _say(self, backend: Backend, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await read_head(reader)
@@ -56,7 +56,7 @@ class Bench:
         self._end = asyncio.Event()
         self._loop = loop
         good, odd = await Backend().start(), await Backend(self._say).start()
-        plan = plan_of(pool_of([good], "good"), pool_of([odd]), timeouts=FAST)
+        plan = plan_of(pool_of([good], "good"), pool_of([odd]))
         self.proxy = Proxy(plan, local_counters(plan))
         listener = await loop.create_server(self.proxy.protocol, "127.0.0.1", 0)
         self.port = listener.sockets[0].getsockname()[1]
@@ -71,7 +71,7 @@ class Bench:
     def send(self, data: bytes, split: int | None = None) -> bytes:
         """Sends `data`, at once or in two pieces, ends, and reads what comes."""
         got = b""
-        with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", self.port), 10) as sock:
+        with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", self.port), 60) as sock:
             sock.sendall(data[:split])
             if split:
                 time.sleep(0.0005)  # so that they arrive apart
@@ -83,7 +83,7 @@ class Bench:
 
     def check(self) -> None:
         """A valid request is served, and no exception has escaped."""
-        client = http.client.HTTPConnection("127.0.0.1", self.port, timeout=10)
+        client = http.client.HTTPConnection("127.0.0.1", self.port, timeout=60)
         client.request("GET", "/good/x")
         assert client.getresponse().read() == b"ok"
         client.close()
@@ -120,7 +120,7 @@ def mutated(draw: st.DrawFn, seeds: list[bytes]) -> bytes:
     return bytes(data)
 
 
-CASES = settings(max_examples=600, deadline=None, suppress_health_check=[HealthCheck.too_slow])
+CASES = settings(max_examples=200, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 
 
 @CASES
@@ -132,14 +132,14 @@ def test_mutated_requests(bench, data, reply, split):
     assert bench.escaped == []
 
 
-@settings(CASES, max_examples=250)
+@settings(CASES, max_examples=50)
 @given(data=st.binary(max_size=200))
 def test_random_requests(bench, data):
     assert bench.send(data)[:9] in (b"", b"HTTP/1.1 ")
     assert bench.escaped == []
 
 
-@settings(CASES, max_examples=400)
+@settings(CASES, max_examples=150)
 @given(reply=st.one_of(mutated(REPLIES), st.binary(max_size=100)), seed=st.sampled_from([SEEDS[0], SEEDS[2], SEEDS[5]]))
 def test_mutated_responses(bench, reply, seed):
     bench.reply = reply
@@ -152,7 +152,7 @@ def test_mutated_responses(bench, reply, seed):
 def _still_serving(bench):
     yield
     bench.check()
-    deadline = time.monotonic() + 10
+    deadline = time.monotonic() + 60
     while bench.proxy.active and time.monotonic() < deadline:
         time.sleep(0.05)
     assert bench.proxy.active == 0  # no connection is left

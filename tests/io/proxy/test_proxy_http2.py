@@ -16,6 +16,8 @@ from tests.io.proxy.test_proxy_tunnels import websocket_server  # noqa: F401 - a
 from tests.support.http2_client import Http2Client, frame
 from tests.support.proxy_harness import FAST, OK, fields_of, read_head, until
 
+pytestmark = pytest.mark.quick_clock
+
 CHUNKED = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n1;a=b\r\n!\r\n0\r\nX: y\r\n\r\n"
 
 

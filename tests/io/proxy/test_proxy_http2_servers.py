@@ -16,6 +16,8 @@ from tests.support.http2_client import Http2Client, frame
 from tests.support.http2_server import Call, answer_ok, serving
 from tests.support.proxy_harness import FAST, one_response, parsed, plan_of, pool_of, talk, until
 
+pytestmark = pytest.mark.quick_clock
+
 GRPC = [("content-type", "application/grpc"), ("te", "trailers")]
 GET = b"GET /a?b HTTP/1.1\r\nHost: eu.example.test\r\nConnection: close\r\n\r\n"
 POST = b"POST / HTTP/1.1\r\nHost: a\r\nConnection: close\r\nContent-Length: 3\r\n\r\nabc"

@@ -12,6 +12,8 @@ from gslb.model import BreakerRule, Retries, Timeouts
 from tests.support.counters import server_stats
 from tests.support.proxy_harness import OK, one_response, parsed, plan_of, pool_of, read_head, talk, until
 
+pytestmark = pytest.mark.quick_clock
+
 HEAD = b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\n"
 CLOSING = HEAD.replace(b"Host: a", b"Host: a\r\nConnection: close")
 

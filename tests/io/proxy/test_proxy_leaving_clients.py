@@ -17,6 +17,8 @@ from gslb.proxy.upstream_request import SLOW_SERVER
 from tests.support.certificates import Authority
 from tests.support.proxy_harness import OK, one_response, plan_of, pool_of, read_head, until
 
+pytestmark = pytest.mark.quick_clock
+
 GET = b"GET / HTTP/1.1\r\nHost: a\r\n\r\n"
 POST = b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 50000000\r\n\r\n"
 

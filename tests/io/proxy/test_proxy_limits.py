@@ -12,6 +12,8 @@ import pytest
 from gslb.model import Adaptive, ConcurrencyLimit, Limits, RateLimit, Respond, Route, Shedding, Split
 from tests.support.proxy_harness import FAST, one_response, parsed, plan_of, pool_of, read_head, talk, until
 
+pytestmark = pytest.mark.quick_clock
+
 GET = b"GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n%b\r\n"
 
 
@@ -134,7 +136,8 @@ async def test_an_adaptive_limit_has_a_metric(start, backend):
     assert running.count("gslb_limit_running", limit="a") == 0
 
 
-async def test_batch_is_refused_first_when_the_loop_lags(start, backend):
+async def test_batch_is_refused_first_when_the_loop_lags(start, backend, monkeypatch):
+    monkeypatch.setattr("gslb.proxy.proxy.SWEEP_INTERVAL_S", 3600.0)  # only this test tells it the lag
     limits = Limits(shedding=Shedding(lag_s=0.1, header="X-Priority"))
     ranked = (Route("web", path=f"/{name}", priority=name) for name in ("batch", "critical"))
     routes = (*ranked, Route("web"))

@@ -16,6 +16,8 @@ from gslb.proxy.pool import LOADS_MAX_S
 from tests.support.counters import server_stats
 from tests.support.proxy_harness import FAST, OK, one_response, plan_of, pool_of, read_head, talk, until
 
+pytestmark = pytest.mark.quick_clock
+
 GET = b"GET / HTTP/1.1\r\nHost: a\r\n\r\n"
 CLOSING = b"GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n"
 REPORT = b"endpoint-load-metrics"

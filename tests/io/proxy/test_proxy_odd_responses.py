@@ -16,6 +16,8 @@ from tests.support.malformed.odd_responses import ODD, TWO, chunked, ok
 from tests.support.malformed.responses import BAD_HEADS, TRUNCATED, reply
 from tests.support.proxy_harness import OK, one_response, parsed, plan_of, pool_of, read_head, talk
 
+pytestmark = pytest.mark.quick_clock
+
 VALUE = rb"[^\x00-\x08\n-\x1f\x7f]*\r\n"
 CLEAN = re.compile(rb"HTTP/1\.1 \d{3} " + VALUE + rb"([!#$%&'*+.^_`|~\w-]+:" + VALUE + rb")*\r\n")
 

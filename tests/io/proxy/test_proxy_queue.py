@@ -11,7 +11,6 @@ import pytest
 from gslb.model import BreakerRule, Limits, Queue, State, Status, World
 from gslb.model.limits import ConcurrencyLimit
 from gslb.proxy import request_queue
-from tests.support.cpu_time import own_clock_s
 from tests.support.proxy_harness import (
     one_response,
     parsed,
@@ -22,6 +21,9 @@ from tests.support.proxy_harness import (
     talk,
     until,
 )
+from tests.support.steady_loop import now_s
+
+pytestmark = pytest.mark.quick_clock
 
 GET = b"GET /%d HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n"
 
@@ -260,10 +262,10 @@ async def test_a_worker_that_hangs_does_not_keep_the_others_from_its_servers(sta
     running.proxy.pools["web"].inflight._others = (hung,)
     woken = []
     running.proxy.runtime.wake = woken.append
-    began = own_clock_s()
+    began = now_s()
     for number in range(10):
         assert parsed(await talk(running.port, GET % number)).status == 200
-    assert own_clock_s() - began < 1.0  # 4 ms for each; the sweep alone would take 250 ms
+    assert now_s() - began < 1.0  # 4 ms for each; the sweep alone would take 250 ms
     assert set(woken) == {0}
     assert counted(running) == {"served": 10, "timeout": 0, "full": 0}
 

@@ -13,6 +13,8 @@ from gslb.model import HeadEdits, Location, Region, RegionStatus, Retries, Route
 from gslb.steering.policy import POLICIES
 from tests.support.proxy_harness import answer_ok, fields_of, one_response, parsed, plan_of, pool_of, talk, until
 
+pytestmark = pytest.mark.quick_clock
+
 SECRET = b"shared by the cluster"
 GET = b"GET /a?b=c HTTP/1.1\r\nHost: www.example.com\r\nConnection: close\r\n\r\n"
 POST = (

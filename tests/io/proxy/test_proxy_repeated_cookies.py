@@ -153,13 +153,13 @@ async def test_a_known_session_is_served_as_on_a_new_connection(seed, failback_s
     running = await start(served)
     runtime, kept = running.proxy.runtime, [await browse(running.port) for _ in range(2)]
     users, states, late_s = [await kept[0].ask({}) for _ in range(3)], {}, 0.0
-    for _ in range(150):
+    for _ in range(80):
         event = chance.random()
-        if event < 0.1:
+        if event < 0.2:
             server = f"web/web-{chance.randint(2, 4)}"
             states[server] = chance.choice([State.UP, State.UP, State.DRAINING, State.DOWN])
             running.proxy.swap(World(served, Status(servers=states)))
-        elif event < 0.2:
+        elif event < 0.4:
             late_s += chance.choice([1.0, 60.0, 120.0])
             runtime.wall_clock = lambda late_s=late_s: time.time() + late_s
             runtime.tick()

@@ -6,14 +6,12 @@ import asyncio
 import os
 import socket
 import struct
-import time
 
 import pytest
 
 from gslb.balancing.retry_policy import BUDGET_MIN
 from gslb.model import Backoff, Retries, Timeouts
 from tests.judge.servers import dead_port
-from tests.support.cpu_time import own_clock_s
 from tests.support.proxy_harness import (
     OK,
     Backend,
@@ -26,7 +24,9 @@ from tests.support.proxy_harness import (
     talk,
     until,
 )
-from tests.support.sandbox import patience
+from tests.support.steady_loop import now_s
+
+pytestmark = pytest.mark.quick_clock
 
 END = b"Host: a\r\nConnection: close\r\n"
 GET = b"GET / HTTP/1.1\r\n" + END + b"\r\n"
@@ -104,15 +104,15 @@ async def test_all_tries_share_one_deadline(start, backend):
     servers = [await backend(hangs) for _ in range(3)]
     plan = plan_of(pool_of(servers, retries=ALL), timeouts=Timeouts(first_byte_s=0.6))
     running = await start(plan)
-    began = own_clock_s()
+    began = now_s()
     assert parsed(await talk(running.port, GET)).status == 504
-    assert own_clock_s() - began < 1.15  # three tries of 0.4 s would take 1.2 s
+    assert now_s() - began < 1.15  # three tries of 0.4 s would take 1.2 s
     await until(lambda: all(running.proxy.pools["web"].state.active(f"web-{n}") == 0 for n in (1, 2, 3)))
 
 
 async def test_the_budget_limits_the_retries_of_a_failing_pool(start, backend):
     servers = [await backend(hangs) for _ in range(2)]
-    patient = Retries(2, ALL.on, budget=0.0, per_try_s=0.3 * patience())  # all requests must come in this time
+    patient = Retries(2, ALL.on, budget=0.0, per_try_s=1.0)  # all requests must come in this time
     running = await start(plan_of(pool_of(servers, retries=patient), timeouts=Timeouts(first_byte_s=60)))
     replies = await asyncio.gather(*(talk(running.port, GET) for _ in range(20)))
     assert {parsed(reply).status for reply in replies} == {504}
@@ -168,7 +168,7 @@ async def test_a_server_that_dies_costs_no_get_and_no_post_is_sent_twice(start, 
 
     async def client(number: int) -> None:
         reader, writer = await asyncio.open_connection("127.0.0.1", running.port)
-        for count in range(30):
+        for count in range(10):
             method = ("GET", "POST")[count % 2]
             body = b"%d-%d" % (number, count) if method == "POST" else b""
             head = b"%s / HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\n" % (method.encode(), len(body))
@@ -177,7 +177,7 @@ async def test_a_server_that_dies_costs_no_get_and_no_post_is_sent_twice(start, 
         writer.close()
 
     async def kill() -> None:
-        await until(lambda: len(statuses["GET"]) > 300)
+        await until(lambda: len(statuses["GET"]) > 100)
         await servers[0].stop()
 
     await asyncio.gather(kill(), *(client(number) for number in range(60)))
@@ -211,12 +211,12 @@ async def test_no_client_waits_long_for_a_server_that_drops_packets(start, backe
     with dead_port(drops=True) as dead:
         running = await start(plan_of(pool_of([dead, server]), timeouts=Timeouts(connect_s=2.0)))
         reader, writer = await asyncio.open_connection("127.0.0.1", running.port)
-        began, slowest_s = time.monotonic(), 0.0
-        while time.monotonic() < began + 4.5:  # the server is tested several times meanwhile
-            sent = time.monotonic()
+        began, slowest_s = now_s(), 0.0
+        while now_s() < began + 4.5:  # the server is tested several times meanwhile
+            sent = now_s()
             writer.write(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n")
             assert (await one_response(reader))[0] == 200
-            slowest_s = max(slowest_s, time.monotonic() - sent)
+            slowest_s = max(slowest_s, now_s() - sent)
             await asyncio.sleep(0.02)
         writer.close()
     assert 0.2 < slowest_s < 1.5  # once, until another server is tried

@@ -20,6 +20,8 @@ from tests.io.proxy.test_proxy_sessions import heard, sending
 from tests.support.certificates import Authority
 from tests.support.proxy_harness import fields_of, parsed, plan_of, pool_of, talk, until
 
+pytestmark = pytest.mark.quick_clock
+
 SECRET = b"one secret for the whole cluster"
 NAMES = ("eu-west", "us-east", "ap-south")
 HOST, ALIAS = "www.example.com", "www.shop.test"

@@ -16,6 +16,8 @@ from gslb.balancing.sessions.stickiness import hashed
 from gslb.model import Redirect, Route, State, Status, Sticky, Timeouts, World
 from tests.support.proxy_harness import Backend, parsed, plan_of, pool_of, talk, until
 
+pytestmark = pytest.mark.quick_clock
+
 SECRET = b"one secret for every node"
 GET = b"GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n%b\r\n"
 

@@ -12,6 +12,8 @@ from aiohttp import web
 from gslb.model import Status, Timeouts, World
 from tests.support.proxy_harness import FAST, one_response, plan_of, pool_of, read_head, until
 
+pytestmark = pytest.mark.quick_clock
+
 UPGRADE = b"Host: eu.example.test\r\nConnection: Upgrade\r\nUpgrade: "
 SWITCH = b"HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: chat\r\n\r\n"
 CHAT = {"upgrades": ("websocket", "chat")}

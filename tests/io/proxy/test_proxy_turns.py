@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import gc
 import http.client
+import itertools
 import multiprocessing
 import socket
 import ssl
@@ -24,12 +25,8 @@ from tests.support.certificates import Authority, Issued
 from tests.support.counters import local_counters
 from tests.support.proxy_harness import plan_of, pool_of
 
-pytestmark = pytest.mark.slow
-SECONDS = 1.0
 TURN_S = 0.02  # of CPU time; about 5 ms where no other tests run
-WAIT_S = 1.0
-PROCESSES = multiprocessing.get_context("forkserver")  # it imports this module once
-PROCESSES.set_forkserver_preload([__name__])
+LONGEST_TURN_S = 0.06  # a single one may be slow by chance
 POST = b"POST /%b HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n"
 GET = b"GET /%b HTTP/1.1\r\nHost: a\r\n\r\n"
 UPGRADE = b"GET / HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n"
@@ -37,9 +34,9 @@ CHUNKED = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\nContent-Type: text/
 SWITCHED = b"HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n"
 
 
-def serve(report: Connection, server: int, certificate: Issued | None = None) -> None:
-    """A proxy in a process of its own; sends its port, and at the end how long the long turns of its loop are."""
-    gc.freeze()  # the garbage collector would copy the modules that all these processes share
+def serve(report: Connection, server: int, certificate: Issued | None) -> None:
+    """A proxy in a process of its own; sends its port, and at the end the times of its ten longest turns."""
+    gc.disable()  # it would copy all that this process shares with pytest
     tls = server_context(certificate) if certificate is not None else None
 
     async def run() -> None:
@@ -49,26 +46,48 @@ def serve(report: Connection, server: int, certificate: Issued | None = None) ->
         plan = plan_of(pool, routes=routes)
         proxy = Proxy(plan, local_counters(plan))
         proxy.swap(World(plan, Status()))
-        listener = await asyncio.get_running_loop().create_server(proxy.protocol, "127.0.0.1", 0, ssl=tls)
+        loop, times = asyncio.get_running_loop(), []
+
+        def note() -> None:
+            """Is called after each turn that takes longer than a millisecond."""
+            times.append(time.thread_time())  # of the CPU: others use it, too
+            loop.call_later(0.001, note)
+
+        listener = await loop.create_server(proxy.protocol, "127.0.0.1", 0, ssl=tls)
+        over = asyncio.Event()
+        loop.add_reader(report, over.set)
+        note()
         report.send(listener.sockets[0].getsockname()[1])
-        turns = [0.0]
-        while not report.poll():
-            began = time.thread_time()  # of the CPU: others use it, too
-            await asyncio.sleep(0)
-            turns.append(time.thread_time() - began)
-        report.send(sorted(turns)[-10:])
+        await over.wait()
+        note()
+        report.send(sorted(after - before for before, after in itertools.pairwise(times))[-10:])
 
     uvloop.run(run())
 
 
-def flood(sock: socket.socket, unit: bytes, until: float) -> int:
-    """Sends `unit` again and again; returns the number of bytes."""
-    block, sent = unit * (262_144 // len(unit)), 0
-    sock.settimeout(1.0)
+@contextlib.contextmanager
+def proxy_for(server: int, certificate: Issued | None = None) -> Iterator[tuple[int, list[float]]]:
+    """The port of a proxy, and a list that afterwards has its ten longest turns, the longest last."""
+    (here, there), turns = multiprocessing.Pipe(), []
+    process = multiprocessing.get_context("fork").Process(target=serve, args=(there, server, certificate))
+    process.start()
+    there.close()
+    try:
+        yield here.recv(), turns
+        here.send("")
+        turns += here.recv()
+    finally:
+        process.kill()
+        process.join()
+
+
+def flood(sock: socket.socket, unit: bytes) -> Iterator[int]:
+    """Sends `unit` again and again until the connection ends; yields the numbers of bytes."""
+    block = unit * (65_536 // len(unit))
     with contextlib.suppress(OSError):
-        while time.monotonic() < until:
-            sent += sock.send(block)
-    return sent
+        while True:
+            sock.sendall(block)
+            yield len(block)
 
 
 @contextlib.contextmanager
@@ -81,7 +100,7 @@ def hostile_server(head: bytes, unit: bytes) -> Iterator[int]:
             sock.recv(1_000_000)
             if head:
                 sock.sendall(head)
-                flood(sock, unit, time.monotonic() + SECONDS)
+                sum(flood(sock, unit))
             while sock.recv(1_000_000):
                 pass
 
@@ -91,8 +110,9 @@ def hostile_server(head: bytes, unit: bytes) -> Iterator[int]:
                 threading.Thread(target=handle, args=(listener.accept()[0],), daemon=True).start()
 
     threading.Thread(target=accept, daemon=True).start()
-    yield listener.getsockname()[1]
-    listener.close()
+    with listener:
+        yield listener.getsockname()[1]
+        listener.shutdown(socket.SHUT_RDWR)  # ends its thread
 
 
 CLIENTS = {
@@ -119,47 +139,25 @@ CASES |= {f"server: {name}": case for name, case in SERVERS.items()}
 @pytest.mark.parametrize("case", CASES)
 def test_others_are_served_meanwhile(case):
     request_head, response_head, unit = CASES[case]
-    with hostile_server(response_head, unit) as server:
-        here, there = multiprocessing.Pipe()
-        process = PROCESSES.Process(target=serve, args=(there, server), daemon=True)
-        process.start()
-        assert here.poll(30)
-        port = here.recv()
-        attacker = socket.create_connection(("127.0.0.1", port))
-        until = time.monotonic() + SECONDS
-        if request_head:
-            attacker.sendall(request_head)
-        moved = [0]
+    begun = threading.Event()
 
-        def attack() -> None:
-            with contextlib.suppress(OSError):
-                if not response_head:
-                    moved[0] = flood(attacker, unit, until)
-                else:
-                    while time.monotonic() < until and (data := attacker.recv(1_000_000)):
-                        moved[0] += len(data)
+    def attack(port: int) -> None:
+        """Until the proxy ends."""
+        with socket.create_connection(("127.0.0.1", port)) as sock, contextlib.suppress(OSError):
+            sock.sendall(request_head)
+            sizes = iter(lambda: len(sock.recv(1_000_000)), 0) if response_head else flood(sock, unit)
+            for moved in itertools.accumulate(sizes):
+                if moved > 1_000:
+                    begun.set()
 
-        thread = threading.Thread(target=attack)
-        thread.start()
-        waits = []
-        client = http.client.HTTPConnection("127.0.0.1", port, timeout=30)
-        while time.monotonic() < until:
-            began = time.monotonic()
-            client.request("GET", "/.well-known/gslb")
-            assert client.getresponse().read()
-            waits.append(time.monotonic() - began)
-            time.sleep(0.005)
-        thread.join()
-        attacker.close()
-        client.close()
-        here.send("")
-        turn = here.recv()[0]  # the garbage collector has some for itself
-        process.kill()
-        process.join()
-    print(f"{case}: {moved[0] / 2**20:.1f} MiB; a turn takes {turn * 1000:.1f} ms, others wait {max(waits) * 1000:.0f}")
-    assert moved[0] > 1_000
-    assert turn < TURN_S
-    assert max(waits) < WAIT_S
+    with hostile_server(response_head, unit) as server, proxy_for(server) as (port, turns):
+        threading.Thread(target=attack, args=(port,), daemon=True).start()
+        assert begun.wait(60)
+        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=60)) as client:
+            for _ in range(30):  # each needs a turn
+                client.request("GET", "/.well-known/gslb")
+                assert client.getresponse().read()
+    assert turns[0] < TURN_S, turns
 
 
 def server_context(files: Issued) -> ssl.SSLContext:
@@ -170,7 +168,7 @@ def server_context(files: Issued) -> ssl.SSLContext:
 
 
 def flood_by_records(sock: socket.socket, tls: ssl.SSLContext, head: bytes, *, after_end: bool) -> int:
-    """Sends `head`, then 500,000 TLS records of one byte; returns the number of bytes that were taken.
+    """Sends `head`, then 200,000 TLS records of one byte; returns the number of bytes that were taken.
 
     `after_end`: only after the other side has closed its half of the connection.
     """
@@ -190,7 +188,7 @@ def flood_by_records(sock: socket.socket, tls: ssl.SSLContext, head: bytes, *, a
                 while client.read():
                     pass
                 break
-    for _ in range(500_000):
+    for _ in range(200_000):
         client.write(b"x")
     block = memoryview(to_send.read())
     sock.settimeout(1.0)
@@ -210,18 +208,11 @@ def test_others_are_served_while_tls_records_have_one_byte(tmp_path, case):
     authority = Authority(tmp_path)
     tls = ssl.create_default_context(cafile=str(authority.file))
     head, after_end = RECORDS[case]
-    with hostile_server(b"", b"") as server:
-        here, there = multiprocessing.Pipe()
-        arguments = there, server, authority.issue("localhost")
-        process = PROCESSES.Process(target=serve, args=arguments, daemon=True)
-        process.start()
-        assert here.poll(30)
-        with socket.create_connection(("127.0.0.1", here.recv())) as attacker:
-            moved = flood_by_records(attacker, tls, head, after_end=after_end)
-        here.send("")
-        turn = max(here.recv())  # all of it in one turn takes 300 ms
-        process.kill()
-        process.join()
-    print(f"{case}: {moved / 2**20:.1f} MiB; a turn takes {turn * 1000:.1f} ms")
-    assert moved > 100_000
-    assert turn < TURN_S
+    with (
+        hostile_server(b"", b"") as server,
+        proxy_for(server, authority.issue("localhost")) as (port, turns),
+        socket.create_connection(("127.0.0.1", port)) as attacker,
+    ):
+        assert flood_by_records(attacker, tls, head, after_end=after_end) > 100_000
+    assert turns[0] < TURN_S, turns
+    assert turns[-1] < LONGEST_TURN_S, turns

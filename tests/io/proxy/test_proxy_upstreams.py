@@ -12,6 +12,8 @@ import pytest
 from gslb.model import Connections, State, Status, World
 from tests.support.proxy_harness import one_response, plan_of, pool_of, until
 
+pytestmark = pytest.mark.quick_clock
+
 GET = b"GET / HTTP/1.1\r\nHost: a\r\n\r\n"
 
 

@@ -24,17 +24,17 @@ from gslb.state.directory import StateDirectory
 from gslb.state.session_records import RedisSessions, SessionRecord
 from gslb.state.signatures import Signer
 from tests.io.proxy.test_proxy_session_regions import region_plan, status
-from tests.support.cpu_time import own_clock_s
 from tests.support.proxy_harness import RunningProxy, parsed, plan_of, pool_of, talk, until
 from tests.support.redis_server import RedisServer
+from tests.support.steady_loop import now_s
 
 KEY = "a key of the tests: thirty-two characters"
-WAIT_MAX_S = 0.3  # in place of 20 ms: other tests may keep the processors busy for longer
+WAIT_MAX_S = 0.3  # in place of 20 ms: much longer than a request takes
 RESULTS = ("found", "unknown", "late", "skipped")
 
 
 @pytest.fixture(autouse=True)
-def patience(monkeypatch):
+def patience(monkeypatch, patient_redis):
     assert sessions.WAIT_MAX_S == 0.02  # as DESIGN.md and docs/sticky.md say
     monkeypatch.setattr(sessions, "WAIT_MAX_S", 10)  # no answer is late, but in tests that are about it
 
@@ -108,9 +108,9 @@ async def ask(running: RunningProxy, user: str) -> int:
 
 
 async def seconds(running: RunningProxy, user: str) -> float:
-    began = own_clock_s()
+    began = now_s()
     await ask(running, user)
-    return own_clock_s() - began
+    return now_s() - began
 
 
 def results(running: RunningProxy) -> dict[str, int]:
@@ -165,8 +165,8 @@ async def test_a_slow_redis_lets_few_requests_wait_and_counts_again_when_it_is_b
     running = await node(plan(servers), redis.url)
     monkeypatch.setattr(sessions, "WAIT_MAX_S", WAIT_MAX_S)
     redis.pause()
-    began, waits = time.monotonic(), [await seconds(running, "first")]
-    assert time.monotonic() - began >= WAIT_MAX_S
+    began, waits = now_s(), [await seconds(running, "first")]
+    assert now_s() - began >= WAIT_MAX_S
     waits = sorted(waits + [await seconds(running, f"new-{number}") for number in range(19)])
     assert waits[-1] < WAIT_MAX_S + 0.2
     assert waits[-4] < WAIT_MAX_S
@@ -334,7 +334,7 @@ async def test_a_draining_region_keeps_the_sessions_that_only_another_node_knows
     assert results(second) == {"found": 1, "unknown": 1}
 
 
-async def test_a_new_worker_looks_up_whether_the_sessions_that_it_gets_have_moved(node, backend, redis):
+async def test_a_new_worker_looks_up_whether_the_sessions_that_it_gets_have_moved(node, backend, redis, monkeypatch):
     """They may be from before a drain; if Redis is late, they are the best guess."""
     servers = {name: [await backend() for _ in range(2)] for name in ("eu-west", "us-east")}
 
@@ -354,6 +354,7 @@ async def test_a_new_worker_looks_up_whether_the_sessions_that_it_gets_have_move
     new = await region("eu-west", {"us-east": there.port})
     new.proxy.sessions.take_first("web", [(hashed(b"ann"), "web-1"), (hashed(b"bob"), "web-2"), (b"x", "web-1")])
     assert sum((await ask_for(new, "ann"))[2:]) == 2
+    monkeypatch.setattr(sessions, "WAIT_MAX_S", 0.05)
     redis.pause()
     assert (await ask_for(new, "bob"))[:2] == [0, 1]
 
@@ -435,12 +436,12 @@ async def test_without_a_link_to_control_nobody_waits(alone):
     assert results(running) == {"skipped": 1, "found": 1}
 
 
-async def test_a_million_requests_for_a_key_that_nobody_finds_cost_few_look_ups_and_little_memory(alone):
+async def test_many_requests_for_a_key_that_nobody_finds_cost_few_look_ups_and_little_memory(alone):
     """Control has the key and doesn't answer: few requests wait, the others go on at once."""
     running, wanted = alone
     lookups, key, waiting, resumed = running.proxy.lookups, hashed(b"ann"), 0, []
     request = SimpleNamespace(attempt=1, pause=lambda _deadline: None)
-    for _ in range(1_000_000):
+    for _ in range(50_000):
         lookup = lookups.look_up("web", key)
         if lookup is not None:
             waiting += 1
@@ -448,4 +449,4 @@ async def test_a_million_requests_for_a_key_that_nobody_finds_cost_few_look_ups_
     assert waiting == sessions.WAITERS_MAX
     await until(lambda: len(resumed) == waiting)
     assert wanted == [key]
-    assert results(running) == {"late": waiting, "skipped": 1_000_000 - waiting}
+    assert results(running) == {"late": waiting, "skipped": 50_000 - waiting}

@@ -133,7 +133,7 @@ async def whole(reader, writer, data):
     return found
 
 
-@pytest.mark.parametrize("size", [0, 1, 1000, READ_BYTES_MAX, READ_BYTES_MAX * BULK_AFTER * 3 + 17, 20_000_000])
+@pytest.mark.parametrize("size", [0, 1, 1000, READ_BYTES_MAX, READ_BYTES_MAX * BULK_AFTER * 3 + 17, 6_000_000])
 async def test_all_bytes_and_the_end_are_relayed(start, server, size):
     running = await start(pool_of([(await server()).port]))
     data = os.urandom(size)

@@ -1,0 +1,82 @@
+"""uvloop with a clock for tests: a busy machine can't make a timeout expire, and a test needn't wait for one.
+
+The clock advances by at most STEP_S, and then stands until the loop has made TURNS turns. So what happens within the
+loop, as between a client, a proxy and a server, takes little of its time even if the process stands still.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import heapq
+import math
+import time
+import warnings
+from collections.abc import Callable
+from contextvars import Context
+
+import uvloop
+
+STEP_S = 0.02
+TURNS = 4
+QUICK = 10.0  # a speed for tests that wait for no other thread or process
+
+
+class SteadyLoop(uvloop.Loop):
+    """Its clock is at most `speed` times as fast as the real one."""
+
+    def __init__(self, speed: float = 1.0) -> None:
+        super().__init__()
+        self.speed = speed
+        self._timers: list[asyncio.TimerHandle] = []
+        self._begin = self._end = self._real_begin = time.monotonic()  # of the step
+        self._step: asyncio.Handle | None = None
+
+    def time(self) -> float:
+        return min(self._end, self._begin + (time.monotonic() - self._real_begin) * self.speed)
+
+    def call_later(
+        self, delay: float, callback: Callable[..., object], *args: object, context: Context | None = None
+    ) -> asyncio.TimerHandle:
+        """uvloop's `call_at` calls this, too."""
+        timer = asyncio.TimerHandle(self.time() + max(0.0, delay), callback, args, self, context)
+        heapq.heappush(self._timers, timer)
+        if self._step is None or timer.when() < self._end:
+            self._begin_step()
+        return timer
+
+    def close(self) -> None:
+        """Warns of what was left open only afterwards: if the warning is an error, uvloop waits for it for ever."""
+        with warnings.catch_warnings(record=True, action="always") as found:
+            super().close()
+        for one in found:
+            warnings.warn(one.message, stacklevel=1)
+
+    def _timer_handle_cancelled(self, _timer: asyncio.TimerHandle) -> None:
+        """It stays in the heap until it is due."""
+
+    def _begin_step(self) -> None:
+        if self._step is not None:
+            self._step.cancel()
+        self._begin, self._real_begin = self.time(), time.monotonic()
+        self._end = min([self._begin + STEP_S, *(timer.when() for timer in self._timers[:1])])
+        wait_ms = math.ceil(1000 * (self._end - self._begin) / self.speed)
+        self._step = super().call_later(wait_ms / 1000, self._end_step, TURNS)
+
+    def _end_step(self, turns: int) -> None:
+        if turns:
+            self._step = self.call_soon(self._end_step, turns - 1)
+            return
+        self._begin = self._end
+        while self._timers and self._timers[0].when() <= self._end:
+            self.call_soon(_run, heapq.heappop(self._timers))
+        self._begin_step()
+
+
+def _run(timer: asyncio.TimerHandle) -> None:
+    if not timer.cancelled():
+        timer._run()
+
+
+def now_s() -> float:
+    """The time of the running loop."""
+    return asyncio.get_running_loop().time()
