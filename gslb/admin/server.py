@@ -65,6 +65,8 @@ class AdminServer:
     async def close(self) -> None:
         if self._listener is not None:
             self._listener.close()
+        for connection in tuple(self._opening):  # nothing would serve them
+            connection.abort()
         await self._runner.cleanup()
 
     # ------------------------------------------------------------ new connections
@@ -155,6 +157,6 @@ class _FirstByte:
         self._loop.remove_reader(self.sock)
 
     def abort(self) -> None:
-        """Closes the connection, because there are too many."""
+        """See ClientConnection."""
         self._stop()
         self.sock.close()

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import itertools
 from collections import OrderedDict
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Literal, Protocol
 
 from gslb.http.client_address import Network, client_of, is_trusted
@@ -48,6 +48,9 @@ class ClientConnections:
 
     def __len__(self) -> int:
         return len(self._all)
+
+    def __iter__(self) -> Iterator[ClientConnection]:
+        return iter(self._all)
 
     def add(
         self, connection: ClientConnection, address: Address, since: float | None = None

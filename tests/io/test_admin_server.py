@@ -152,6 +152,17 @@ async def test_who_does_not_read_the_response_is_disconnected(hurried):
                 await asyncio.sleep(0.05)
 
 
+async def test_a_connection_that_is_still_opening_ends_with_the_server():
+    sock = socket.create_server(("127.0.0.1", 0))
+    server = AdminServer(web.Application(), sock, lambda: ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER))
+    await server.start()
+    silent, writer = await connected(sock.getsockname())
+    with contextlib.closing(writer):
+        assert (await said(sock.getsockname())).startswith(b"HTTP/1.1 404 ")  # so the first one is accepted, too
+        await server.close()
+        assert await asyncio.wait_for(silent.read(), admin.IDLE_MAX_S / 2) == b""
+
+
 # ---------------------------------------------------------------- TLS
 @pytest.fixture
 async def secure(tmp_path, monkeypatch):
