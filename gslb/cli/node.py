@@ -29,7 +29,8 @@ from gslb.geo.database import AsnDatabase, Database
 from gslb.geo.locate import Locator
 from gslb.model import Status, World
 
-RESTART_MAX_S = 60.0
+RESTART_MAX_S = 180.0  # an overloaded node gives its dry run more time
+RESTART_POLL_S = 0.3  # each answer takes CPU time from the new program
 RELOAD_MAX_S = 120.0
 PROGRESS_S = 5.0
 
@@ -234,7 +235,8 @@ def restart(directory: Path, node: str | None, as_json: bool) -> int:
             answers[name] = {"error": str(error)}
         else:
             click.echo(f"{name}: restarting", err=True)
-            answers[name] = _restarted(url, before)
+            with _progress(name):
+                answers[name] = _restarted(url, before)
         if "error" in answers[name]:
             code = WRONG
             break  # the others go on as they are
@@ -247,7 +249,7 @@ def _restarted(url: str, before: dict[str, Any]) -> dict[str, Any]:
     """What a node says once another program serves in its place, or what kept it."""
     deadline = time.monotonic() + RESTART_MAX_S
     while time.monotonic() < deadline:
-        time.sleep(0.1)
+        time.sleep(RESTART_POLL_S)
         try:
             now = client.ask(url, "/status")
         except client.NodeUnreachable:
