@@ -44,7 +44,7 @@ _RESERVED_MAX = 500  # a port that is in use can't be bound anyway
 @cache
 def _ports(fork: str) -> Iterator[int]:
     first = 10_000 + int(fork) % 8 * _PORTS_PER_WORKER
-    return itertools.cycle(range(first + os.getpid() % 2000, first + _PORTS_PER_WORKER))
+    return (first + number % _PORTS_PER_WORKER for number in itertools.count(os.getpid()))
 
 
 def free_port() -> int:
