@@ -44,7 +44,7 @@ class SmallSandbox(Sandbox):
         """Changes times that no file can set, in this module of gslb: for nodes that start later, but not in place."""
         for name, value in values.items():
             assert hasattr(pkgutil.resolve_name(f"gslb.{module}"), name), name
-            self._constants[f"gslb.{module}:{name}"] = value
+            self._constants[f"{module}.{name}"] = value
 
     def _launch(self, command: list[str], *, env: dict[str, str], **options: Any) -> ForkedProcess:
         return FORK_SERVER.popen(command, env=env | {"GSLB_TEST_CONSTANTS": json.dumps(self._constants)}, **options)

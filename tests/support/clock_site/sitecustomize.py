@@ -1,8 +1,8 @@
-"""Python imports this at its start: see wrong_clock.py and small_sandbox.py."""
+"""Python imports this at its start: see wrong_clock.py, constants.py and small_sandbox.py."""
 
+import importlib
 import json
 import os
-import sys
 import time
 from pathlib import Path
 
@@ -20,12 +20,10 @@ def _time() -> float:
 
 
 def _set_constants() -> None:
-    """In each child of a node. The fork server has imported the modules."""
-    for constant, value in json.loads(os.environ.get("GSLB_TEST_CONSTANTS", "{}")).items():
-        module, _, name = constant.partition(":")
-        if module in sys.modules:
-            setattr(sys.modules[module], name, value)
+    for name, value in json.loads(os.environ.get("GSLB_TEST_CONSTANTS", "{}")).items():
+        module, _, constant = name.rpartition(".")
+        setattr(importlib.import_module(f"gslb.{module}"), constant, value)
 
 
 time.time = _time
-os.register_at_fork(after_in_child=_set_constants)
+os.register_at_fork(before=_set_constants)
