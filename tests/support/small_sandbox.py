@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import json
-import pkgutil
 import re
 from functools import partial
 from pathlib import Path
@@ -15,6 +13,7 @@ from click.testing import CliRunner, Result
 from gslb.cli.main import cli
 from gslb.demo.clients import get
 from gslb.demo.cluster import Cluster
+from tests.support.constants import constants_environment
 from tests.support.fork_server import ForkedProcess
 from tests.support.sandbox import FORK_SERVER, Sandbox, until
 
@@ -42,12 +41,10 @@ class SmallSandbox(Sandbox):
 
     def set_constants(self, module: str, **values: float) -> None:
         """Changes times that no file can set, in this module of gslb: for nodes that start later, but not in place."""
-        for name, value in values.items():
-            assert hasattr(pkgutil.resolve_name(f"gslb.{module}"), name), name
-            self._constants[f"{module}.{name}"] = value
+        self._constants |= {f"{module}.{name}": value for name, value in values.items()}
 
     def _launch(self, command: list[str], *, env: dict[str, str], **options: Any) -> ForkedProcess:
-        return FORK_SERVER.popen(command, env=env | {"GSLB_TEST_CONSTANTS": json.dumps(self._constants)}, **options)
+        return FORK_SERVER.popen(command, env=env | constants_environment(self._constants), **options)
 
     def cluster(self, *redis: str, edges: tuple[str, ...] = ("edge-1",)) -> Cluster:
         cluster = super().cluster(*redis, edges=edges)
@@ -59,7 +56,7 @@ class SmallSandbox(Sandbox):
         forking = partial(Cluster, launch=self._launch)
         with (
             patch("gslb.cli.demo.Cluster", forking), patch("gslb.drill.cluster.Cluster", forking),
-            patch("gslb.cli.node.RESTART_MAX_S", 240.0), patch("gslb.admin.client.TIMEOUT_S", 30.0),
+            patch("gslb.admin.client.TIMEOUT_S", 30.0),
         ):  # fmt: skip
             return CliRunner().invoke(cli, [*words, "--config", str(self.config)], catch_exceptions=False)
 

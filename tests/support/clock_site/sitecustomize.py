@@ -1,4 +1,4 @@
-"""Python imports this at its start: see wrong_clock.py, constants.py and small_sandbox.py."""
+"""Python imports this at its start: see wrong_clock.py and constants.py."""
 
 import importlib
 import json
