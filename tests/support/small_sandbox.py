@@ -15,6 +15,7 @@ from gslb.demo.clients import get
 from gslb.demo.cluster import Cluster
 from tests.support.constants import constants_environment
 from tests.support.fork_server import ForkedProcess
+from tests.support.sample_edits import without_ap_south
 from tests.support.sandbox import FORK_SERVER, Sandbox, until
 
 
@@ -27,8 +28,7 @@ class SmallSandbox(Sandbox):
     def __init__(self, folder: Path, *, ap_south: bool = False, tables: bool = False) -> None:
         super().__init__(folder)
         if not ap_south:
-            (self.config / "ap-south.yaml").unlink()
-            self.edit("gslb.yaml", ", ap-south]", "]")
+            without_ap_south(self)
         for file in self.config.iterdir():
             text = re.sub(r"timeout: \d+ms", "timeout: 5s", file.read_text()).partition("      scaling:")[0]
             file.write_text(text.replace("workers: auto", "workers: 1"))

@@ -228,6 +228,7 @@ async def test_a_session_waits_for_a_server_that_is_slow_to_accept(start, backen
         session = Session(b"i" * 9, "eu-west", tag(SECRET, "web", "web-1"), running.proxy.runtime.wall_s)
         asked = asyncio.create_task(ask(running.port, sending({"gslb": seal(session, SECRET, "web").decode()})))
         await until(lambda: running.proxy.pools["web"].state.has_trusted(["web-2"]) is False)
+        asyncio.get_running_loop().speed = 1.0  # the kernel has the real clock
         busy.server = await asyncio.start_server(busy._serve, sock=full)
         assert await asked == {}
         assert heard([busy, other]) == [1, 0]
