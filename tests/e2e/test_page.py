@@ -13,14 +13,16 @@ from pathlib import Path
 
 import aiohttp
 import pytest
+import pytest_asyncio
 
 from gslb.demo.clients import get
 from tests.support.axe import axe_core
 from tests.support.browser import Browser
+from tests.support.constants import constants_environment
 from tests.support.sandbox import FORK_SERVER, Sandbox, patience, running, until
 
 pytestmark = [
-    pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(300),
+    pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(300), pytest.mark.asyncio(loop_scope="module"),
     pytest.mark.skipif(shutil.which("chromium") is None, reason="install chromium"),
 ]  # fmt: skip
 
@@ -40,10 +42,11 @@ def demo(tmp_path_factory):
     sandbox.edit("eu-west.yaml", "workers: auto", "workers: 1")
     for region in ("eu-west", "us-east", "ap-south"):
         sandbox.edit(f"{region}.yaml", "interval: 1s", "interval: 3s")  # fewer health checks
+    env = os.environ | constants_environment({"demo.visitors.PAUSE_S": 5.0})  # fewer requests, as many DNS queries
     out = sandbox.folder / "out"
     with out.open("w") as log:
         process = FORK_SERVER.popen(
-            [sys.executable, "-m", "gslb", "demo", "--config", str(sandbox.config)], env=os.environ,
+            [sys.executable, "-m", "gslb", "demo", "--config", str(sandbox.config)], env=env,
             stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True,
         )  # fmt: skip
     try:
@@ -53,6 +56,12 @@ def demo(tmp_path_factory):
     finally:
         os.killpg(process.pid, signal.SIGINT)
         process.wait(30)
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="module")
+async def browser(tmp_path_factory):
+    async with Browser(tmp_path_factory.mktemp("page") / "browser") as browser:
+        yield browser
 
 
 class Page:
@@ -92,8 +101,8 @@ class Page:
 
 
 @contextlib.asynccontextmanager
-async def opened(folder, address, script=""):
-    async with Browser(folder / "browser") as browser:
+async def opened(browser, address, script=""):
+    try:
         if script:
             await browser.call("Page.addScriptToEvaluateOnNewDocument", source=script)
         page = Page(browser, address)
@@ -101,16 +110,17 @@ async def opened(folder, address, script=""):
         await browser.open(address)
         await page.shows("Clients")
         yield page
+    finally:
+        await browser.clear()
 
 
-async def test_a_page_stays_open_while_its_node_restarts_and_until_its_token_is_revoked(tmp_path):
-    sandbox = Sandbox(tmp_path)
+async def test_a_page_stays_open_while_its_node_restarts_and_until_its_token_is_revoked(sandbox, browser):
     made = json.loads(FORK_SERVER.run([sys.executable, "-m", "gslb", "token", "ada", "--json"], 30).stdout)
     row = f'{{token: "{made["token"]}"}}'
     sandbox.edit("gslb.yaml", "zones:\n", f"admin: {{operators: {{ada: {row}}}}}\nzones:\n")
     with running(sandbox.cluster(), "edge-1") as cluster:
         until(lambda: get(f"{sandbox.admin}/healthz").status == 200, 20, "the edge runs")
-        async with opened(tmp_path, f"{sandbox.admin}/#token={made['secret']}") as page:
+        async with opened(browser, f"{sandbox.admin}/#token={made['secret']}") as page:
             await page.shows("Signed in as ada")
             # as from another host, since this one may read without a token
             await page.browser.call("Network.enable")
@@ -127,9 +137,9 @@ async def test_a_page_stays_open_while_its_node_restarts_and_until_its_token_is_
             await page.shows("Your token: ")
 
 
-async def test_a_newcomer_loses_a_region_by_a_click_and_takes_it_back(demo, tmp_path):
+async def test_a_newcomer_loses_a_region_by_a_click_and_takes_it_back(demo, browser):
     sandbox, address = demo
-    async with opened(tmp_path, address) as page:
+    async with opened(browser, address) as page:
         await page.shows("Signed in as")
         assert "token" not in await page.browser.look("location.href")
         until(lambda: sandbox.region_of() == "eu-west", 30, "clients in Berlin go to eu-west")
@@ -149,10 +159,10 @@ async def test_a_newcomer_loses_a_region_by_a_click_and_takes_it_back(demo, tmp_
         assert page.browser.errors == []
 
 
-async def test_every_view_fits_and_hides_nothing_from_anybody(demo, tmp_path):
+async def test_every_view_fits_and_hides_nothing_from_anybody(demo, browser):
     """On a phone and on a desk, in the dark and by day. axe-core looks at each view."""
     axe = axe_core()
-    async with opened(tmp_path, demo[1]) as page:
+    async with opened(browser, demo[1]) as page:
         await page.browser.look(f"{axe}; null")
         for width, scheme in ((PHONE, "dark"), (DESK, "light")):
             await page.resize(width)
@@ -171,11 +181,11 @@ async def test_every_view_fits_and_hides_nothing_from_anybody(demo, tmp_path):
         assert page.browser.errors == []
 
 
-async def test_a_region_dies_and_comes_back_while_the_browsers_clock_is_wrong(demo, tmp_path):
+async def test_a_region_dies_and_comes_back_while_the_browsers_clock_is_wrong(demo, browser):
     sandbox, address = demo
     out = (sandbox.folder / "out").read_text()
     logs = Path(re.search(r"Logs are in (\S+)", out)[1])
-    async with opened(tmp_path, address, OTHER_YEAR) as page:
+    async with opened(browser, address, OTHER_YEAR) as page:
         await page.shows("Clients notice nothing", 40)
         assert "web-1" in await page.show("region/ap-south")
         os.killpg(int((logs / "ap-south.pid").read_text()), signal.SIGKILL)
@@ -188,7 +198,7 @@ async def test_a_region_dies_and_comes_back_while_the_browsers_clock_is_wrong(de
         assert page.browser.errors == []
 
 
-async def test_text_of_others_is_text(demo, tmp_path):
+async def test_text_of_others_is_text(demo, browser):
     sandbox, address = demo
     evil = "<img src=x onerror=document.title='stolen'>"
     connection = sandbox.own_socket()
@@ -196,7 +206,7 @@ async def test_text_of_others_is_text(demo, tmp_path):
     connection.request("POST", "/overrides", json.dumps(order))
     assert connection.getresponse().status == 200
     connection.close()
-    async with opened(tmp_path, address) as page:
+    async with opened(browser, address) as page:
         await page.shows(re.escape(evil))
         assert "stolen" not in await page.browser.look("document.title")
         assert "gslb weight ap-south auto" in await page.show("switchboard/auto/ap-south")

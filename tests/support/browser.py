@@ -40,7 +40,6 @@ class Browser:
 
     def __init__(self, folder: Path, dns: str = "", flags: tuple[str, ...] = ()) -> None:
         """`folder`: for its profile; `dns`: the address of a DNS server on port 53; "" is that of this machine."""
-        self._flags = flags
         self._folder, self._messages, self.errors = folder, 0, list[str]()
         self._flags = flags
         self._own_names = ["unshare", "--mount", "sh", "-c", _START, str(folder / "resolv.conf")] if dns else []
@@ -63,12 +62,9 @@ class Browser:
         self._session, self._socket = aiohttp.ClientSession(), None
         try:
             async with asyncio.timeout(START_S):
-                port = await self._port()
-                async with self._session.get(f"http://127.0.0.1:{port}/json") as reply:
-                    page = next(one for one in await reply.json() if one["type"] == "page")
-                self._socket = await self._session.ws_connect(page["webSocketDebuggerUrl"], max_msg_size=0)
-                for domain in ("Runtime", "Log", "Page"):
-                    await self.call(f"{domain}.enable")
+                self._tabs = f"http://127.0.0.1:{await self._port()}/json"
+                async with self._session.get(self._tabs) as reply:
+                    await self._attach(next(one for one in await reply.json() if one["type"] == "page"))
         except BaseException:
             await self.__aexit__(None, None, None)
             raise
@@ -90,6 +86,22 @@ class Browser:
             assert self._process.poll() is None, (self._folder / "log").read_text()[-2000:]
             await asyncio.sleep(0.05)
         return int(file.read_text().split()[0])
+
+    async def _attach(self, tab: dict[str, str]) -> None:
+        self._tab = tab["id"]
+        self._socket = await self._session.ws_connect(tab["webSocketDebuggerUrl"], max_msg_size=0)
+        for domain in ("Runtime", "Log", "Page"):
+            await self.call(f"{domain}.enable")
+
+    async def clear(self) -> None:
+        """Replaces the tab by an empty one, and forgets cookies and errors. It is cheaper than another browser."""
+        old = self._tab
+        await self._socket.close()
+        async with self._session.put(f"{self._tabs}/new") as reply:
+            await self._attach(await reply.json())
+        async with self._session.get(f"{self._tabs}/close/{old}", raise_for_status=True):
+            await self.call("Network.clearBrowserCookies")
+        self.errors.clear()
 
     async def call(self, method: str, **parameters: Any) -> dict[str, Any]:
         """Calls a method of the DevTools protocol; returns its result."""
