@@ -59,7 +59,6 @@ def healthy_capacity(balancer: Balancer, status: Status, leaving: Collection[str
 def _usable(pool: Pool, status: Status, breakers: Mapping[str, BreakerState]) -> list[Server]:
     """The available servers of `pool`; none if too few are left, and the pool then fails (`panic: fail`)."""
     states = of_pool(pool.name, status.servers)
-    found = eligible(pool, states, breakers)
-    if found.panic and not found.servers:
+    if pool.panic == "fail" and eligible(pool, states, breakers).panic:
         return []
     return [server for server in pool.servers if is_in_use(server, states, breakers)]

@@ -262,7 +262,10 @@ class OverrideControl(Part):
 
     def services(self) -> dict[str, RegionStatus]:
         """The ordered states by `service@region`, as in `Status.services`."""
-        now, found = self._context.now_ms(), {}
+        now = self._context.now_ms()
+        if not any("@" in one.target for one in self.overrides.states(now)):
+            return {}  # control asks four times a second, and there may be thousands of pairs
+        found = {}
         for service in self._plans.plan.services.values():
             for region in service.regions:
                 names = service.users or (service.name,)  # a region name follows the services behind it, if they agree
