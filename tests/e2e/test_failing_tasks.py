@@ -70,7 +70,7 @@ def test_every_task_of_a_region_fails_and_goes_on(sandbox, tmp_path):
             assert get(f"http://127.0.0.1:{sandbox.ports['8101']}/", host="www.example.com").status == 200
 
 
-def test_an_odd_answer_of_a_region_is_a_failed_probe_and_the_next_ones_count(sandbox):
+def test_an_odd_answer_of_a_region_is_a_failed_probe_and_the_next_ones_count(small):
     """It raised a RecursionError: the region was never probed again, and stayed up."""
     good = json.dumps({"region": "us-east", "state": "up"}).encode()
     answers = [good]
@@ -85,12 +85,12 @@ def test_an_odd_answer_of_a_region_is_a_failed_probe_and_the_next_ones_count(san
         def log_message(self, *_):
             pass
 
-    place = "127.0.0.1", int(sandbox.ports["8102"])
-    with http.server.ThreadingHTTPServer(place, Region) as server, running(sandbox.cluster(), "edge-1"):
+    place = "127.0.0.1", int(small.ports["8102"])
+    with http.server.ThreadingHTTPServer(place, Region) as server, running(small.cluster(), "edge-1"):
         threading.Thread(target=server.serve_forever, daemon=True).start()
-        until(lambda: sandbox.status()["regions"]["us-east"]["state"] == "up", 20, "the region")
+        until(lambda: small.status()["regions"]["us-east"]["state"] == "up", 20, "the region")
         answers.append(b"[" * 1100)
-        until(lambda: "nested too deeply" in seen(sandbox, "us-east"), 10, "a failed probe")
+        until(lambda: "nested too deeply" in seen(small, "us-east"), 10, "a failed probe")
         answers.append(good)
-        until(lambda: "status 200" in seen(sandbox, "us-east"), 10, "the next one")
+        until(lambda: "status 200" in seen(small, "us-east"), 10, "the next one")
         server.shutdown()

@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.constants import NO_TABLES, constants_environment
 from tests.support.forked_gslb import forked_gslb
 from tests.support.sandbox import ROOT, free_port, until
 from tests.support.small_geo import small_geo
@@ -32,6 +33,7 @@ class Shell:
 
     def __init__(self, folder: Path, programs: str) -> None:
         environment = os.environ | {"HOME": str(folder), "PATH": f"{programs}:{os.environ['PATH']}"}
+        environment |= constants_environment(NO_TABLES)
         self._bash = subprocess.Popen(
             ["bash", "-m"], cwd=folder, env=environment, text=True, bufsize=1,
             stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,

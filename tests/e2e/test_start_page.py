@@ -17,6 +17,7 @@ from collections.abc import Iterator
 import pytest
 
 from tests.support import reference_proxies
+from tests.support.constants import NO_TABLES, constants_environment
 from tests.support.forked_gslb import forked_gslb
 from tests.support.network import Network, inside
 from tests.support.pebble import Pebble, missing_tools
@@ -125,7 +126,8 @@ class Reader:
         words = shlex.split(command)
         match words:
             case ["gslb", "edge", *_]:
-                self.network.start(host, host, sys.executable, "-m", *words, folder=self.folder / host)
+                env = constants_environment(NO_TABLES)
+                self.network.start(host, host, sys.executable, "-m", *words, folder=self.folder / host, env=env)
             case ["scp", *_, source, target]:
                 there = self.folder / target.partition(":")[0]
                 subprocess.run(["cp", "-r", self.folder / host / source, there], check=True)

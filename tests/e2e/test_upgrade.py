@@ -16,6 +16,7 @@ from gslb import __version__
 from gslb.demo.clients import NoAnswer, ask, get
 from gslb.node.runtime.context import CLUSTER_KEY
 from tests.e2e.test_workers import Load
+from tests.support.constants import NO_TABLES, constants_environment
 from tests.support.cpu_time import hurry
 from tests.support.redis_server import RedisServer
 from tests.support.sandbox import FORK_SERVER, ROOT, running, until
@@ -75,7 +76,7 @@ class MixedCluster:
         # The last release signs no reports, and so no configuration of it has a key.
         env = {key: value for key, value in env.items() if key not in {"PYTHONDONTWRITEBYTECODE", CLUSTER_KEY}}
         if release.resolve() == ROOT:
-            return FORK_SERVER.popen(command, env=env, **options)
+            return FORK_SERVER.popen(command, env=env | constants_environment(NO_TABLES), **options)
         process = subprocess.Popen(command, env={**env, "PYTHONPATH": str(release)}, cwd=self.folder, **options)
         hurry(process.pid)  # it gives the dry run of a restart only 30 s
         return process

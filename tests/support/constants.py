@@ -9,6 +9,9 @@ from collections.abc import Mapping
 
 from gslb.demo.cluster import Cluster
 
+# For tests that aren't about the scope of answers: each edge would build tables of client subnets for a CPU second.
+NO_TABLES = {"node.plans.prefix_table_builder.TIMEOUT_S": 0}
+
 
 def constants_environment(values: Mapping[str, float]) -> dict[str, str]:
     """What a node of the fork server needs in its environment. Names are like `state.quotas.TIMEOUT_S`."""

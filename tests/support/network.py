@@ -101,12 +101,15 @@ class Network:
     def _command(self, host: str, words: tuple[str, ...]) -> list[str]:
         return ["ip", "netns", "exec", self.namespace(host), *words]
 
-    def start(self, name: str, host: str, *words: str, folder: Path | None = None) -> None:
-        """Starts a server in `folder`; its output is in `name`.log.
+    def start(
+        self, name: str, host: str, *words: str, folder: Path | None = None, env: Mapping[str, str] | None = None
+    ) -> None:
+        """Starts a server in `folder`, with `env` added to its environment; its output is in `name`.log.
 
         The fork server starts `python -m gslb`, which then has the resolver of this machine, not that of its host.
         """
-        options = {"stdin": subprocess.DEVNULL, "start_new_session": True, "env": {**os.environ, "PATH": PATH}}
+        env = {**os.environ, "PATH": PATH, **(env or {})}
+        options = {"stdin": subprocess.DEVNULL, "start_new_session": True, "env": env}
         with (self.folder / f"{name}.log").open("ab") as log:
             options |= {"stdout": log, "stderr": log}
             if words[:3] == (sys.executable, "-m", "gslb"):
