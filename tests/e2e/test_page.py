@@ -60,7 +60,8 @@ def demo(tmp_path_factory):
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def browser(tmp_path_factory):
-    async with Browser(tmp_path_factory.mktemp("page") / "browser") as browser:
+    one_renderer = "--disable-site-isolation-trials", "--renderer-process-limit=1"  # not a new one for each tab
+    async with Browser(tmp_path_factory.mktemp("page") / "browser", flags=one_renderer) as browser:
         yield browser
 
 
@@ -77,8 +78,10 @@ class Page:
 
     async def show(self, view: str) -> str:
         """Opens a view; returns its text."""
-        await self.browser.look(f"document.querySelector('#main').replaceChildren(); location.hash = {view!r} + '/'")
-        await self.browser.look(f"location.hash = {view!r}")
+        await self.browser.look(  # in one step: else the view before could be drawn once more
+            f"document.querySelector('#main').replaceChildren(); history.replaceState(null, '', {'#' + view!r});"
+            "dispatchEvent(new Event('hashchange'))"
+        )
         await self.shows("")
         return await self.text()
 
@@ -209,7 +212,9 @@ async def test_text_of_others_is_text(demo, browser):
     async with opened(browser, address) as page:
         await page.shows(re.escape(evil))
         assert "stolen" not in await page.browser.look("document.title")
-        assert "gslb weight ap-south auto" in await page.show("switchboard/auto/ap-south")
+        async with asyncio.timeout(15 * patience()):  # a stream's first event may be a second old, without the order
+            while "gslb weight ap-south auto" not in await page.show("switchboard/auto/ap-south"):
+                await asyncio.sleep(0.3)
         assert page.browser.errors == []
 
 
