@@ -4,9 +4,7 @@ import dns.rcode
 import pytest
 
 from gslb.demo.clients import get
-from tests.support.constants import with_constants
 from tests.support.dns_server import DnsServer
-from tests.support.sample_edits import one_worker
 from tests.support.sandbox import running, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
@@ -14,25 +12,24 @@ NAME = "_http._tcp.app.example.com"
 
 
 @pytest.fixture
-def region(sandbox):
+def region(small):
     """eu-west, whose servers are found by SRV records: the sandbox, the resolver, its members."""
-    one_worker(sandbox)
-    text = (sandbox.config / "eu-west.yaml").read_text()
+    text = (small.config / "eu-west.yaml").read_text()
     start, end = text.index("      servers:\n"), text.index("      health:")
     with DnsServer() as names:
         rule = (
             f"      discover: {{name: {NAME}, type: SRV, resolvers: ['127.0.0.1:{names.port}'], "
             "min_interval: 300ms, max_interval: 600ms}\n"
         )
-        # planned with the servers of the sample
-        backends = with_constants(sandbox.cluster(), {"node.registry.discovery.RETRY_S": 0.5})
+        small.set_constants("node.registry.discovery", RETRY_S=0.5)
+        backends = small.cluster()  # planned with the servers of the sample
         before = text[:start].replace("least_connections", "round_robin")
         rest = text[end:].replace("{attempts: 2}", "{attempts: 3}")
-        (sandbox.config / "eu-west.yaml").write_text(before + rule + rest)
-        point(sandbox, names, "9001", "9002")
+        (small.config / "eu-west.yaml").write_text(before + rule + rest)
+        point(small, names, "9001", "9002")
         names.records["a.example.com", "A"] = 1, ["127.0.0.1"]
         with running(backends, "eu-west", "eu-west-backends") as cluster:
-            yield sandbox, names, cluster
+            yield small, names, cluster
 
 
 def point(box, names, *samples):

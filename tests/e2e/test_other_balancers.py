@@ -11,11 +11,11 @@ import pytest
 
 from gslb.demo.clients import ask, get
 from tests.support.certificates import Authority
-from tests.support.constants import with_constants
 from tests.support.dns_server import DnsServer
 from tests.support.reference_proxies import executable, nginx_at, reference_proxy
-from tests.support.sample_edits import alert_rule, one_worker, sees_all_up, short_ttls, without_ap_south
+from tests.support.sample_edits import alert_rule, sees_all_up, short_ttls
 from tests.support.sandbox import free_port, running, until
+from tests.support.small_sandbox import SmallSandbox
 
 pytestmark = [
     pytest.mark.e2e,
@@ -33,159 +33,153 @@ def region_file(name, latitude, longitude, address, port, target=""):
     )
 
 
-@pytest.fixture(autouse=True)
-def small(sandbox):
-    one_worker(sandbox)
+def has_alert(small, rule):
+    return rule in [one["rule"] for one in small.status()["alerts"]]
 
 
-def has_alert(sandbox, rule):
-    return rule in [one["rule"] for one in sandbox.status()["alerts"]]
-
-
-def test_regions_with_other_balancers(sandbox):
+def test_regions_with_other_balancers(tmp_path):
+    small = SmallSandbox(tmp_path, ap_south=True)
     ports = {"nginx": free_port(), "haproxy": free_port()}
-    (sandbox.config / "us-east.yaml").write_text(region_file("us-east", 38.9, -77.4, NGINX, ports["nginx"]))
-    (sandbox.config / "ap-south.yaml").write_text(region_file("ap-south", 19.0, 72.8, HAPROXY, ports["haproxy"]))
+    (small.config / "us-east.yaml").write_text(region_file("us-east", 38.9, -77.4, NGINX, ports["nginx"]))
+    (small.config / "ap-south.yaml").write_text(region_file("ap-south", 19.0, 72.8, HAPROXY, ports["haproxy"]))
 
     def proxy(name, host):
-        return reference_proxy(name, sandbox.folder / name, sandbox.ports["9001"], host, ports[name])
+        return reference_proxy(name, small.folder / name, small.ports["9001"], host, ports[name])
 
     def answer(subnet):
-        return ask(sandbox.dns, "www.example.com", "A", subnet)[0]
+        return ask(small.dns, "www.example.com", "A", subnet)[0]
 
-    short_ttls(sandbox, 5)
-    sandbox.edit("gslb.yaml", "services:\n", "services:\n  shop.example.com: {regions: [ap-south, eu-west], "
+    short_ttls(small, 5)
+    small.edit("gslb.yaml", "services:\n", "services:\n  shop.example.com: {regions: [ap-south, eu-west], "
                  "steering: [{failover: {order: [ap-south, eu-west]}}], ttl: {min: 5s, max: 5s}}\n")  # fmt: skip
-    checked = sandbox.gslb("check")
+    checked = small.gslb("check")
     assert checked.returncode == 0
     assert "ap-south, us-east: the balancer there isn't gslb's" in checked.stdout
-    refused = sandbox.gslb("region", "--name", "us-east")
+    refused = small.gslb("region", "--name", "us-east")
     assert refused.returncode == 2
     assert "no `balancer` in its file" in refused.stderr
 
-    cluster = with_constants(sandbox.cluster(), {"node.worker.dns_plane.NETWORKS_INTERVAL_S": 1.0})
+    small.set_constants("node.worker.dns_plane", NETWORKS_INTERVAL_S=1.0)
     with (
-        running(cluster, "edge-1", "eu-west", "eu-west-backends"),
+        running(small.cluster(), "edge-1", "eu-west", "eu-west-backends"),
         contextlib.ExitStack() as nginx,
         proxy("haproxy", HAPROXY),
     ):
         nginx.enter_context(proxy("nginx", NGINX))
         until(lambda: (answer(BERLIN), answer(NEW_YORK), answer(MUMBAI)) == ([OURS], [NGINX], [HAPROXY]), 20, "all up")
-        until(lambda: sees_all_up(sandbox, "9470"), 20, "all seen up")
-        location = get(f"{sandbox.front}/", host="www.example.com").headers["location"]
+        until(lambda: sees_all_up(small, "9470"), 20, "all seen up")
+        location = get(f"{small.front}/", host="www.example.com").headers["location"]
         assert get(location).status == 200
 
         for right, wrong, why in (
             ("/health}", "/health, expect: 201}", "status 200, expected 201"),
             (f"{NGINX}:{ports['nginx']}", f"{NGINX}:1", "no connection: Connection refused"),
         ):
-            sandbox.edit("us-east.yaml", right, wrong)
-            refused = sandbox.gslb("reload", "--node", sandbox.admin)
+            small.edit("us-east.yaml", right, wrong)
+            refused = small.gslb("reload", "--node", small.admin)
             assert refused.returncode == 2, refused.stdout
             assert f"it is up, but not with these files: {why}" in " ".join((refused.stdout + refused.stderr).split())
-            sandbox.edit("us-east.yaml", wrong, right)
-        assert sandbox.gslb("reload", "--node", sandbox.admin).returncode == 0
+            small.edit("us-east.yaml", wrong, right)
+        assert small.gslb("reload", "--node", small.admin).returncode == 0
 
         nginx.close()
         until(lambda: answer(NEW_YORK) == [OURS], 3, "DNS moves away from the region whose nginx has stopped")
         why = "sees it down, the only fresh view; from here: no connection"
-        until(lambda: why in sandbox.status()["regions"]["us-east"]["why"], 5, "the reason")
+        until(lambda: why in small.status()["regions"]["us-east"]["why"], 5, "the reason")
         nginx.enter_context(proxy("nginx", NGINX))
         until(lambda: answer(NEW_YORK) == [NGINX], 20, "DNS returns")
 
         for number in range(10):
             query = dns.message.make_query("shop.example.com", "A")
-            dns.query.udp(query, sandbox.dns[0], 5, sandbox.dns[1], source=f"127.0.{number}.1")
+            dns.query.udp(query, small.dns[0], 5, small.dns[1], source=f"127.0.{number}.1")
         lost = "ap-south: users from about 10 networks will have to log in again: another balancer serves ap-south"
-        asked = f"{sandbox.admin}/drain-cost?target=ap-south"
+        asked = f"{small.admin}/drain-cost?target=ap-south"
         until(lambda: b'"networks": 10' in get(asked).body, 30, "the edge has seen them")
-        [cost] = json.loads(sandbox.gslb("drain", "ap-south", "--dry-run", "--json").stdout)["edge-1"]["lost_log_ins"]
+        [cost] = json.loads(small.gslb("drain", "ap-south", "--dry-run", "--json").stdout)["edge-1"]["lost_log_ins"]
         assert (cost["region"], cost["networks"]) == ("ap-south", 10)
-        assert sandbox.status()["overrides"] == []
-        late = sandbox.gslb("drain", "ap-south", "--why", "a test", "--wait", "100ms")
+        assert small.status()["overrides"] == []
+        late = small.gslb("drain", "ap-south", "--why", "a test", "--wait", "100ms")
         assert late.stdout.startswith(lost), "said before the order"
         assert (late.returncode, "resolvers may send clients for another" in late.stderr) == (1, True), late.stderr
-        waited = sandbox.gslb("drain", "ap-south", "--wait", "20s")
+        waited = small.gslb("drain", "ap-south", "--wait", "20s")
         assert (waited.returncode, "resolvers send it no more clients" in waited.stderr) == (0, True), waited.stderr
         until(lambda: answer(MUMBAI) != [HAPROXY], 3, "a drain by DNS")
-        again = json.loads(sandbox.gslb("drain", "ap-south", "--why", "a test", "--json").stdout)["edge-1"]
+        again = json.loads(small.gslb("drain", "ap-south", "--why", "a test", "--json").stdout)["edge-1"]
         assert (again["lost_log_ins"], again["overrides"][0]["action"]) == ([], "drain"), "they are gone by now"
-        assert sandbox.gslb("undrain", "ap-south").returncode == 0
+        assert small.gslb("undrain", "ap-south").returncode == 0
         until(lambda: answer(MUMBAI) == [HAPROXY], 3, "its end")
 
 
-def test_a_target_with_a_host_name(sandbox):
+def test_a_target_with_a_host_name(small):
     port, first, second, name = free_port(), "127.0.0.4", "127.0.0.5", "lb.us.example.net"
-    (sandbox.config / "us-east.yaml").write_text(region_file("us-east", 38.9, -77.4, first, port, name))
-    without_ap_south(sandbox)
-    alert_rule(sandbox, "address_down", "for: 0s")
+    (small.config / "us-east.yaml").write_text(region_file("us-east", 38.9, -77.4, first, port, name))
+    alert_rule(small, "address_down", "for: 0s")
 
     def proxy(host):
-        return reference_proxy("nginx", sandbox.folder / host, sandbox.ports["9001"], host, port)
+        return reference_proxy("nginx", small.folder / host, small.ports["9001"], host, port)
 
     def answer():
-        return ask(sandbox.dns, "www.example.com", "A", NEW_YORK)[:2]
+        return ask(small.dns, "www.example.com", "A", NEW_YORK)[:2]
 
     with DnsServer() as resolver, contextlib.ExitStack() as nginx:
-        sandbox.edit("gslb.yaml", "probe: {", f'probe: {{resolvers: ["127.0.0.1:{resolver.port}"], ')
+        small.edit("gslb.yaml", "probe: {", f'probe: {{resolvers: ["127.0.0.1:{resolver.port}"], ')
         resolver.records = {(name, "A"): (6, [first])}
-        with running(sandbox.cluster(), "edge-1", "eu-west", "eu-west-backends") as cluster:
+        with running(small.cluster(), "edge-1", "eu-west", "eu-west-backends") as cluster:
             nginx.enter_context(proxy(first))
             until(lambda: answer() == ([first], 6), 20, "its address, with the shorter TTL")
             nginx.enter_context(proxy(second))
             resolver.records = {(name, "A"): (6, [second, "127.0.0.6"])}  # where nobody listens
             states = {second: "up", "127.0.0.6": "down"}
-            until(lambda: sandbox.status()["regions"]["us-east"]["targets"] == states, 15, "the state of each address")
+            until(lambda: small.status()["regions"]["us-east"]["targets"] == states, 15, "the state of each address")
             until(lambda: answer()[0] == [second], 3, "the address alone that answers")
             why = "127.0.0.6 is left out: no connection: Connection refused"
             explain = "explain", "www.example.com", "--client", NEW_YORK, "--json"
-            for command in (("status", "--node", sandbox.admin), explain):
-                assert why in " ".join(sandbox.gslb(*command).stdout.split()), command
-            until(lambda: has_alert(sandbox, "address_down"), 15, "an alert")
-            assert ask(sandbox.dns, "www.example.com", "AAAA", NEW_YORK)[0] != [second]
+            for command in (("status", "--node", small.admin), explain):
+                assert why in " ".join(small.gslb(*command).stdout.split()), command
+            until(lambda: has_alert(small, "address_down"), 15, "an alert")
+            assert ask(small.dns, "www.example.com", "AAAA", NEW_YORK)[0] != [second]
 
-            sandbox.edit("us-east.yaml", "check:", "answer: cname\ncheck:")
-            assert sandbox.gslb("reload", "--node", sandbox.admin).returncode == 0
-            asked = ["dig", f"@{sandbox.dns[0]}", "-p", str(sandbox.dns[1]), "www.example.com", f"+subnet={NEW_YORK}"]
+            small.edit("us-east.yaml", "check:", "answer: cname\ncheck:")
+            assert small.gslb("reload", "--node", small.admin).returncode == 0
+            asked = ["dig", f"@{small.dns[0]}", "-p", str(small.dns[1]), "www.example.com", f"+subnet={NEW_YORK}"]
             until(lambda: f"CNAME\t{name}." in subprocess.check_output(asked, text=True), 5, "a CNAME")
-            sandbox.edit("us-east.yaml", "answer: cname\n", "")
-            assert sandbox.gslb("reload", "--node", sandbox.admin).returncode == 0
+            small.edit("us-east.yaml", "answer: cname\n", "")
+            assert small.gslb("reload", "--node", small.admin).returncode == 0
 
             resolver.silent = True
             cluster.kill("edge-1")
             cluster.start("edge-1")
             until(lambda: answer()[0] == [second], 20, "the last known address after a restart without a resolver")
-            assert sandbox.status()["targets"][name]["addresses"] == [second, "127.0.0.6"]
-            until(lambda: sees_all_up(sandbox, "9470"), 20, "both regions are up")
+            assert small.status()["targets"][name]["addresses"] == [second, "127.0.0.6"]
+            until(lambda: sees_all_up(small, "9470"), 20, "both regions are up")
             nginx.close()
             until(lambda: answer()[0] == [OURS], 5, "DNS moves away when its check fails")
 
 
-def test_a_region_without_ipv4_keeps_its_ipv6_clients(sandbox):
+def test_a_region_without_ipv4_keeps_its_ipv6_clients(small):
     port, dead = free_port(), "127.0.9.1"
     text = region_file("us-east", 38.9, -77.4, dead, port).replace(f'"{dead}"', f'"{dead}", "::1"')
-    (sandbox.config / "us-east.yaml").write_text(text.replace(f"http://{dead}", "http://localhost"))
-    without_ap_south(sandbox)
-    alert_rule(sandbox, "address_down", "for: 0s")
+    (small.config / "us-east.yaml").write_text(text.replace(f"http://{dead}", "http://localhost"))
+    alert_rule(small, "address_down", "for: 0s")
 
     def answers():
-        return [ask(sandbox.dns, "www.example.com", kind, NEW_YORK)[0] for kind in ("A", "AAAA")]
+        return [ask(small.dns, "www.example.com", kind, NEW_YORK)[0] for kind in ("A", "AAAA")]
 
     def nginx(host):
-        return nginx_at(sandbox.folder, f"server {{ listen {host}:{port}; return 200; }}", host.strip("[]"), port)
+        return nginx_at(small.folder, f"server {{ listen {host}:{port}; return 200; }}", host.strip("[]"), port)
 
-    with running(sandbox.cluster(), "edge-1", "eu-west", "eu-west-backends"), nginx("[::1]"):
+    with running(small.cluster(), "edge-1", "eu-west", "eu-west-backends"), nginx("[::1]"):
         until(lambda: answers() == [[OURS], ["::1"]], 20, "the next region for IPv4 alone")
-        assert get(f"{sandbox.front}/", host="www.example.com").headers["x-gslb-region"] == "eu-west"
-        told = sandbox.gslb("explain", "www.example.com", "--client", NEW_YORK, "--json").stdout
+        assert get(f"{small.front}/", host="www.example.com").headers["x-gslb-region"] == "eu-west"
+        told = small.gslb("explain", "www.example.com", "--client", NEW_YORK, "--json").stdout
         assert "down for IPv4" in told
-        until(lambda: has_alert(sandbox, "address_down"), 15, "an alert")
+        until(lambda: has_alert(small, "address_down"), 15, "an alert")
 
 
-def test_a_certificate_must_fit(sandbox, tmp_path):
+def test_a_certificate_must_fit(small, tmp_path):
     """An address that belongs to somebody else now may well answer, but not with the region's certificate."""
     port, authority, ours, theirs = free_port(), Authority(tmp_path), "127.0.0.7", "127.0.0.8"
-    (sandbox.config / "us-east.yaml").write_text(
+    (small.config / "us-east.yaml").write_text(
         f"region: us-east\nlocation: {{latitude: 38.9, longitude: -77.4}}\ntargets: [{ours}, {theirs}]\n"
         f"url: https://localhost:{port}\ncheck: {{type: http, path: /, ca: {authority.file}}}\n"
     )
@@ -194,18 +188,17 @@ def test_a_certificate_must_fit(sandbox, tmp_path):
         files = authority.issue(name)
         servers += f"server {{ listen {host}:{port} ssl; return 200; ssl_certificate {files.certificate}; "
         servers += f"ssl_certificate_key {files.key}; }} "
-    without_ap_south(sandbox)
-    cluster = sandbox.cluster()
+    cluster = small.cluster()
     with nginx_at(tmp_path, servers, ours, port), running(cluster, "edge-1"):
         states = {ours: "up", theirs: "down"}
-        until(lambda: sandbox.status()["regions"]["us-east"]["targets"] == states, 20, "the certificate of one fits")
-        until(lambda: ask(sandbox.dns, "www.example.com", "A", NEW_YORK)[0] == [ours], 20, "DNS leaves out the other")
+        until(lambda: small.status()["regions"]["us-east"]["targets"] == states, 20, "the certificate of one fits")
+        until(lambda: ask(small.dns, "www.example.com", "A", NEW_YORK)[0] == [ours], 20, "DNS leaves out the other")
         assert re.search(f"target {theirs} of region us-east is down .*certificate", cluster.log_tail("edge-1", 99))
 
 
-def test_targets_that_lead_nowhere(sandbox, tmp_path):
+def test_targets_that_lead_nowhere(small, tmp_path):
     """A redirect is no answer, and a name needs an address that clients can use."""
-    port, cluster = free_port(), sandbox.cluster()
+    port, cluster = free_port(), small.cluster()
     reasons = {
         "redirects": "the check got a redirect (301) to https://www.example.com/: ",
         "nowhere": "nowhere.example.net: it has no address",
@@ -215,32 +208,31 @@ def test_targets_that_lead_nowhere(sandbox, tmp_path):
     for name in reasons:
         text = region_file(name, 38.9, -77.4, f"{name}.example.net", 80)
         text = region_file(name, 38.9, -77.4, NGINX, port) if name == "redirects" else text
-        (sandbox.config / f"{name}.yaml").write_text(text)
+        (small.config / f"{name}.yaml").write_text(text)
     redirect = f"server {{ listen {NGINX}:{port}; return 301 https://www.example.com/; }}"
     with DnsServer() as resolver, nginx_at(tmp_path, redirect, NGINX, port):
         resolver.records = {("local.example.net", "A"): (60, ["127.0.0.1", "0.0.0.0"])}
         resolver.records["circle.example.net", "CNAME"] = (60, ["www.example.com."])
-        sandbox.edit("gslb.yaml", "probe: {", f'probe: {{resolvers: ["127.0.0.1:{resolver.port}"], ')
+        small.edit("gslb.yaml", "probe: {", f'probe: {{resolvers: ["127.0.0.1:{resolver.port}"], ')
         with running(cluster, "edge-1"):
             for name, why in reasons.items():
-                until(lambda name=name, why=why: why in sandbox.status()["regions"][name]["why"], 20, f"{name}: {why}")
+                until(lambda name=name, why=why: why in small.status()["regions"][name]["why"], 20, f"{name}: {why}")
 
 
-def test_a_dead_address_of_our_region_leaves_the_answers(sandbox):
+def test_a_dead_address_of_our_region_leaves_the_answers(small):
     """With `probe.addresses`; the second address leads to the same node by an HAProxy."""
-    port, addresses = sandbox.ports["8101"], ["127.0.0.1", "127.0.0.11"]
-    sandbox.edit("eu-west.yaml", '["192.0.2.10", "2001:db8:1::10"]', str(addresses))
-    without_ap_south(sandbox)
-    sandbox.edit("us-east.yaml", ', "2001:db8:2::10"', "")  # with one address, only its url is probed
-    sandbox.edit("gslb.yaml", "probe: {", "probe: {addresses: true, ")
+    port, addresses = small.ports["8101"], ["127.0.0.1", "127.0.0.11"]
+    small.edit("eu-west.yaml", '["192.0.2.10", "2001:db8:1::10"]', str(addresses))
+    small.edit("us-east.yaml", ', "2001:db8:2::10"', "")  # with one address, only its url is probed
+    small.edit("gslb.yaml", "probe: {", "probe: {addresses: true, ")
 
     def answer():
-        return sorted(ask(sandbox.dns, "www.example.com", "A", BERLIN)[0])
+        return sorted(ask(small.dns, "www.example.com", "A", BERLIN)[0])
 
-    with running(sandbox.cluster(), "edge-1", "eu-west", "eu-west-backends"):
-        with reference_proxy("haproxy", sandbox.folder / "haproxy", port, addresses[1], port):
+    with running(small.cluster(), "edge-1", "eu-west", "eu-west-backends"):
+        with reference_proxy("haproxy", small.folder / "haproxy", port, addresses[1], port):
             until(lambda: answer() == addresses, 20, "both addresses")
             states = dict.fromkeys(addresses, "up")
-            until(lambda: sandbox.status()["regions"]["eu-west"]["targets"] == states, 20, "both are probed")
+            until(lambda: small.status()["regions"]["eu-west"]["targets"] == states, 20, "both are probed")
         until(lambda: answer() == addresses[:1], 3, "the address that is left")
-        assert sandbox.status()["regions"]["eu-west"]["state"] == "up"
+        assert small.status()["regions"]["eu-west"]["state"] == "up"

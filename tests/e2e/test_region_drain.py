@@ -8,7 +8,6 @@ import aiohttp
 import pytest
 from aiohttp import web
 
-from tests.support.sample_edits import one_worker
 from tests.support.sandbox import running, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
@@ -41,7 +40,7 @@ def shop(name: str) -> web.Application:
 
 
 @pytest.fixture
-def shops(sandbox):
+def shops(small):
     """Three servers in each of two regions."""
     loop = asyncio.new_event_loop()
 
@@ -50,7 +49,7 @@ def shops(sandbox):
             for port in ports:
                 runner = web.AppRunner(shop(f"{region}/{port}"), shutdown_timeout=0.1)
                 await runner.setup()
-                await web.TCPSite(runner, "127.0.0.1", sandbox.ports[port]).start()
+                await web.TCPSite(runner, "127.0.0.1", small.ports[port]).start()
                 runners.append(runner)
 
     async def stop() -> None:
@@ -118,12 +117,11 @@ async def drained(box, url: str) -> None:
         await strangers_get("eu-west/")
 
 
-def test_log_ins_stay_until_their_time_is_over(sandbox, shops):
-    one_worker(sandbox)
-    sandbox.edit("eu-west.yaml", "algorithm: least_connections", "algorithm: round_robin\n      sticky: {by: cookie}")
-    sandbox.edit("us-east.yaml", "algorithm: least_connections", "algorithm: round_robin\n      sticky: {by: cookie}")
-    with running(sandbox.cluster(), "eu-west", "us-east"):
+def test_log_ins_stay_until_their_time_is_over(small, shops):
+    small.edit("eu-west.yaml", "algorithm: least_connections", "algorithm: round_robin\n      sticky: {by: cookie}")
+    small.edit("us-east.yaml", "algorithm: least_connections", "algorithm: round_robin\n      sticky: {by: cookie}")
+    with running(small.cluster(), "eu-west", "us-east"):
         for port in ("9471", "9472"):
-            until(lambda port=port: sandbox.status(port)["processes"], 20, "it runs")
-        until(lambda: sandbox.status("9471")["regions"]["us-east"]["state"] == "up", 20, "eu-west sees us-east")
-        asyncio.run(drained(sandbox, f"http://127.0.0.1:{sandbox.ports['8101']}"))
+            until(lambda port=port: small.status(port)["processes"], 20, "it runs")
+        until(lambda: small.status("9471")["regions"]["us-east"]["state"] == "up", 20, "eu-west sees us-east")
+        asyncio.run(drained(small, f"http://127.0.0.1:{small.ports['8101']}"))

@@ -7,17 +7,16 @@ import pytest
 
 from gslb.admin import client
 from gslb.demo.clients import NoAnswer, get
-from tests.support.sample_edits import one_worker, sees_all_up, short_ttls, without_ap_south
-from tests.support.sandbox import Sandbox, running, until
+from tests.support.sample_edits import sees_all_up, short_ttls
+from tests.support.sandbox import running, until
+from tests.support.small_sandbox import SmallSandbox
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    box = Sandbox(tmp_path_factory.mktemp("stragglers"))
-    one_worker(box)
-    without_ap_south(box)
+    box = SmallSandbox(tmp_path_factory.mktemp("stragglers"))
     short_ttls(box)
     with running(box.cluster()) as members:
         until(lambda: sees_all_up(box, "9470", "9471", "9472"), 20, "the regions see each other")

@@ -9,7 +9,6 @@ import pytest
 
 from gslb.demo.clients import ask, get
 from tests.support.certificates import Authority
-from tests.support.sample_edits import one_worker, without_ap_south
 from tests.support.sandbox import free_port, running, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
@@ -18,49 +17,47 @@ LOST_S = 8.0
 
 
 @pytest.fixture
-def authority(sandbox) -> Authority:
-    return Authority(sandbox.folder / "keys")
+def authority(small) -> Authority:
+    return Authority(small.folder / "keys")
 
 
 @pytest.fixture
-def port(sandbox, authority) -> int:
+def port(small, authority) -> int:
     """The port of two regions with addresses of their own, whose URLs have names in our zone."""
     port, pair = free_port(), authority.issue("*.example.com", "*.apps.example.com").listen
-    sandbox.edit("gslb.yaml", "probe: {", f'probe: {{ca: "{authority.file}", ')
-    one_worker(sandbox)
-    without_ap_south(sandbox)
+    small.edit("gslb.yaml", "probe: {", f'probe: {{ca: "{authority.file}", ')
     for name, (address, sample) in REGIONS.items():
-        file = sandbox.config / f"{name}.yaml"
+        file = small.config / f"{name}.yaml"
         lines = file.read_text().splitlines(keepends=True)
         lines = [f'addresses: ["{address}"]\n' if one.startswith("addresses:") else one for one in lines]
         file.write_text("".join(lines))
-        sandbox.edit(f"{name}.yaml", f'url: "http://127.0.0.1:{sandbox.ports[sample]}"',
+        small.edit(f"{name}.yaml", f'url: "http://127.0.0.1:{small.ports[sample]}"',
                      f'url: "https://{name}.example.com:{port}"')  # fmt: skip
-        sandbox.edit(f"{name}.yaml", f'listen: ["127.0.0.1:{sandbox.ports[sample]}"]',
+        small.edit(f"{name}.yaml", f'listen: ["127.0.0.1:{small.ports[sample]}"]',
                      f'listen: [{{address: "{address}:{port}", tls: {{certificates: [{pair}]}}}}]')  # fmt: skip
         # a second application: the region must know by the host which one the client means
-        sandbox.edit(f"{name}.yaml", "    - {match: {}, pool: web}",
+        small.edit(f"{name}.yaml", "    - {match: {}, pool: web}",
                      "    - {match: {host: www.example.com}, pool: web}\n    - {match: {}, respond: {status: 418}}")
-    shared = sandbox.config / "gslb.yaml"
+    shared = small.config / "gslb.yaml"
     shared.write_text(shared.read_text().partition("  # A primary")[0])  # www.example.com is the only service
-    sandbox.edit("gslb.yaml", "ttl: {min: 5s, max: 10s}", "ttl: {min: 1s, max: 3s}")
+    small.edit("gslb.yaml", "ttl: {min: 5s, max: 10s}", "ttl: {min: 1s, max: 3s}")
     return port
 
 
-def failed_probes(sandbox) -> int:
-    lines = str(get(f"{sandbox.admin}/metrics").body, "utf-8").splitlines()
+def failed_probes(small) -> int:
+    lines = str(get(f"{small.admin}/metrics").body, "utf-8").splitlines()
     ours = (one for one in lines if one.startswith("gslb_health_checks_total{"))
     found = [one for one in ours if "eu-west" in one and "failed" in one]
     return int(float(found[0].rpartition(" ")[2])) if found else 0
 
 
-def test_the_name_of_a_dead_region_leads_to_the_next_one(sandbox, authority, port):
+def test_the_name_of_a_dead_region_leads_to_the_next_one(small, authority, port):
     tls = ssl.create_default_context(cafile=str(authority.file))
-    checked = sandbox.gslb("check")
+    checked = small.gslb("check")
     assert "region names: eu-west.example.com, us-east.example.com" in " ".join(checked.stdout.split()), checked.stderr
 
     def address_of(name: str) -> list[str]:
-        return ask(sandbox.dns, f"{name}.example.com", "A", "141.20.0.0/24")[0]
+        return ask(small.dns, f"{name}.example.com", "A", "141.20.0.0/24")[0]
 
     def page(name: str):
         """What a browser gets that has this region in its address bar."""
@@ -68,16 +65,16 @@ def test_the_name_of_a_dead_region_leads_to_the_next_one(sandbox, authority, por
         return get(f"https://{address}:{port}/page", f"{name}.example.com:{port}", tls)
 
     def states() -> dict[str, str]:
-        return {name: sandbox.status()["regions"][name]["state"] for name in REGIONS}
+        return {name: small.status()["regions"][name]["state"] for name in REGIONS}
 
     nodes = [member for name in REGIONS for member in (name, f"{name}-backends")]
-    with running(sandbox.cluster(), "edge-1", *nodes) as cluster:
+    with running(small.cluster(), "edge-1", *nodes) as cluster:
         until(lambda: set(states().values()) == {"up"}, 20, "both regions are up")
         for name, (address, _) in REGIONS.items():
             assert address_of(name) == [address]
             until(lambda name=name: page(name).status == 200, 10, "its servers are up")
             assert page(name).json()["region"] == name
-        where = get(f"{sandbox.front}/page", host="www.example.com").headers["location"]
+        where = get(f"{small.front}/page", host="www.example.com").headers["location"]
         assert where == f"https://eu-west.example.com:{port}/page"
 
         cluster.kill("eu-west")
@@ -87,7 +84,7 @@ def test_the_name_of_a_dead_region_leads_to_the_next_one(sandbox, authority, por
         assert states() == {"eu-west": "down", "us-east": "up"}
 
         # `rise` is 2: by now, probes that resolve the name would have brought the region back
-        until(lambda: failed_probes(sandbox) >= 6, 20, "many more probes of the dead region")
+        until(lambda: failed_probes(small) >= 6, 20, "many more probes of the dead region")
         assert states() == {"eu-west": "down", "us-east": "up"}
 
         cluster.start("eu-west")

@@ -12,41 +12,42 @@ from gslb.demo.clients import ask
 from gslb.state.directory import StateDirectory
 from tests.e2e.test_region_loss import BACK_S, LOST_S, away, back
 from tests.support.redis_server import RedisServer
-from tests.support.sample_edits import alert_rule, one_worker, sees_all_up, without_ap_south
+from tests.support.sample_edits import alert_rule, sees_all_up
 from tests.support.sandbox import running, until
+from tests.support.small_sandbox import SmallSandbox
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
 
-def test_all_edges_answer_with_the_same_last_good_regions_if_all_are_lost(sandbox):
+def test_all_edges_answer_with_the_same_last_good_regions_if_all_are_lost(tmp_path):
     """Before the edges start again, eu-west and us-east were up for an hour; ap-south is up for some seconds only."""
-    one_worker(sandbox)
-    ports = sandbox.add_edge("edge-2")
-    sandbox.edit("gslb.yaml", "when_all_down: all ", "when_all_down: last_good ")
-    sandbox.edit("gslb.yaml", "rise: 2}", "rise: 2, hold: 3s}")
+    small = SmallSandbox(tmp_path, ap_south=True)
+    ports = small.add_edge("edge-2")
+    small.edit("gslb.yaml", "when_all_down: all ", "when_all_down: last_good ")
+    small.edit("gslb.yaml", "rise: 2}", "rise: 2, hold: 3s}")
     uptimes = {"clock_s": time.time(), "up_for_s": {}, "good_ago_s": {"eu-west": 1.0, "us-east": 1.0}}
     for edge in ("edge-1", "edge-2"):
-        directory = StateDirectory(sandbox.folder / "run/state", edge)
+        directory = StateDirectory(small.folder / "run/state", edge)
         directory.save("last-good", {"regions": {}, "uptimes": uptimes})
         directory.close()
 
     def answers(subnet):
-        edges = sandbox.dns, ("127.0.0.1", ports["dns"])
+        edges = small.dns, ("127.0.0.1", ports["dns"])
         return [ask(edge, "www.example.com", "A", subnet)[0] for edge in edges]
 
     eu, us, ap = "192.0.2.10", "198.51.100.10", "203.0.113.10"
     clients = {"141.20.0.0/24": eu, "8.8.8.0/24": us, "103.21.124.0/24": ap}
-    with RedisServer() as redis, running(sandbox.cluster(redis.url, edges=("edge-1", "edge-2"))) as cluster:
-        sandbox.wait_ready()
+    with RedisServer() as redis, running(small.cluster(redis.url, edges=("edge-1", "edge-2"))) as cluster:
+        small.wait_ready()
         for subnet, address in clients.items():
             until(lambda subnet=subnet, address=address: answers(subnet) == [[address]] * 2, 20, f"{address}")
         views = {"view of eu-west/demo", "view of us-east/demo", "view of edge-2"}  # they travel through Redis
-        until(lambda: views <= sandbox.status()["regions"]["ap-south"]["evidence"].keys(), 15, "the views of all")
+        until(lambda: views <= small.status()["regions"]["ap-south"]["evidence"].keys(), 15, "the views of all")
         cluster.kill("ap-south")
         until(lambda: answers("103.21.124.0/24") == [[eu]] * 2, LOST_S, "away from ap-south")
         # Two edges and two regions, and while it is fresh its own last word.
         quorum = r"[234] of [45] see it down; from here: no connection: Connection refused"
-        until(lambda: re.fullmatch(quorum, sandbox.status()["regions"]["ap-south"]["why"]), 5, "it is lost by quorum")
+        until(lambda: re.fullmatch(quorum, small.status()["regions"]["ap-south"]["why"]), 5, "it is lost by quorum")
         cluster.kill("us-east")
         until(lambda: answers("8.8.8.0/24") == [[eu]] * 2, LOST_S, "away from us-east")
         cluster.kill("eu-west")
@@ -58,20 +59,18 @@ def waiting(box):
     return [one["subject"] for one in box.status()["alerts"] if one["rule"] == "ready_to_return"]
 
 
-def test_failback_decides_when_a_region_gets_its_clients_back(sandbox):
-    one_worker(sandbox)
-    without_ap_south(sandbox)
-    alert_rule(sandbox, "ready_to_return", "keep: 0s")
-    sandbox.edit("eu-west.yaml", "url:", "failback: manual\nurl:")
-    with running(sandbox.cluster()) as cluster:
-        until(lambda: sees_all_up(sandbox, "9470"), 20, "both regions are up")
+def test_failback_decides_when_a_region_gets_its_clients_back(small):
+    alert_rule(small, "ready_to_return", "keep: 0s")
+    small.edit("eu-west.yaml", "url:", "failback: manual\nurl:")
+    with running(small.cluster()) as cluster:
+        until(lambda: sees_all_up(small, "9470"), 20, "both regions are up")
         cluster.kill("eu-west")
-        until(lambda: away(sandbox), LOST_S, "away from eu-west")
+        until(lambda: away(small), LOST_S, "away from eu-west")
         cluster.start("eu-west")
-        until(lambda: waiting(sandbox) == ["eu-west"], BACK_S, "the alert")
-        assert sandbox.status()["regions"]["eu-west"]["state"] == "draining"
-        assert away(sandbox)
+        until(lambda: waiting(small) == ["eu-west"], BACK_S, "the alert")
+        assert small.status()["regions"]["eu-west"]["state"] == "draining"
+        assert away(small)
 
-        assert sandbox.gslb("undrain", "eu-west", "--node", sandbox.admin).returncode == 0
-        until(lambda: back(sandbox), 5, "eu-west has its clients again")
-        until(lambda: not waiting(sandbox), 10, "no alert")
+        assert small.gslb("undrain", "eu-west", "--node", small.admin).returncode == 0
+        until(lambda: back(small), 5, "eu-west has its clients again")
+        until(lambda: not waiting(small), 10, "no alert")

@@ -17,12 +17,9 @@ from pathlib import Path
 import pytest
 
 from gslb.demo.clients import get
-from tests.support.sample_edits import one_worker
 from tests.support.sandbox import free_port, running, until
 
 pytestmark = [pytest.mark.e2e]
-
-MEMBERS = ("eu-west", "eu-west-backends", "us-east-backends")  # the last are servers to register
 
 
 class Region:
@@ -92,23 +89,23 @@ def words(text):
 
 
 def equal_weights(box):
-    one_worker(box)
     box.edit("eu-west.yaml", "weight: 2, max_connections: 500", "weight: 1")
     box.edit("eu-west.yaml", "algorithm: least_connections", "algorithm: round_robin")
     return box
 
 
 @contextlib.contextmanager
-def serving(box, *members):
-    with running(box.cluster(), *(members or MEMBERS)) as cluster:
-        region = Region(box)
+def serving(box):
+    region, cluster = Region(box), box.cluster()
+    cluster.members["eu-west-backends"].command.append(f"127.0.0.1:{region.spare}")  # a server to register
+    with running(cluster, "eu-west", "eu-west-backends"):
         region.wait()
         yield region, cluster
 
 
 @pytest.fixture
-def started(sandbox):
-    with serving(equal_weights(sandbox)) as found:
+def started(small):
+    with serving(equal_weights(small)) as found:
         yield found
 
 
@@ -287,11 +284,11 @@ class Starting(Held):
                 sock.sendall(b"HTTP/1.1 %b\r\nContent-Length: 2\r\n\r\nok" % status)
 
 
-def test_a_new_server_gets_no_request_before_it_has_passed_a_check(sandbox):
+def test_a_new_server_gets_no_request_before_it_has_passed_a_check(small):
     """One is registered, one is added by a reload. The interval is long: the first checks don't wait for it."""
-    sandbox.edit("eu-west.yaml", "interval: 1s", "interval: 20s")
+    small.edit("eu-west.yaml", "interval: 1s", "interval: 20s")
     with contextlib.ExitStack() as stack:
-        region, _ = stack.enter_context(serving(equal_weights(sandbox)))
+        region, _ = stack.enter_context(serving(equal_weights(small)))
         registered, reloaded, ready = (stack.enter_context(Starting()) for _ in range(3))
         ready.ready = True
 
@@ -349,11 +346,11 @@ def test_a_reload_keeps_rows_and_shows_what_fits_nothing_any_more(started):
 
 
 # ---------------------------------------------------------------- what servers did
-def test_every_server_is_counted_and_its_history_kept(sandbox):
-    sandbox.edit("eu-west.yaml", "  routes:", "  registry: {metrics_interval: 1s}\n  routes:")
-    sandbox.edit("eu-west.yaml", "fall: 3}", "fall: 3, initial: up}")  # else the new server gets no requests
-    equal_weights(sandbox).edit("eu-west.yaml", "workers: 1", "workers: 2")
-    with serving(sandbox) as (region, cluster):
+def test_every_server_is_counted_and_its_history_kept(small):
+    small.edit("eu-west.yaml", "  routes:", "  registry: {metrics_interval: 1s}\n  routes:")
+    small.edit("eu-west.yaml", "fall: 3}", "fall: 3, initial: up}")  # else the new server gets no requests
+    equal_weights(small).edit("eu-west.yaml", "workers: 1", "workers: 2")
+    with serving(small) as (region, cluster):
         region.register("refusing", free_port(), protocol="tcp")
         seen = region.servers_seen(40)
         total = sum(seen.values()) + 1  # and the one that `wait` made
@@ -498,9 +495,9 @@ def test_a_corrupt_database_is_set_aside_and_told_and_a_lost_one_is_made_anew(st
     assert region.registry()["rows"] == 2
 
 
-def test_a_full_disk_refuses_changes_and_stops_no_traffic(sandbox):
+def test_a_full_disk_refuses_changes_and_stops_no_traffic(small):
     """The state directory is a real, tiny file system."""
-    folder = sandbox.folder / "run/state/eu-west-demo"
+    folder = small.folder / "run/state/eu-west-demo"
     folder.mkdir(parents=True)
     mounted = subprocess.run(["mount", "-t", "tmpfs", "-o", "size=1m", "none", str(folder)], capture_output=True,
                              check=False)  # fmt: skip
@@ -510,7 +507,7 @@ def test_a_full_disk_refuses_changes_and_stops_no_traffic(sandbox):
             "instead"
         )
     try:
-        with serving(equal_weights(sandbox)) as (region, cluster):
+        with serving(equal_weights(small)) as (region, cluster):
             assert region.register()[0] == 201
             filler = folder / "filler"
             with contextlib.suppress(OSError), filler.open("wb", buffering=0) as file:

@@ -3,7 +3,8 @@
 import pytest
 
 from tests.e2e.test_registry import equal_weights, serving
-from tests.support.sandbox import Sandbox, until
+from tests.support.sandbox import until
+from tests.support.small_sandbox import SmallSandbox
 
 pytestmark = [pytest.mark.e2e]
 
@@ -11,7 +12,7 @@ pytestmark = [pytest.mark.e2e]
 @pytest.fixture(scope="module")
 def region(tmp_path_factory):
     """One node for the tests that leave it as it was."""
-    box = equal_weights(Sandbox(tmp_path_factory.mktemp("region")))
+    box = equal_weights(SmallSandbox(tmp_path_factory.mktemp("region")))
     (box.config / "token").write_text("sesame")
     box.edit("gslb.yaml", "cluster: example", "secrets: {admin_token: {file: token}}\ncluster: example")
     with serving(box) as (found, _):

@@ -9,7 +9,7 @@ import pytest
 
 from gslb.demo.clients import ask, get
 from tests.support.redis_server import RedisServer
-from tests.support.sample_edits import alert_rule, one_worker
+from tests.support.sample_edits import alert_rule
 from tests.support.sandbox import free_port, running, until
 
 pytestmark = [pytest.mark.e2e]
@@ -49,62 +49,60 @@ class Site:
 
 
 @pytest.fixture
-def sites(sandbox):
+def sites(small):
     """eu-west has a balancer of ours, us-east another one; both services are checked in both."""
     port = free_port()
-    one_worker(sandbox)
-    alert_rule(sandbox, "service_down", "for: 0s")
-    (sandbox.config / "ap-south.yaml").unlink()
-    (sandbox.config / "us-east.yaml").write_text(
+    alert_rule(small, "service_down", "for: 0s")
+    (small.config / "us-east.yaml").write_text(
         f'region: us-east\nlocation: {{latitude: 38.9, longitude: -77.4}}\ntargets: ["{OTHER}"]\n'
         f'url: "http://{OTHER}:{port}"\ncheck: {{type: tcp}}\n'
     )
-    text = (sandbox.config / "eu-west.yaml").read_text()
+    text = (small.config / "eu-west.yaml").read_text()
     servers = text[text.index("        - {id: web-1") : text.index("      health:")]
-    sandbox.edit("eu-west.yaml", servers, f"        - {{host: 127.0.0.1, port: {sandbox.ports['9001']}}}\n")
-    text = (sandbox.config / "gslb.yaml").read_text()
+    small.edit("eu-west.yaml", servers, f"        - {{host: 127.0.0.1, port: {small.ports['9001']}}}\n")
+    text = (small.config / "gslb.yaml").read_text()
     services = "services:\n" + "".join(
         f"  {name}:\n    regions: [eu-west, us-east]\n    check: {{type: http, path: /healthz, expect: 200}}\n"
         for name in (WEB, API)
     )
-    (sandbox.config / "gslb.yaml").write_text(text[: text.index("services:\n")] + services)
-    with contextlib.closing(Site("127.0.0.1", sandbox.ports["9001"])) as ours, contextlib.closing(
+    (small.config / "gslb.yaml").write_text(text[: text.index("services:\n")] + services)
+    with contextlib.closing(Site("127.0.0.1", small.ports["9001"])) as ours, contextlib.closing(
         Site(OTHER, port)
     ) as other:
         yield ours, other
 
 
-def test_a_dead_service_leaves_its_region_alone(sandbox, sites):
+def test_a_dead_service_leaves_its_region_alone(small, sites):
     ours, other = sites
     fired = f'gslb_alert_firing{{rule="service_down",subject="{API}@eu-west"}}'
 
     def answer(name):
-        return ask(sandbox.dns, name, "A", "141.20.0.0/24")[0]
+        return ask(small.dns, name, "A", "141.20.0.0/24")[0]
 
     def answers():
         return answer(WEB), answer(API)
 
     def states():
-        return {key: one["state"] for key, one in sandbox.status()["services"].items()}
+        return {key: one["state"] for key, one in small.status()["services"].items()}
 
-    with running(sandbox.cluster(), "edge-1", "eu-west"):
+    with running(small.cluster(), "edge-1", "eu-west"):
         until(lambda: answers() == ([OURS], [OURS]), 20, "both services in the nearest region")
-        until(lambda: all(one["state"] == "up" for one in sandbox.status()["regions"].values()), 20, "all are up")
+        until(lambda: all(one["state"] == "up" for one in small.status()["regions"].values()), 20, "all are up")
 
         ours.status[API] = 503
         until(lambda: answer(API) == [OTHER], NOTICED_S, "the API moves")
         assert answer(WEB) == [OURS]
-        assert sandbox.status()["regions"]["eu-west"]["state"] == "up"
-        assert get(f"{sandbox.front}/", host=API).headers["x-gslb-region"] == "us-east"
-        assert get(f"{sandbox.front}/", host=WEB).headers["x-gslb-region"] == "eu-west"
-        assert "status 503" in " ".join(sandbox.gslb("status", "--node", sandbox.admin).stdout.split())
-        told = json.loads(sandbox.gslb("explain", API, "--client", "141.20.0.0/24", "--json").stdout)
+        assert small.status()["regions"]["eu-west"]["state"] == "up"
+        assert get(f"{small.front}/", host=API).headers["x-gslb-region"] == "us-east"
+        assert get(f"{small.front}/", host=WEB).headers["x-gslb-region"] == "eu-west"
+        assert "status 503" in " ".join(small.gslb("status", "--node", small.admin).stdout.split())
+        told = json.loads(small.gslb("explain", API, "--client", "141.20.0.0/24", "--json").stdout)
         assert next(one for one in told["regions"] if one["name"] == "eu-west")["region_state"] == "up"
-        assert sandbox.metric(f'gslb_service_regions_up{{service="{API}"}}', "9470") == 1
+        assert small.metric(f'gslb_service_regions_up{{service="{API}"}}', "9470") == 1
 
-        refused = sandbox.gslb("drain", "us-east", "--node", sandbox.admin)
+        refused = small.gslb("drain", "us-east", "--node", small.admin)
         assert f"{API} would have no region left" in " ".join((refused.stdout + refused.stderr).split())
-        until(lambda: sandbox.metric(fired, "9470") == 1, 15, "the alert")
+        until(lambda: small.metric(fired, "9470") == 1, 15, "the alert")
 
         ours.status = {WEB: 503}
         until(lambda: answers() == ([OTHER], [OURS]), 20, "the API is back, and the website is dead")
@@ -112,60 +110,60 @@ def test_a_dead_service_leaves_its_region_alone(sandbox, sites):
         ours.status = other.status = {WEB: 503}
         until(lambda: states() == {f"{WEB}@{name}": "down" for name in ("eu-west", "us-east")}, 5, "dead everywhere")
         until(lambda: answers() == ([OURS], [OURS]), 3, "the nearest region, as if all were up")
-        assert get(f"{sandbox.front}/", host=WEB).headers["x-gslb-region"] == "eu-west"
+        assert get(f"{small.front}/", host=WEB).headers["x-gslb-region"] == "eu-west"
 
         ours.status = {}
         until(lambda: states() == {f"{WEB}@us-east": "down"}, 20, "back in one region")
         until(lambda: answers() == ([OURS], [OURS]), 3, "the region that is back")
-        metrics = str(get(f"http://127.0.0.1:{sandbox.ports['9471']}/metrics").body, "utf-8").splitlines()
+        metrics = str(get(f"http://127.0.0.1:{small.ports['9471']}/metrics").body, "utf-8").splitlines()
         counted = {one for one in metrics if one.startswith("gslb_http_requests_total{")}
         assert {one.rpartition(" ")[2] for one in counted} == {"0.0"}, "there were only checks, and no client"
 
 
-def test_observers_agree_and_failback_decides_when_the_service_returns(sandbox, sites):
+def test_observers_agree_and_failback_decides_when_the_service_returns(small, sites):
     ours, _ = sites
-    sandbox.ports["edge-2"] = sandbox.add_edge("edge-2")["admin"]
-    sandbox.edit("gslb.yaml", f"  {API}:\n", f"  {API}:\n    failback: manual\n")
+    small.ports["edge-2"] = small.add_edge("edge-2")["admin"]
+    small.edit("gslb.yaml", f"  {API}:\n", f"  {API}:\n    failback: manual\n")
     edges = ("9470", "edge-2")
 
     def seen():
         """What both edges say of the API in eu-west."""
-        return [sandbox.status(one)["services"].get(f"{API}@eu-west", {"state": "", "why": ""}) for one in edges]
+        return [small.status(one)["services"].get(f"{API}@eu-west", {"state": "", "why": ""}) for one in edges]
 
     with RedisServer() as redis, running(
-        sandbox.cluster(redis.url, edges=("edge-1", "edge-2")), "edge-1", "edge-2", "eu-west"
+        small.cluster(redis.url, edges=("edge-1", "edge-2")), "edge-1", "edge-2", "eu-west"
     ) as cluster:
-        until(lambda: [len(sandbox.status(one)["regions"]["eu-west"]["evidence"]) for one in edges] == [4, 4], 20, "up")
+        until(lambda: [len(small.status(one)["regions"]["eu-west"]["evidence"]) for one in edges] == [4, 4], 20, "up")
         ours.status[API] = 503
         until(lambda: all("2 of 2 see it down" in one["why"] for one in seen()), 5, "both see it down")
         cluster.kill("edge-1")
         cluster.start("edge-1")
         until(lambda: seen()[0]["state"] == "down", 15, "a new edge knows it")
-        assert ask(sandbox.dns, API, "A", "141.20.0.0/24")[0] == [OTHER]
+        assert ask(small.dns, API, "A", "141.20.0.0/24")[0] == [OTHER]
 
         ours.status = {}
         until(lambda: [one["state"] for one in seen()] == ["draining"] * 2, 20, "it is back, and waits")
-        until(lambda: not any(sandbox.status(one)["service_checks"]["down"] for one in edges), 5, "all have seen it")
-        assert ask(sandbox.dns, API, "A", "141.20.0.0/24")[0] == [OTHER]
-        assert sandbox.gslb("undrain", f"{API}@eu-west", "--node", sandbox.admin).returncode == 0
-        until(lambda: ask(sandbox.dns, API, "A", "141.20.0.0/24")[0] == [OURS], 5, "an operator lets it return")
+        until(lambda: not any(small.status(one)["service_checks"]["down"] for one in edges), 5, "all have seen it")
+        assert ask(small.dns, API, "A", "141.20.0.0/24")[0] == [OTHER]
+        assert small.gslb("undrain", f"{API}@eu-west", "--node", small.admin).returncode == 0
+        until(lambda: ask(small.dns, API, "A", "141.20.0.0/24")[0] == [OURS], 5, "an operator lets it return")
 
 
-def test_a_region_that_forwards_requests_to_another_one_has_lost_the_service(sandbox, sites):
+def test_a_region_that_forwards_requests_to_another_one_has_lost_the_service(small, sites):
     """Its balancer answers for the API with the servers of the other region: a detour for every client."""
     port = free_port()
     route = "{match: {}, pool: web}"
-    sandbox.edit("eu-west.yaml", route, f"{{match: {{host: {API}}}, pool: api}}\n    - {route}")
-    sandbox.edit("eu-west.yaml", "  pools:\n", f"  pools:\n    api: {{servers: [{{host: 127.0.0.1, port: {port}}}]}}\n")
+    small.edit("eu-west.yaml", route, f"{{match: {{host: {API}}}, pool: api}}\n    - {route}")
+    small.edit("eu-west.yaml", "  pools:\n", f"  pools:\n    api: {{servers: [{{host: 127.0.0.1, port: {port}}}]}}\n")
     api = Site("127.0.0.1", port)
-    with running(sandbox.cluster(), "edge-1", "eu-west"):
-        until(lambda: ask(sandbox.dns, API, "A", "141.20.0.0/24")[0] == [OURS], 20, "the API in the nearest region")
-        until(lambda: all(one["state"] == "up" for one in sandbox.status()["regions"].values()), 20, "all are up")
+    with running(small.cluster(), "edge-1", "eu-west"):
+        until(lambda: ask(small.dns, API, "A", "141.20.0.0/24")[0] == [OURS], 20, "the API in the nearest region")
+        until(lambda: all(one["state"] == "up" for one in small.status()["regions"].values()), 20, "all are up")
         api.close()
-        until(lambda: ask(sandbox.dns, API, "A", "141.20.0.0/24")[0] == [OTHER], 2 * NOTICED_S, "the API moves")
-        assert "the region has no server for it" in sandbox.status()["services"][f"{API}@eu-west"]["why"]
-        assert get(f"http://127.0.0.1:{sandbox.ports['8101']}/", host=API).status == 200, "by the detour"
-        assert ask(sandbox.dns, WEB, "A", "141.20.0.0/24")[0] == [OURS]
+        until(lambda: ask(small.dns, API, "A", "141.20.0.0/24")[0] == [OTHER], 2 * NOTICED_S, "the API moves")
+        assert "the region has no server for it" in small.status()["services"][f"{API}@eu-west"]["why"]
+        assert get(f"http://127.0.0.1:{small.ports['8101']}/", host=API).status == 200, "by the detour"
+        assert ask(small.dns, WEB, "A", "141.20.0.0/24")[0] == [OURS]
 
 
 APEX, SHOPS = "example.com", "*.shops.example.com"
@@ -186,40 +184,40 @@ services:
 """
 
 
-def test_the_zones_own_name_a_wildcard_and_an_address_of_one_service(sandbox, sites):
+def test_the_zones_own_name_a_wildcard_and_an_address_of_one_service(small, sites):
     ours, other = sites
-    text = (sandbox.config / "gslb.yaml").read_text()
-    port = sandbox.ports["8101"]
-    (sandbox.config / "gslb.yaml").write_text(text[: text.index("services:\n")] + NAMES.replace("PORT", str(port)))
+    text = (small.config / "gslb.yaml").read_text()
+    port = small.ports["8101"]
+    (small.config / "gslb.yaml").write_text(text[: text.index("services:\n")] + NAMES.replace("PORT", str(port)))
 
     def answer(name):
-        return ask(sandbox.dns, name, "A", "141.20.0.0/24")[0]
+        return ask(small.dns, name, "A", "141.20.0.0/24")[0]
 
     def page(host):
         return get(f"http://127.0.0.1:{port}/page", host=host).status
 
-    with contextlib.closing(Site("127.0.0.3", other.port)) as own, running(sandbox.cluster(), "edge-1", "eu-west"):
-        until(lambda: all(one["state"] == "up" for one in sandbox.status()["regions"].values()), 20, "all are up")
+    with contextlib.closing(Site("127.0.0.3", other.port)) as own, running(small.cluster(), "edge-1", "eu-west"):
+        until(lambda: all(one["state"] == "up" for one in small.status()["regions"].values()), 20, "all are up")
         for name in (APEX, "a.shops.example.com"):
             until(lambda name=name: answer(name) == [OURS], 10, "the nearest region")
-            redirect = get(f"{sandbox.front}/page", host=name)
+            redirect = get(f"{small.front}/page", host=name)
             assert (redirect.status, redirect.headers["x-gslb-region"]) == (302, "eu-west")
             assert page(name) == 200
         assert ours.hosts == {APEX, "a.shops.example.com"}
         assert answer(API) == ["127.0.0.3"]
 
-        redirect = get(f"{sandbox.front}/page", host="a.blogs.example.com")
+        redirect = get(f"{small.front}/page", host="a.blogs.example.com")
         assert redirect.headers["location"] == f"http://a.eu.example.com:{port}/page"
         assert answer("a.eu.example.com") == answer("a.blogs.example.com") == [OURS]
         assert page(f"a.eu.example.com:{port}") == 200
 
         own.status[API] = 503
         until(lambda: answer(API) == [OURS], 20, "the check sees the service's own address")
-        assert sandbox.status()["regions"]["us-east"]["state"] == "up"
+        assert small.status()["regions"]["us-east"]["state"] == "up"
         ours.status["www.shops.example.com"] = 503
         until(lambda: answer("b.shops.example.com") == [OTHER], 20, "all names of the wildcard move")
         assert answer(APEX) == [OURS]
-        told = " ".join(sandbox.gslb("explain", "b.shops.example.com", "--client", "141.20.0.0/24").stdout.split())
+        told = " ".join(small.gslb("explain", "b.shops.example.com", "--client", "141.20.0.0/24").stdout.split())
         assert SHOPS in told and "status 503" in told
 
         ours.close()  # the region has no server left, and forwards to the other one

@@ -25,16 +25,16 @@ def refused(kind, port):
     return False
 
 
-def test_a_node_that_stops_refuses_new_clients_in_every_process(sandbox):
-    with running(sandbox.cluster(), "edge-1", "eu-west", "eu-west-backends") as cluster:
-        until(lambda: sandbox.region_of() == sandbox.front_region() == "eu-west", 20, "the edge")
+def test_a_node_that_stops_refuses_new_clients_in_every_process(small):
+    with running(small.cluster(), "edge-1", "eu-west", "eu-west-backends") as cluster:
+        until(lambda: small.region_of() == small.front_region() == "eu-west", 20, "the edge")
         for node, port in (("edge-1", "8080"), ("eu-west", "8101")):
-            with socket.create_connection(("127.0.0.1", sandbox.ports[port])) as client:
+            with socket.create_connection(("127.0.0.1", small.ports[port])) as client:
                 client.sendall(b"POST / HTTP/1.1\r\nHost: www.example.com\r\nContent-Length: 2\r\n\r\n1")
                 process = cluster.members[node].process
                 process.send_signal(signal.SIGTERM)
-                until(lambda port=port: refused(socket.SOCK_STREAM, sandbox.ports[port]), 3, f"{node} refuses clients")
+                until(lambda port=port: refused(socket.SOCK_STREAM, small.ports[port]), 3, f"{node} refuses clients")
                 if node == "edge-1":
-                    until(lambda: refused(socket.SOCK_DGRAM, sandbox.dns[1]), 3, "and resolvers")
+                    until(lambda: refused(socket.SOCK_DGRAM, small.dns[1]), 3, "and resolvers")
                 assert process.poll() is None, "it still waits for the first client"
             assert process.wait(20) == 0

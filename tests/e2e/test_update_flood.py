@@ -12,10 +12,10 @@ import dns.tsig
 import dns.update
 import pytest
 
-from tests.support.constants import with_constants
 from tests.support.dynamic_updates import nsupdate, take_updates, texts
-from tests.support.sample_edits import one_worker, sees_all_up, without_ap_south
-from tests.support.sandbox import Sandbox, running, until
+from tests.support.sample_edits import sees_all_up
+from tests.support.sandbox import running, until
+from tests.support.small_sandbox import SmallSandbox
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 LOST_S = 8.0
@@ -58,10 +58,8 @@ def sending(send: Callable[[], object], pause_s: float) -> Iterator[None]:
 
 
 def test_a_lost_region_leaves_the_answers_while_forged_updates_come(tmp_path):
-    box = Sandbox(tmp_path)
+    box = SmallSandbox(tmp_path)
     take_updates(box)
-    one_worker(box)
-    without_ap_south(box)
     box.edit("eu-west.yaml", "capacity: 20000", "capacity: 160000")  # most of all: it is left as soon as any other
     wire = costly_update(479)
     with running(box.cluster()) as cluster, socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
@@ -108,15 +106,15 @@ class Strangers:
 
 def test_who_has_a_key_gets_through_while_strangers_send(tmp_path):
     """Over UDP at a rate that a worker can read, over TCP at one that it can't."""
-    box = Sandbox(tmp_path)
+    box = SmallSandbox(tmp_path)
     take_updates(box)
     name, values = "_acme-challenge.example.com", []
-    cluster = with_constants(box.cluster(), {"node.updates.update_control.PATIENCE_S": 30.0})
+    box.set_constants("node.updates.update_control", PATIENCE_S=30.0)
 
     def answered(result: str) -> float:
         return box.metric(f'gslb_dns_updates_total{{result="{result}"}}', "9470")
 
-    with running(cluster, "edge-1"), contextlib.ExitStack() as stack:
+    with running(box.cluster(), "edge-1"), contextlib.ExitStack() as stack:
         until(lambda: bool(texts(box.dns[1], "example.com")), 20, "the edge answers")
         strangers = Strangers(stack, box.dns)
         for send, pause_s, tcp in ((strangers.udp, 0.1, False), (strangers.udp, 0.001, True), (strangers.tcp, 0, True)):

@@ -6,16 +6,15 @@ import pytest
 
 from gslb.demo.clients import ask, get
 from gslb.state.directory import StateDirectory
-from tests.support.constants import with_constants
 from tests.support.dynamic_updates import nsupdate, take_updates, texts
 from tests.support.redis_server import RedisServer
-from tests.support.sandbox import Sandbox, free_port, running, until
+from tests.support.sandbox import free_port, running, until
+from tests.support.small_sandbox import SmallSandbox
 from tests.support.wrong_clock import set_clock_of
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 LIFETIME_S = 600
 EDGES = ("edge-1", "edge-2")
-CONSTANTS = {"node.monitor.node_monitor.COMPARE_S": 1.0, "node.updates.update_control.PATIENCE_S": 30.0}
 REGION = """
 region: {name}
 location: {{latitude: {latitude}, longitude: 0}}
@@ -29,7 +28,9 @@ HOSTS = {"eu-west": ("127.0.0.2", 50), "us-east": ("127.0.0.3", 0), "ap-south": 
 @pytest.fixture
 def cluster(tmp_path):
     """Two edges, alone with their Redis: with a third node, most clocks would agree. That of edge-2 is in a file."""
-    box, clock = Sandbox(tmp_path), tmp_path / "clock"
+    box, clock = SmallSandbox(tmp_path, ap_south=True), tmp_path / "clock"
+    box.set_constants("node.monitor.node_monitor", COMPARE_S=1.0)
+    box.set_constants("node.updates.update_control", PATIENCE_S=30.0)
     take_updates(box)
     box.edit("gslb.yaml", "{key: certbot,", f"{{key: certbot, lifetime: {LIFETIME_S}s,")
     for name, (host, latitude) in HOSTS.items():
@@ -38,7 +39,7 @@ def cluster(tmp_path):
     second = box.add_edge("edge-2")
 
     with RedisServer() as redis:
-        cluster = with_constants(box.cluster(redis.url, edges=EDGES), CONSTANTS)
+        cluster = box.cluster(redis.url, edges=EDGES)
         set_clock_of(cluster, "edge-2", clock)
         with running(cluster):
             yield Edges(box, cluster, second, clock)
