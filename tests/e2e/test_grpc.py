@@ -16,6 +16,7 @@ from grpc_health.v1 import health, health_pb2_grpc
 
 from tests.support.certificates import Authority, Issued
 from tests.support.sandbox import Sandbox, free_port, running, until
+from tests.support.small_sandbox import SmallSandbox
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
@@ -134,7 +135,7 @@ def calling(channel: grpc.Channel) -> Iterator[Counter]:
 @pytest.fixture(scope="module")
 def regions(tmp_path_factory):
     folder = tmp_path_factory.mktemp("grpc")
-    authority, box, secure = Authority(folder / "keys"), Sandbox(folder), free_port()
+    authority, box, secure = Authority(folder / "keys"), SmallSandbox(folder), free_port()
     issued = authority.issue("*.example.com", "127.0.0.1")
     certificates = f"{issued.listen}, {authority.issue('own.example.com').listen}"
     front = f'"127.0.0.1:{box.ports["8080"]}"'

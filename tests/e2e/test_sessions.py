@@ -13,7 +13,7 @@ from redis import Redis
 
 from gslb.demo.clients import get
 from tests.e2e.test_workers import workers
-from tests.support.constants import with_constants
+from tests.support.constants import NO_PREFIX_TABLES, with_constants
 from tests.support.redis_server import RedisServer
 from tests.support.sandbox import running, until
 
@@ -187,7 +187,8 @@ def test_the_front_door_finds_the_region_of_a_learned_session_by_our_cookie_for_
         connection.close()
         return response.headers["X-Gslb-Region"]
 
-    with running(sandbox.cluster(), "edge-1", "eu-west", "us-east", "us-east-backends"):
+    cluster = with_constants(sandbox.cluster(), NO_PREFIX_TABLES)
+    with running(cluster, "edge-1", "eu-west", "us-east", "us-east-backends"):
         ready(sandbox, port)
         for name in ("eu-west", "us-east"):
             until(lambda name=name: sandbox.status()["regions"][name]["state"] == "up", 20, f"{name} is up")

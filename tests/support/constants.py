@@ -9,6 +9,8 @@ from collections.abc import Mapping
 
 from gslb.demo.cluster import Cluster
 
+NO_PREFIX_TABLES = {"node.plans.prefix_table_builder.TIMEOUT_S": 0}  # they take a CPU second for each new configuration
+
 
 def constants_environment(values: Mapping[str, float]) -> dict[str, str]:
     """What a node of the fork server needs in its environment. Names are like `state.quotas.TIMEOUT_S`."""

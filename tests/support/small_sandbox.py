@@ -13,10 +13,11 @@ from click.testing import CliRunner, Result
 from gslb.cli.main import cli
 from gslb.demo.clients import get
 from gslb.demo.cluster import Cluster
-from tests.support.constants import constants_environment
+from tests.support.constants import NO_PREFIX_TABLES, constants_environment
 from tests.support.fork_server import ForkedProcess
 from tests.support.sample_edits import without_ap_south
 from tests.support.sandbox import FORK_SERVER, Sandbox, until
+from tests.support.wrong_clock import with_clock_site
 
 
 class SmallSandbox(Sandbox):
@@ -32,19 +33,18 @@ class SmallSandbox(Sandbox):
         for file in self.config.iterdir():
             text = re.sub(r"timeout: \d+ms", "timeout: 5s", file.read_text()).partition("      scaling:")[0]
             file.write_text(text.replace("workers: auto", "workers: 1"))
-        self._constants: dict[str, float] = {}
-        if not tables:
-            self.set_constants("node.plans.prefix_table_builder", TIMEOUT_S=0)
+        self._constants: dict[str, float] = {} if tables else dict(NO_PREFIX_TABLES)
         self.set_constants("state.redis", TIMEOUT_S=10)
         self.set_constants("state.sync", EXCHANGE_MAX_S=20)
         self.set_constants("history.redis_messages", TIMEOUT_S=10)
 
     def set_constants(self, module: str, **values: float) -> None:
-        """Changes times that no file can set, in this module of gslb: for nodes that start later, but not in place."""
+        """Changes times that no file can set, in this module of gslb: for nodes that start later."""
         self._constants |= {f"{module}.{name}": value for name, value in values.items()}
 
     def _launch(self, command: list[str], *, env: dict[str, str], **options: Any) -> ForkedProcess:
-        return FORK_SERVER.popen(command, env=env | constants_environment(self._constants), **options)
+        own = constants_environment(self._constants) | with_clock_site()  # the latter for a restart in place
+        return FORK_SERVER.popen(command, env=env | own, **options)
 
     def cluster(self, *redis: str, edges: tuple[str, ...] = ("edge-1",)) -> Cluster:
         cluster = super().cluster(*redis, edges=edges)
