@@ -9,8 +9,7 @@ from collections.abc import Mapping
 
 from gslb.demo.cluster import Cluster
 
-# For tests that aren't about the scope of answers: each edge would build tables of client subnets for a CPU second.
-NO_TABLES = {"node.plans.prefix_table_builder.TIMEOUT_S": 0}
+NO_PREFIX_TABLES = {"node.plans.prefix_table_builder.TIMEOUT_S": 0}  # they take a CPU second for each new configuration
 
 
 def constants_environment(values: Mapping[str, float]) -> dict[str, str]:
