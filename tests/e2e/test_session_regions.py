@@ -175,7 +175,7 @@ def test_a_region_with_a_new_name_keeps_its_users_and_its_drain(sandbox, shops):
         return {name: one["state"] for name, one in sandbox.status(port)["regions"].items()}
 
     without_ap_south(sandbox)
-    with running(with_constants(sandbox.cluster(), NO_PREFIX_TABLES), "edge-1", "eu-west", "us-east") as cluster:
+    with running(with_constants(sandbox.cluster(), NO_PREFIX_TABLES), "edge-1", "eu-west", "us-east"):
         until(lambda: sees_all_up(sandbox, "9470", "9471", "9472"), 20, "the cluster is ready")
         users = [User(sandbox, "never", "eu-west") for _ in range(2)]
         for user in users:
@@ -200,12 +200,8 @@ def test_a_region_with_a_new_name_keeps_its_users_and_its_drain(sandbox, shops):
         assert sandbox.gslb("undrain", "dublin").returncode == 0
         until(lambda: states("9470")["dublin"] == "up", 10, "the drain is over")
 
-        cluster.stop()
-        cluster.start("eu-west")  # its command line has the old name
-        until(lambda: {one["state"] for one in sandbox.status("9471")["servers"].values()} == {"up"}, 20, "its servers")
-        until(lambda: User(sandbox, "never", "eu-west").ask() == 401, 20, "the pool is served")
-        for user in users:
-            user.region = "eu-west"
+        restarted = sandbox.gslb("restart", "--node", f"http://127.0.0.1:{sandbox.ports['9471']}", timeout_s=240)
+        assert restarted.returncode == 0, restarted.stdout + restarted.stderr
         assert [user.visit() for user in users] == [1] * 2
         assert get(f"http://127.0.0.1:{sandbox.ports['8101']}/.well-known/gslb").json()["region"] == "dublin"
 

@@ -9,6 +9,7 @@ from collections.abc import Mapping
 
 from gslb.demo.cluster import Cluster
 
+VARIABLE = "GSLB_TEST_CONSTANTS"
 NO_PREFIX_TABLES = {"node.plans.prefix_table_builder.TIMEOUT_S": 0}  # they take a CPU second for each new configuration
 
 
@@ -17,7 +18,7 @@ def constants_environment(values: Mapping[str, float]) -> dict[str, str]:
     for name in values:
         module, _, constant = name.rpartition(".")
         assert hasattr(importlib.import_module(f"gslb.{module}"), constant), name
-    return {"GSLB_TEST_CONSTANTS": json.dumps(values)}
+    return {VARIABLE: json.dumps(values)}
 
 
 def with_constants(cluster: Cluster, values: Mapping[str, float]) -> Cluster:

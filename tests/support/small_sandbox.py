@@ -13,7 +13,7 @@ from click.testing import CliRunner, Result
 from gslb.cli.main import cli
 from gslb.demo.clients import get
 from gslb.demo.cluster import Cluster
-from tests.support.constants import NO_PREFIX_TABLES, constants_environment
+from tests.support.constants import NO_PREFIX_TABLES, VARIABLE, constants_environment
 from tests.support.fork_server import ForkedProcess
 from tests.support.sample_edits import without_ap_south
 from tests.support.sandbox import FORK_SERVER, Sandbox, until
@@ -43,6 +43,7 @@ class SmallSandbox(Sandbox):
         self._constants |= {f"{module}.{name}": value for name, value in values.items()}
 
     def _launch(self, command: list[str], *, env: dict[str, str], **options: Any) -> ForkedProcess:
+        assert VARIABLE not in env, "use set_constants, not with_constants"
         own = constants_environment(self._constants) | with_clock_site()  # the latter for a restart in place
         return FORK_SERVER.popen(command, env=env | own, **options)
 
