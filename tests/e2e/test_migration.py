@@ -139,7 +139,7 @@ def old(tmp_path: Path, monkeypatch) -> Iterator[OldProvider]:
     """It may be asked fast, and only as the clients of a few countries."""
     monkeypatch.setattr("gslb.migration.old_server.PER_SECOND", 10_000)
     monkeypatch.setattr("gslb.migration.dns_answers.SAMPLE", 300)
-    monkeypatch.setattr("gslb.migration.dns_answers.COUNTRIES_MAX", 10)
+    monkeypatch.setattr("gslb.migration.dns_answers.COUNTRIES_MAX", 40)
     monkeypatch.setattr("gslb.delegation.queries.TRY_S", 20.0)  # the machine may be busy
     provider = OldProvider(tmp_path)
     try:
@@ -195,8 +195,8 @@ def test_shares_of_clients_are_no_difference(old, tmp_path):
     assert "weights: {" in (tmp_path / "new/gslb.yaml").read_text()
     same = old.plan(tmp_path / "new")
     assert same.exit_code == 0, same.output
-    old.start(OLD, steered=BY_WEIGHT.replace("198.51.100.80", "198.51.100.81"), mode="weighted")
-    assert "198.51.100.81" in old.plan(tmp_path / "new").stdout
+    old.start(OLD, steered=BY_WEIGHT.replace("192.0.2.80", "192.0.2.81"), mode="weighted")
+    assert "192.0.2.81" in old.plan(tmp_path / "new").stdout
 
 
 def test_names_that_the_old_server_does_not_list(old, config):

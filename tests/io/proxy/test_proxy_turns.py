@@ -25,8 +25,8 @@ from tests.support.certificates import Authority, Issued
 from tests.support.counters import local_counters
 from tests.support.proxy_harness import plan_of, pool_of
 
-TURN_S = 0.02  # of CPU time; about 5 ms where no other tests run
-LONGEST_TURN_S = 0.06  # a single one may be slow by chance
+TURN_S = 0.04  # of CPU time; about 5 ms, but 21 ms were seen on a slow virtual machine
+LONGEST_TURN_S = 0.08  # a single one may be slow by chance
 POST = b"POST /%b HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n"
 GET = b"GET /%b HTTP/1.1\r\nHost: a\r\n\r\n"
 UPGRADE = b"GET / HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n"
