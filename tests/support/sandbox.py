@@ -36,6 +36,8 @@ ROOT = Path(__file__).resolve().parents[2]
 FORK_SERVER = ForkServer()
 POLL_FIRST_S, POLL_MAX_S, POLL_SLOW_MAX_S = 0.03, 0.3, 1.0
 _PORTS_PER_WORKER = 2800
+# A node isn't up yet, or what is looked for isn't there yet.
+_NOT_YET = NoAnswer, OSError, KeyError, StopIteration, json.JSONDecodeError, dns.exception.Timeout
 
 _reserved = deque[socket.socket]()
 _RESERVED_MAX = 500  # a port that is in use can't be bound anyway
@@ -90,7 +92,7 @@ def until(condition: Callable[[], bool], deadline_s: float, what: str) -> float:
         try:
             if condition():
                 return waited
-        except (NoAnswer, OSError, KeyError, json.JSONDecodeError, dns.exception.Timeout) as error:  # not up yet
+        except _NOT_YET as error:
             last = error
         time.sleep(max(pause_s, min(6 * (time.monotonic() - polled), POLL_SLOW_MAX_S)))
         pause_s = min(1.3 * pause_s, POLL_MAX_S)
