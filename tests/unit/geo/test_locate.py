@@ -110,6 +110,12 @@ def test_scopes_of_the_table(path: Path) -> None:
     assert locator.find("near", number("2001::"), 6, 56)[1:] == ((None,), 128)
 
 
+def test_a_scope_covers_no_ipv4_in_ipv6_although_the_network_of_the_database_does(path: Path) -> None:
+    """The database has 2000::/8, but the clients in 2002::/16 are where their IPv4 addresses are."""
+    assert Database(path).lookup(number("2003::"), 6)[1] == 8
+    assert Locator(Database(path), {"near": SERVICES["near"]}).locate(number("2003::"), 6)[1] == 16
+
+
 def test_a_chain_that_looks_at_no_place_has_one_class_and_scope_nought(path: Path) -> None:
     locator = Locator(Database(path), SERVICES)
     locator.install({chain_key(SERVICES["fixed"]): table(path, "fixed")})
