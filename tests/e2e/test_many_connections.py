@@ -10,6 +10,7 @@ import dns.query
 import pytest
 
 from tests.support.certificates import Authority
+from tests.support.sample_edits import one_worker
 from tests.support.sandbox import FORK_SERVER, Sandbox, free_port, running, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
@@ -35,7 +36,7 @@ def region(tmp_path_factory):
     box = Sandbox(folder)
     box.ports |= {"http": box.ports["8101"], "tls": free_port(), "proxy": free_port()}
     box.context = ssl.create_default_context(cafile=authority.file)
-    box.edit("eu-west.yaml", "workers: auto", "workers: 1")
+    one_worker(box)
     box.edit("eu-west.yaml", f'["127.0.0.1:{box.ports["http"]}"]', f"""
     - "127.0.0.1:{box.ports['http']}"
     - {{address: "127.0.0.1:{box.ports['tls']}", tls: {{certificates: [{issued.listen}]}}}}

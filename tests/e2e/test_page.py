@@ -19,6 +19,7 @@ from gslb.demo.clients import get
 from tests.support.axe import axe_core
 from tests.support.browser import Browser
 from tests.support.constants import constants_environment
+from tests.support.sample_edits import one_worker
 from tests.support.sandbox import FORK_SERVER, Sandbox, patience, running, until
 
 pytestmark = [
@@ -39,7 +40,7 @@ Date.now = () => Real.UTC(2001, 0);
 def demo(tmp_path_factory):
     """The running demo: its sandbox, and the address that it prints."""
     sandbox = Sandbox(tmp_path_factory.mktemp("page"))
-    sandbox.edit("eu-west.yaml", "workers: auto", "workers: 1")
+    one_worker(sandbox)
     for region in ("eu-west", "us-east", "ap-south"):
         sandbox.edit(f"{region}.yaml", "interval: 1s", "interval: 3s")  # fewer health checks
     env = os.environ | constants_environment({"demo.visitors.PAUSE_S": 5.0})  # fewer requests, as many DNS queries

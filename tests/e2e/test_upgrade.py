@@ -19,6 +19,7 @@ from tests.e2e.test_workers import Load
 from tests.support.constants import NO_PREFIX_TABLES, constants_environment
 from tests.support.cpu_time import hurry
 from tests.support.redis_server import RedisServer
+from tests.support.sample_edits import one_worker, without_ap_south
 from tests.support.sandbox import FORK_SERVER, ROOT, running, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
@@ -47,9 +48,8 @@ class MixedCluster:
 
     def __init__(self, box, release, old, redis):
         """`old`: the nodes that still have `release`."""
-        box.edit("eu-west.yaml", "workers: auto", "workers: 1")
-        (box.config / "ap-south.yaml").unlink()
-        box.edit("gslb.yaml", "regions: [eu-west, us-east, ap-south]", "regions: [eu-west, us-east]")
+        one_worker(box)
+        without_ap_south(box)
         box.edit("us-east.yaml", ", list: true", "")  # the last release doesn't know it, nor aliases
         box.edit("gslb.yaml", '    aliases: [blog.example.com, "*.apps.example.com"]', "")
         second = box.add_edge("edge-2")

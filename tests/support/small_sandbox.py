@@ -23,7 +23,7 @@ from tests.support.wrong_clock import with_clock_site
 class SmallSandbox(Sandbox):
     """eu-west and us-east with one worker each, and no autoscaling. No probe, check or Redis times out.
 
-    An edge builds no tables of client subnets, unless `tables`: that takes two CPU seconds for each new configuration.
+    An edge builds no tables of client subnets, unless `tables`: see NO_PREFIX_TABLES.
     """
 
     def __init__(self, folder: Path, *, ap_south: bool = False, tables: bool = False) -> None:
