@@ -18,7 +18,6 @@ from gslb.demo.clients import get
 from gslb.demo.cluster import ProcessGroup
 from gslb.demo.scaler import pid_files
 from tests.e2e.test_workers import Load, alive
-from tests.support.constants import with_constants
 from tests.support.redis_server import RedisServer
 from tests.support.sample_edits import alert_rule
 from tests.support.sandbox import free_port, running, until
@@ -140,7 +139,8 @@ def cloud(box):
         url = f"http://127.0.0.1:{server.server_port}/"
         box.edit("us-east.yaml", "exec: [python3, -m, gslb.demo.scaler]", f'webhook: "{url}"')
         box.edit("us-east.yaml", "min: 3", "min: 4")
-        server.cluster = with_constants(box.cluster(), {"balancing.reconciler.RETRY_S": 2.0})
+        box.constants["balancing.reconciler.RETRY_S"] = 2.0
+        server.cluster = box.cluster()
         server.servers, server.calls, server.lock, server.may_start = {}, [], threading.Lock(), threading.Event()
         server.may_start.set()
         threading.Thread(target=server.serve_forever, args=(0.1,), daemon=True).start()
@@ -243,7 +243,8 @@ def test_two_nodes_of_a_region_start_one_server_and_both_use_it(box, cloud):
         return [one["server_id"] for one in rows if one["origin"] == "registered" and one["state"] == "up"]
 
     with RedisServer() as redis:
-        cloud.cluster = cluster = with_constants(box.cluster(redis.url), {"node.registry.region_peers.LOST_S": 7.0})
+        box.constants["node.registry.region_peers.LOST_S"] = 7.0
+        cloud.cluster = cluster = box.cluster(redis.url)
         second = add_node(box, cluster, redis.url)
         with running(cluster, "us-east", "second", "us-east-backends"):
             until(lambda: registered(admin(box)) and registered(admin(box)) == registered(second), 60, "one in both")

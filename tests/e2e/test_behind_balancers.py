@@ -12,7 +12,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import pytest
 
 from tests.support.certificates import Authority
-from tests.support.constants import NO_PREFIX_TABLES, with_constants
+from tests.support.constants import NO_PREFIX_TABLES
 from tests.support.reference_proxies import executable, haproxy_at, nginx_at
 from tests.support.sample_edits import one_worker, sees_all_up, short_ttls, without_ap_south
 from tests.support.sandbox import ROOT, free_port, running, until
@@ -147,7 +147,8 @@ def balancers(sandbox, authority, ports, folder):
 def test_log_ins_survive_a_drain_behind_balancers_that_end_tls(sandbox, shops, tmp_path):
     authority, ports = shops
     haproxy, nginx = balancers(sandbox, authority, ports, tmp_path)
-    with running(with_constants(sandbox.cluster(), NO_PREFIX_TABLES), "edge-1", *REGIONS), haproxy, nginx:
+    sandbox.constants |= NO_PREFIX_TABLES
+    with running(sandbox.cluster(), "edge-1", *REGIONS), haproxy, nginx:
         for drained, other in itertools.permutations(REGIONS):
             until(lambda: sees_all_up(sandbox, "9470", "9471", "9472"), 30, "the regions see each other")
             ada, guest = (Browser(tmp_path / f"{name} of {drained}", ports, authority) for name in ("ada", "guest"))

@@ -12,7 +12,7 @@ from aiohttp import web
 
 from tests.support.browser import Browser
 from tests.support.certificates import Authority
-from tests.support.constants import NO_PREFIX_TABLES, with_constants
+from tests.support.constants import NO_PREFIX_TABLES
 from tests.support.reference_proxies import executable, nginx_at
 from tests.support.sandbox import Sandbox, free_port, running, until
 
@@ -161,8 +161,8 @@ async def deployment(tmp_path):
         for name in ("eu", "us"):
             stack.push_async_callback((await serve(name, ports[f"{name} server"])).cleanup)
         stack.enter_context(nginx_at(tmp_path, nginx, "127.0.0.2", ports["us"]))
-        without_tables = with_constants(made.box.cluster(), NO_PREFIX_TABLES)
-        made.cluster = stack.enter_context(running(without_tables, "eu", "edge-1"))
+        made.box.constants |= NO_PREFIX_TABLES
+        made.cluster = stack.enter_context(running(made.box.cluster(), "eu", "edge-1"))
         await made.wait(lambda: [one["state"] for one in made.box.status()["regions"].values()] == ["up"] * 2, "up")
         yield made
 

@@ -59,7 +59,7 @@ def test_regions_with_other_balancers(tmp_path):
     assert refused.returncode == 2
     assert "no `balancer` in its file" in refused.stderr
 
-    small.set_constants("node.worker.dns_plane", NETWORKS_INTERVAL_S=1.0)
+    small.constants["node.worker.dns_plane.NETWORKS_INTERVAL_S"] = 1.0
     with (
         running(small.cluster(), "edge-1", "eu-west", "eu-west-backends"),
         contextlib.ExitStack() as nginx,

@@ -22,7 +22,7 @@ pytestmark = [pytest.mark.e2e]
 @pytest.fixture
 def sandbox(tmp_path):
     box = SmallSandbox(tmp_path, ap_south=True)
-    box.set_constants("node.plans.plans", FILES_LOOK_S=0.3)
+    box.constants["node.plans.plans.FILES_LOOK_S"] = 0.3
     return box
 
 
@@ -122,7 +122,7 @@ def test_a_reload_that_changes_too_much_needs_consent(sandbox):
 def test_the_networks_that_asked_lately_count_in_a_comparison(tmp_path):
     """All who ask are in Germany, which has 3% of the addresses."""
     sandbox = SmallSandbox(tmp_path, ap_south=True, tables=True)
-    sandbox.set_constants("node.worker.dns_plane", NETWORKS_INTERVAL_S=0.3)
+    sandbox.constants["node.worker.dns_plane.NETWORKS_INTERVAL_S"] = 0.3
     database = Database(small_geo())
     blocks = ((block, *database.lookup(block << 16, 4)) for block in range(1 << 8, 224 << 8))
     found = (block for block, place, length in blocks if place and place.country == "DE" and length <= 16)

@@ -12,7 +12,6 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import pytest
 
 from gslb.proxy.request_queue import ORDER_US
-from tests.support.constants import with_constants
 from tests.support.sandbox import running, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
@@ -97,8 +96,8 @@ def queued(sandbox, cluster, workers):
 def test_every_client_gets_its_turn(sandbox):
     """Workers wake each other. Here none takes a server back from one that is late, as on a busy machine."""
     workers = "aabcacbba"
-    cluster = with_constants(sandbox.cluster(), {"proxy.request_queue.HANDOVER_S": 10.0})
-    with queued(sandbox, cluster, workers) as (server, clients):
+    sandbox.constants["proxy.request_queue.HANDOVER_S"] = 10.0
+    with queued(sandbox, sandbox.cluster(), workers) as (server, clients):
         server.open.set()
         assert len({one.result() for one in clients}) == 3
     assert server.order == [f"/{number}" for number in range(len(workers))] + ["/again"] * len(workers)

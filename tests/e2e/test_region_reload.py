@@ -30,8 +30,8 @@ class Regions:
 
     def __init__(self, folder, redis, trial_s):
         self.box = box = SmallSandbox(folder, ap_south=True)
-        box.set_constants("node.control.reloads", LOOK_S=0.3, NEWS_MAX_S=0.3)
-        box.set_constants("node.control.file_uses", SETTLED_S=0)  # `running` waits until they hear each other
+        box.constants |= {"node.control.reloads.LOOK_S": 0.3, "node.control.reloads.NEWS_MAX_S": 0.3}
+        box.constants["node.control.file_uses.SETTLED_S"] = 0  # `running` waits until they hear each other
         box.edit("gslb.yaml", "cluster: example ", f"reload: {{trial: {trial_s}s}}\ncluster: example ")
         for region in ("ap-south", "eu-west"):
             box.edit(f"{region}.yaml", TYPO[0], f"{TYPO[0]} body: ok,")  # else the demo's servers pass any check

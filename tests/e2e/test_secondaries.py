@@ -9,6 +9,7 @@ import dns.message
 import dns.query
 import pytest
 
+from tests.support.constants import NO_PREFIX_TABLES
 from tests.support.dynamic_updates import nsupdate, take_updates
 from tests.support.redis_server import RedisServer
 from tests.support.reference_dns import knot_secondary, nsd_secondary
@@ -47,6 +48,7 @@ def started(folder, *command):
 
 def test_secondaries_follow_each_change(tmp_path):
     box = Sandbox(tmp_path)
+    box.constants |= NO_PREFIX_TABLES
     take_updates(box)
     edges = {"edge-1": box.dns[1], "edge-2": box.add_edge("edge-2")["dns"]}
     ports = {name: free_port() for name in ("nsd", "knot")}

@@ -10,7 +10,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import pytest
 
 from gslb.demo.clients import get
-from tests.support.constants import NO_PREFIX_TABLES, with_constants
+from tests.support.constants import NO_PREFIX_TABLES
 from tests.support.redis_server import RedisServer
 from tests.support.sample_edits import one_worker, sees_all_up, without_ap_south
 from tests.support.sandbox import running, until
@@ -175,7 +175,8 @@ def test_a_region_with_a_new_name_keeps_its_users_and_its_drain(sandbox, shops):
         return {name: one["state"] for name, one in sandbox.status(port)["regions"].items()}
 
     without_ap_south(sandbox)
-    with running(with_constants(sandbox.cluster(), NO_PREFIX_TABLES), "edge-1", "eu-west", "us-east"):
+    sandbox.constants |= NO_PREFIX_TABLES
+    with running(sandbox.cluster(), "edge-1", "eu-west", "us-east"):
         until(lambda: sees_all_up(sandbox, "9470", "9471", "9472"), 20, "the cluster is ready")
         users = [User(sandbox, "never", "eu-west") for _ in range(2)]
         for user in users:

@@ -13,7 +13,7 @@ from redis import Redis
 
 from gslb.demo.clients import get
 from tests.e2e.test_workers import workers
-from tests.support.constants import NO_PREFIX_TABLES, with_constants
+from tests.support.constants import NO_PREFIX_TABLES
 from tests.support.redis_server import RedisServer
 from tests.support.sandbox import running, until
 
@@ -79,7 +79,8 @@ def ready(sandbox, port: int) -> None:
 
 def test_a_cookie_that_one_worker_saw_being_set_is_known_to_the_other(sandbox, servers):
     port = region(sandbox, "by: 'learned:SID'")
-    with RedisServer() as redis, running(with_constants(sandbox.cluster(redis.url), PATIENT), "eu-west"):
+    sandbox.constants |= PATIENT
+    with RedisServer() as redis, running(sandbox.cluster(redis.url), "eu-west"):
         ready(sandbox, port)
         sessions = [ask(port, "/login") for _ in range(3)]
 
@@ -124,7 +125,8 @@ def test_users_keep_their_servers_when_all_but_redis_is_new(sandbox, servers):
     sandbox.edit("eu-west.yaml", added, "")
     users, homes = [f"user-{number}" for number in range(30)], list[str]()
     with RedisServer() as redis:
-        cluster = with_constants(sandbox.cluster(redis.url), PATIENT)
+        sandbox.constants |= PATIENT
+        cluster = sandbox.cluster(redis.url)
         with running(cluster, "eu-west"):
             ready(sandbox, port)
 
@@ -187,7 +189,8 @@ def test_the_front_door_finds_the_region_of_a_learned_session_by_our_cookie_for_
         connection.close()
         return response.headers["X-Gslb-Region"]
 
-    cluster = with_constants(sandbox.cluster(), NO_PREFIX_TABLES)
+    sandbox.constants |= NO_PREFIX_TABLES
+    cluster = sandbox.cluster()
     with running(cluster, "edge-1", "eu-west", "us-east", "us-east-backends"):
         ready(sandbox, port)
         for name in ("eu-west", "us-east"):

@@ -12,7 +12,6 @@ import pytest
 
 from gslb.demo.clients import get
 from tests.support.certificates import Authority, Issued
-from tests.support.constants import with_constants
 from tests.support.sandbox import Sandbox, free_port, running, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
@@ -100,7 +99,8 @@ def secure(tmp_path_factory):
     )
     box.edit("gslb.yaml", "\nservices:", "\nalerts: {rules: {certificate_expiry: {days: 100, for: 0s}}}\nservices:")
     one = Secure(box, authority, default, ports)
-    cluster = with_constants(box.cluster(), {"node.plans.plans.FILES_LOOK_S": 0.5})
+    box.constants["node.plans.plans.FILES_LOOK_S"] = 0.5
+    cluster = box.cluster()
     cluster.members["eu-west-backends"].command.remove(f"127.0.0.1:{ports['front']}")
     with running(cluster, "edge-1", "eu-west", "eu-west-backends"):
         plain = f"http://127.0.0.1:{ports['plain']}/"

@@ -29,8 +29,8 @@ class Edges:
     """Two edges, which answer with the one region that their files name."""
 
     def __init__(self, box):
-        box.set_constants("node.control.reloads", LOOK_S=0.3)
-        box.set_constants("node.control.file_uses", SETTLED_S=0)  # `running` waits until they hear each other
+        box.constants["node.control.reloads.LOOK_S"] = 0.3
+        box.constants["node.control.file_uses.SETTLED_S"] = 0  # `running` waits until they hear each other
         ports = box.add_edge("edge-2")
         self.box, self.dns = box, (box.dns, ("127.0.0.1", ports["dns"]))
         self.admin = box.admin, f"http://127.0.0.1:{ports['admin']}"
@@ -162,7 +162,7 @@ def test_a_new_geo_database_reaches_one_edge_first_and_none_that_starts_untried(
     shutil.copy(small_geo(), own)
     box.edit("gslb.yaml", str(small_geo()), str(own))
     box.edit("gslb.yaml", edges.chain, "steering: [nearest] ")
-    box.set_constants("node.plans.plans", FILES_LOOK_S=0.2)
+    box.constants["node.plans.plans.FILES_LOOK_S"] = 0.2
     trial_s = 3  # on a busy machine, the first edge needs a while for the file
     box.edit("gslb.yaml", f"trial: {SHORT_S}s", f"trial: {trial_s}s")
     with RedisServer() as redis, edges.running(redis):

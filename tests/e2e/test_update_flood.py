@@ -109,7 +109,7 @@ def test_who_has_a_key_gets_through_while_strangers_send(tmp_path):
     box = SmallSandbox(tmp_path)
     take_updates(box)
     name, values = "_acme-challenge.example.com", []
-    box.set_constants("node.updates.update_control", PATIENCE_S=30.0)
+    box.constants["node.updates.update_control.PATIENCE_S"] = 30.0
 
     def answered(result: str) -> float:
         return box.metric(f'gslb_dns_updates_total{{result="{result}"}}', "9470")

@@ -11,7 +11,6 @@ import dns.tsig
 import dns.update
 import pytest
 
-from tests.support.constants import with_constants
 from tests.support.dynamic_updates import SECRET, nsupdate, take_updates, texts
 from tests.support.redis_server import RedisServer
 from tests.support.sandbox import Sandbox, running, until
@@ -77,11 +76,12 @@ def test_edges_that_do_not_share_a_redis_forward_it(tmp_path, edge_with_redis):
     text = re.sub(r'edge-2: {dns: {listen: \["[^"]+"\]}', f'edge-2: {{dns: {{listen: ["127.0.0.2:{port}"]}}', text)
     text = re.sub(r"nameservers: {.*}", 'nameservers: {ns1: ["127.0.0.1"], ns2: ["127.0.0.2"]}', text)
     (box.config / "gslb.yaml").write_text(text)
+    box.constants |= PATIENT
     edges = ("127.0.0.1", "127.0.0.2")
     with (
         RedisServer() as redis,
-        running(with_constants(box.cluster(*[redis.url] * edge_with_redis), PATIENT), "edge-1"),
-        running(with_constants(box.cluster(edges=("edge-2",)), PATIENT), "edge-2") as cluster,
+        running(box.cluster(*[redis.url] * edge_with_redis), "edge-1"),
+        running(box.cluster(edges=("edge-2",)), "edge-2") as cluster,
     ):
         for host in edges:
             until(lambda host=host: bool(texts(port, "example.com", host)), 20, "the edge answers")
@@ -137,10 +137,8 @@ def test_edges_with_redis_serve_it_before_the_client_is_told(tmp_path):
         seen = [box.status(one)["regions"]["eu-west"]["evidence"] for one in ("edge-2", "9470")]
         return all(f"view of {edge}" in evidence for edge, evidence in zip(edges, seen, strict=True))
 
-    with (
-        RedisServer() as redis,
-        running(with_constants(box.cluster(redis.url, edges=edges), PATIENT), *edges) as cluster,
-    ):
+    box.constants |= PATIENT
+    with RedisServer() as redis, running(box.cluster(redis.url, edges=edges), *edges) as cluster:
         until(hear_each_other, 20, "the edges hear each other")
         for number, port in enumerate(ports):
             assert nsupdate(box, f"update add {NAME} 60 TXT {number}", port=port) == ""

@@ -29,8 +29,8 @@ HOSTS = {"eu-west": ("127.0.0.2", 50), "us-east": ("127.0.0.3", 0), "ap-south": 
 def cluster(tmp_path):
     """Two edges, alone with their Redis: with a third node, most clocks would agree. That of edge-2 is in a file."""
     box, clock = SmallSandbox(tmp_path, ap_south=True), tmp_path / "clock"
-    box.set_constants("node.monitor.node_monitor", COMPARE_S=1.0)
-    box.set_constants("node.updates.update_control", PATIENCE_S=30.0)
+    box.constants["node.monitor.node_monitor.COMPARE_S"] = 1.0
+    box.constants["node.updates.update_control.PATIENCE_S"] = 30.0
     take_updates(box)
     box.edit("gslb.yaml", "{key: certbot,", f"{{key: certbot, lifetime: {LIFETIME_S}s,")
     for name, (host, latitude) in HOSTS.items():

@@ -24,6 +24,7 @@ PAUSE_S = 0.2  # between two checks, of six requests each
 def box(tmp_path, monkeypatch):
     monkeypatch.setattr("gslb.demo.clients.TIMEOUT_S", 5.0)  # the machine may be busy
     large = size.LargeCluster(tmp_path)
+    monkeypatch.setenv("CACHE_DIRECTORY", str(tmp_path / "cache"))  # else each later node reads this large zone
     with size.servers(tmp_path, large.servers):
         yield large
 

@@ -7,8 +7,6 @@ import importlib
 import json
 from collections.abc import Mapping
 
-from gslb.demo.cluster import Cluster
-
 VARIABLE = "GSLB_TEST_CONSTANTS"
 NO_PREFIX_TABLES = {"node.plans.prefix_table_builder.TIMEOUT_S": 0}  # they take a CPU second for each new configuration
 
@@ -19,10 +17,3 @@ def constants_environment(values: Mapping[str, float]) -> dict[str, str]:
         module, _, constant = name.rpartition(".")
         assert hasattr(importlib.import_module(f"gslb.{module}"), constant), name
     return {VARIABLE: json.dumps(values)}
-
-
-def with_constants(cluster: Cluster, values: Mapping[str, float]) -> Cluster:
-    """Lets all nodes of the cluster start with these."""
-    launch, own = cluster.launch, constants_environment(values)
-    cluster.launch = lambda command, *, env, **options: launch(command, env=env | own, **options)
-    return cluster

@@ -31,6 +31,7 @@ from typing import IO, Any
 from gslb.cli import main as cli
 from gslb.config.load import load
 from gslb.demo import cluster
+from gslb.geo.database import location_of
 from gslb.node.plans import prefix_tables
 from tests.support.wrong_clock import with_clock_site
 
@@ -252,6 +253,7 @@ def main() -> None:
     for module in _LOADED:
         importlib.import_module(module)
     load(Path("regions"), environment={})  # imports the plug-ins, and builds the schemas of their options
+    location_of({"country": {"iso_code": "DE"}})  # reads the table of countries
     prefix_tables.FILES_MAX = 1000  # these nodes share a cache of their own, as others remove all tables but a few
     gc.freeze()
     channel = socket.socket(fileno=int(sys.argv[1]))

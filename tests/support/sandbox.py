@@ -21,6 +21,7 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from functools import cache
 from pathlib import Path
+from typing import Any
 
 import dns.exception
 
@@ -29,8 +30,10 @@ from gslb.config.load import load
 from gslb.demo.clients import NoAnswer, ask, get
 from gslb.demo.cluster import Cluster
 from tests.support import forks
-from tests.support.fork_server import ForkServer
+from tests.support.constants import constants_environment
+from tests.support.fork_server import ForkedProcess, ForkServer
 from tests.support.small_geo import small_geo
+from tests.support.wrong_clock import with_clock_site
 
 ROOT = Path(__file__).resolve().parents[2]
 FORK_SERVER = ForkServer()
@@ -108,6 +111,7 @@ class Sandbox:
         self.config = folder / "regions"
         self.config.mkdir(parents=True)
         self.ports: dict[str, int] = {}
+        self.constants: dict[str, float] = {}  # times that no file can set, for nodes that start later: constants.py
         for source in sorted(files.glob("*.yaml")):
             text = source.read_text().replace("../data/gslb-geo.mmdb", str(small_geo()))
             text = re.sub(r"(?<=127\.0\.0\.1:)\d{4,5}|(?<=port: )\d{4,5}", lambda m: str(self._port(m[0])), text)
@@ -163,7 +167,11 @@ class Sandbox:
     def cluster(self, *redis: str, edges: tuple[str, ...] = ("edge-1",)) -> Cluster:
         """The nodes and Redis servers, not started yet."""
         config = load(self.config, environment={})
-        return Cluster(config, self.config, self.folder / "run", redis, edges, launch=FORK_SERVER.popen)
+        return Cluster(config, self.config, self.folder / "run", redis, edges, launch=self._launch)
+
+    def _launch(self, command: list[str], *, env: dict[str, str], **options: Any) -> ForkedProcess:
+        own = constants_environment(self.constants) | with_clock_site()  # the latter for a restart in place
+        return FORK_SERVER.popen(command, env=env | own, **options)
 
     def gslb(self, *words: str, timeout_s: float = 60.0) -> subprocess.CompletedProcess[str]:
         """Runs a gslb command as a user would, with `--config` added."""

@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 from functools import partial
 from pathlib import Path
-from typing import Any
 from unittest.mock import patch
 
 from click.testing import CliRunner, Result
@@ -13,11 +12,11 @@ from click.testing import CliRunner, Result
 from gslb.cli.main import cli
 from gslb.demo.clients import get
 from gslb.demo.cluster import Cluster
-from tests.support.constants import NO_PREFIX_TABLES, VARIABLE, constants_environment
-from tests.support.fork_server import ForkedProcess
+from tests.support.constants import NO_PREFIX_TABLES
 from tests.support.sample_edits import without_ap_south
-from tests.support.sandbox import FORK_SERVER, Sandbox, until
-from tests.support.wrong_clock import with_clock_site
+from tests.support.sandbox import Sandbox, until
+
+PATIENT = {"state.redis.TIMEOUT_S": 10, "state.sync.EXCHANGE_MAX_S": 20, "history.redis_messages.TIMEOUT_S": 10}
 
 
 class SmallSandbox(Sandbox):
@@ -33,24 +32,7 @@ class SmallSandbox(Sandbox):
         for file in self.config.iterdir():
             text = re.sub(r"timeout: \d+ms", "timeout: 5s", file.read_text()).partition("      scaling:")[0]
             file.write_text(text.replace("workers: auto", "workers: 1"))
-        self._constants: dict[str, float] = {} if tables else dict(NO_PREFIX_TABLES)
-        self.set_constants("state.redis", TIMEOUT_S=10)
-        self.set_constants("state.sync", EXCHANGE_MAX_S=20)
-        self.set_constants("history.redis_messages", TIMEOUT_S=10)
-
-    def set_constants(self, module: str, **values: float) -> None:
-        """Changes times that no file can set, in this module of gslb: for nodes that start later."""
-        self._constants |= {f"{module}.{name}": value for name, value in values.items()}
-
-    def _launch(self, command: list[str], *, env: dict[str, str], **options: Any) -> ForkedProcess:
-        assert VARIABLE not in env, "use set_constants, not with_constants"
-        own = constants_environment(self._constants) | with_clock_site()  # the latter for a restart in place
-        return FORK_SERVER.popen(command, env=env | own, **options)
-
-    def cluster(self, *redis: str, edges: tuple[str, ...] = ("edge-1",)) -> Cluster:
-        cluster = super().cluster(*redis, edges=edges)
-        cluster.launch = self._launch
-        return cluster
+        self.constants |= PATIENT if tables else PATIENT | NO_PREFIX_TABLES
 
     def gslb_here(self, *words: str) -> Result:
         """Runs a long command in this process, where it is more patient, and a test can pace its clients."""
