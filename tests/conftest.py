@@ -53,9 +53,3 @@ def pytest_collection_finish():
     gc.freeze()
     gc.set_threshold(10_000, 20, 50)  # as in gslb's commands
     gc.enable()
-
-
-def pytest_sessionfinish(session, exitstatus):
-    """Saves the exit status of this run for tests/support/rerun_failed.py."""
-    if session.config.pluginmanager.hasplugin("cacheprovider"):
-        session.config.cache.set("gslb/exitstatus", int(exitstatus))

@@ -8,8 +8,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.rerun_failed import may_rerun
-
 ROOT = Path(__file__).resolve().parents[2]
 TARGETS = {
     "help", ".venv", "demo", "check", "test", "lint", "guards", "image", "screenshots", "bench", "judge", "sessions",
@@ -64,28 +62,10 @@ def test_a_script_parses_and_may_be_run(script: str) -> None:
 
 def test_ci_holds_every_commit_to_all_of_it_and_ends_with_the_tests() -> None:
     commands = [line for line in (ROOT / ".ci/run").read_text().splitlines() if line.startswith("make ")]
-    again = "make test || .venv/bin/python -m tests.support.rerun_failed"
     assert commands == [
         "make lint", "make guards", "make drill-report RUNS=1 KINDS=kill,partition", "make soak MINUTES=1 SEED=1",
-        "make attack ATTACK=--short", again,
+        "make attack ATTACK=--short", "make test",
     ]  # fmt: skip
-
-
-@pytest.mark.parametrize(
-    ("status", "failed", "may"),
-    [
-        (1, ["tests/e2e/test_demo.py::test_a"], True),
-        (1, ["tests/e2e/test_demo.py::test_a", "tests/io/test_b.py::test_b[x]"], True),
-        (1, [f"tests/chaos/test_a.py::test_{number}" for number in range(9)], False),
-        (1, ["tests/e2e/test_demo.py::test_a", "tests/unit/test_b.py::test_b"], False),
-        (1, ["tests/e2e/test_demo.py"], False),  # it could not even be collected
-        (1, [], False),
-        (2, ["tests/e2e/test_demo.py::test_a"], False),  # the run was interrupted
-        (3, ["tests/e2e/test_demo.py::test_a"], False),  # pytest itself broke
-    ],
-)
-def test_only_few_tests_of_real_processes_get_a_second_chance(status: int, failed: list[str], may: bool) -> None:
-    assert may_rerun(status, failed) is may
 
 
 def test_apt_does_nothing_where_every_command_is_there() -> None:
