@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 import click
-from rich.console import Console, Group
+from rich.console import Group
 from rich.live import Live
 from rich.text import Text
 
@@ -78,7 +78,7 @@ def demo(once: bool, redis: str | None, directory: Path, as_json: bool) -> int:
 
 # ---------------------------------------------------------------- once
 def _once(cluster: Cluster, regions: dict[str, Region], service: str, *, as_json: bool) -> int:
-    console = Console(stderr=as_json, highlight=False, soft_wrap=True)
+    console = render.new_console(stderr=as_json)
 
     def say(step: Step) -> None:
         mark = "[green]passed[/]" if step.ok else "[red]FAILED[/]"
@@ -164,7 +164,7 @@ def _live(cluster: Cluster, config: Config, regions: dict[str, Region], service:
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, lambda *_: stop.set())
     signal.signal(signal.SIGUSR1, lambda *_: cluster.start())
-    console = Console(highlight=False, soft_wrap=True)
+    console = render.new_console()
     click.echo(_things_to_try(cluster, config, regions, service))
     click.echo(f"\nLogs are in {cluster.folder}\n")
     urls = admin_urls(config)

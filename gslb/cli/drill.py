@@ -12,7 +12,6 @@ from pathlib import Path
 from typing import Any
 
 import click
-from rich.console import Console
 from rich.markup import escape
 
 from gslb.admin import render
@@ -146,7 +145,7 @@ class _Drills:
 
 @contextmanager
 def _progress() -> Iterator[Callable[[str], None]]:
-    console = Console(stderr=True, highlight=False, soft_wrap=True)
+    console = render.new_console(stderr=True)
     if not console.is_terminal:
         yield lambda text: click.echo(text, err=True)
         return
@@ -203,7 +202,7 @@ def _print_table(table: list[dict[str, Any]]) -> None:
         moved = row["kind"] in MOVES
         times = [pair(row, name) if moved else "-" for name in ("detect_s", "last_wrong_dns_s", "last_wrong_front_s")]
         rows.add_row(row["kind"], f"{row['held']} of {row['runs']}", *times, pair(row, "recovered_s"), served)
-    console = Console(highlight=False, width=140)
+    console = render.new_console(width=140)
     console.print(rows)
     lives = ", ".join(sorted(BALANCER_LIVES))
     console.print(f"Times are p50 / p99. Limits: last wrong at most {LAST_WRONG_MAX_S:g} s; 99.9 % served for {lives}.")

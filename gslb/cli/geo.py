@@ -10,7 +10,6 @@ from dataclasses import asdict
 from pathlib import Path
 
 import click
-from rich.console import Console
 from rich.progress import BarColumn, Progress, TextColumn, TimeElapsedColumn
 
 from gslb.admin import render
@@ -72,7 +71,7 @@ def build(sources: Sequence[Path], output: Path, size_bytes: int, as_json: bool)
     SOURCES are files for IPv4 and IPv6: see data/README.md.
     """
     columns = (TextColumn("{task.description}"), BarColumn(), TimeElapsedColumn())
-    with Progress(*columns, console=Console(stderr=True)) as progress:
+    with Progress(*columns, console=render.new_console(stderr=True)) as progress:
         task = progress.add_task("reading", total=1.0)
         gc.disable()  # the trees are millions of tuples without any cycle
         report = pipeline.build(

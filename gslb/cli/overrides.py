@@ -10,7 +10,6 @@ from pathlib import Path
 from typing import Any
 
 import click
-from rich.console import Console
 from rich.markup import escape
 
 from gslb.admin import client, render
@@ -24,7 +23,7 @@ NOT_HERE = 404
 COST_S = 3.0  # the longest wait for the cost: the order must not wait longer
 DRY_RUN_S = 30.0  # the same if no order follows: a busy node needs longer
 LOOK_S = 0.5  # the progress of a drain is read once in this time
-_progress = Console(highlight=False, soft_wrap=True, stderr=True)  # standard output has only what programs read
+_progress = render.new_console(stderr=True)  # standard output has only what programs read
 
 override_options = together(
     node_options,

@@ -16,12 +16,11 @@ from pathlib import Path
 from typing import Any
 
 import click
-from rich.console import Console
 from rich.markup import escape
 
 from gslb import packaged_data
 from gslb.admin import client
-from gslb.admin.render import console, table
+from gslb.admin.render import console, new_console, table
 from gslb.cli.answers import FINE, NOT_SO, WRONG, node_urls
 from gslb.cli.delegation import parent_option, server_address
 from gslb.cli.options import json_option, node_option, own_config_option, secrets_option
@@ -247,7 +246,7 @@ async def _ask_server(
 
 
 def _show_zone(zone: str, found: ZoneComparison, server: str) -> None:
-    console = Console(highlight=False, width=WIDTH)
+    console = new_console(width=WIDTH)
     if found.differences:
         rows = table("name", "type", "clients", server, "here")
         for column in rows.columns:

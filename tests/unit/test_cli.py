@@ -122,6 +122,16 @@ def test_explain_shows_a_front_door_only_where_there_is_one(listen, shown, run, 
     assert ("front door" in done.output) is shown
 
 
+def test_a_part_of_an_ipv6_address_is_never_the_name_of_an_emoji(run, tmp_path, monkeypatch):
+    def ask(*_, **__):
+        raise client.NodeUnreachable("nothing listens there", silent=True)
+
+    monkeypatch.setattr(client, "ask", ask)
+    write(tmp_path, FILES)
+    done = run(cli, ["explain", "www.example.com", "--client", "2001:db8:1:100::1", "--config", str(tmp_path)])
+    assert "www.example.com for 2001:db8:1:100::1: " in done.output
+
+
 REDIS, NO_REDIS = {"kind": "single", "up": True}, {"kind": "memory", "up": True}
 LOST = {**REDIS, "up": False}
 
