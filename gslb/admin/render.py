@@ -5,26 +5,18 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
-from rich.console import Console  # noqa: TID251 - for new_console
 from rich.markup import escape
 from rich.table import Table
+
+from gslb.admin.terminal import new_console
 
 COLOURS = {
     "up": "green", "unknown": "yellow", "draining": "cyan", "down": "red", "inactive": "cyan", "unused": "yellow",
     "open": "red", "ejected": "red", "half_open": "yellow", "panic": "red",
 }  # fmt: skip
 _SENT = {"sent": "told", "failed": "failed", "waiting": "waiting"}  # the notifications of a receiver, by their words
-EXPLAINED_WIDTH = 120  # two columns of sentences are hard to read if they are wider
-
-
-def new_console(*, stderr: bool = False, width: int | None = None) -> Console:
-    """A console that breaks lines only if it has a `width`. Without emojis: `:100:` is a part of an IPv6 address."""
-    return Console(highlight=False, emoji=False, soft_wrap=width is None, stderr=stderr, width=width)
-
-
 console = new_console()
-if not console.is_terminal:
-    console.width = 200  # tables have room in files and pipes
+EXPLAINED_WIDTH = 120  # two columns of sentences are hard to read if they are wider
 
 
 def state(text: str) -> str:

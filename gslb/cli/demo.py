@@ -23,6 +23,7 @@ from rich.text import Text
 from gslb.admin import client, render
 from gslb.admin.client import admin_urls
 from gslb.admin.operators import fingerprint
+from gslb.admin.terminal import new_console
 from gslb.cli.keys import new_token
 from gslb.cli.options import config_option, exit_on_signals, json_option
 from gslb.config.compile.plan import compile_plan, edge_settings
@@ -78,7 +79,7 @@ def demo(once: bool, redis: str | None, directory: Path, as_json: bool) -> int:
 
 # ---------------------------------------------------------------- once
 def _once(cluster: Cluster, regions: dict[str, Region], service: str, *, as_json: bool) -> int:
-    console = render.new_console(stderr=as_json)
+    console = new_console(stderr=as_json)
 
     def say(step: Step) -> None:
         mark = "[green]passed[/]" if step.ok else "[red]FAILED[/]"
@@ -164,7 +165,7 @@ def _live(cluster: Cluster, config: Config, regions: dict[str, Region], service:
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, lambda *_: stop.set())
     signal.signal(signal.SIGUSR1, lambda *_: cluster.start())
-    console = render.new_console()
+    console = new_console()
     click.echo(_things_to_try(cluster, config, regions, service))
     click.echo(f"\nLogs are in {cluster.folder}\n")
     urls = admin_urls(config)

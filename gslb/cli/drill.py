@@ -15,6 +15,7 @@ import click
 from rich.markup import escape
 
 from gslb.admin import render
+from gslb.admin.terminal import new_console
 from gslb.cli.answers import FINE, NOT_SO, show
 from gslb.cli.options import FILE, config_option, duration, exit_on_signals, json_option, node_option, state_option
 from gslb.config.load import load
@@ -145,7 +146,7 @@ class _Drills:
 
 @contextmanager
 def _progress() -> Iterator[Callable[[str], None]]:
-    console = render.new_console(stderr=True)
+    console = new_console(stderr=True)
     if not console.is_terminal:
         yield lambda text: click.echo(text, err=True)
         return
@@ -202,7 +203,7 @@ def _print_table(table: list[dict[str, Any]]) -> None:
         moved = row["kind"] in MOVES
         times = [pair(row, name) if moved else "-" for name in ("detect_s", "last_wrong_dns_s", "last_wrong_front_s")]
         rows.add_row(row["kind"], f"{row['held']} of {row['runs']}", *times, pair(row, "recovered_s"), served)
-    console = render.new_console(width=140)
+    console = new_console(width=140)
     console.print(rows)
     lives = ", ".join(sorted(BALANCER_LIVES))
     console.print(f"Times are p50 / p99. Limits: last wrong at most {LAST_WRONG_MAX_S:g} s; 99.9 % served for {lives}.")

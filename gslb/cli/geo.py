@@ -13,6 +13,7 @@ import click
 from rich.progress import BarColumn, Progress, TextColumn, TimeElapsedColumn
 
 from gslb.admin import render
+from gslb.admin.terminal import new_console
 from gslb.cli.answers import show
 from gslb.cli.options import FILE, config_option, json_option
 from gslb.config.compile.plan import geo_source
@@ -71,7 +72,7 @@ def build(sources: Sequence[Path], output: Path, size_bytes: int, as_json: bool)
     SOURCES are files for IPv4 and IPv6: see data/README.md.
     """
     columns = (TextColumn("{task.description}"), BarColumn(), TimeElapsedColumn())
-    with Progress(*columns, console=render.new_console(stderr=True)) as progress:
+    with Progress(*columns, console=new_console(stderr=True)) as progress:
         task = progress.add_task("reading", total=1.0)
         gc.disable()  # the trees are millions of tuples without any cycle
         report = pipeline.build(

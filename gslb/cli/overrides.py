@@ -14,6 +14,7 @@ from rich.markup import escape
 
 from gslb.admin import client, render
 from gslb.admin.client import admin_urls
+from gslb.admin.terminal import new_console
 from gslb.cli.answers import FINE, NOT_SO, WRONG, load_usable
 from gslb.cli.options import duration, node_options, together
 from gslb.config.schema.config import Config
@@ -23,7 +24,7 @@ NOT_HERE = 404
 COST_S = 3.0  # the longest wait for the cost: the order must not wait longer
 DRY_RUN_S = 30.0  # the same if no order follows: a busy node needs longer
 LOOK_S = 0.5  # the progress of a drain is read once in this time
-_progress = render.new_console(stderr=True)  # standard output has only what programs read
+_progress = new_console(stderr=True)  # standard output has only what programs read
 
 override_options = together(
     node_options,

@@ -20,7 +20,8 @@ from rich.markup import escape
 
 from gslb import packaged_data
 from gslb.admin import client
-from gslb.admin.render import console, new_console, table
+from gslb.admin.render import console, table
+from gslb.admin.terminal import new_console
 from gslb.cli.answers import FINE, NOT_SO, WRONG, node_urls
 from gslb.cli.delegation import parent_option, server_address
 from gslb.cli.options import json_option, node_option, own_config_option, secrets_option
