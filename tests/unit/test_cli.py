@@ -4,6 +4,7 @@ import json
 import re
 import textwrap
 from pathlib import Path
+from types import SimpleNamespace
 
 import click
 import pytest
@@ -156,6 +157,29 @@ def test_an_order_that_other_nodes_do_not_get_names_them(order, store, warning, 
     done = run(cli, [*order, "--config", str(write(tmp_path, FILES))])
     assert done.exit_code == 0, done.output
     assert [line for line in done.output.splitlines() if "Redis" in line] == ([warning] if warning else [])
+
+
+@pytest.mark.parametrize(("takes_s", "code", "said"), [(170, 0, "every worker serves"), (190, 2, "not done within")])
+def test_a_restart_waits_three_minutes_for_a_busy_node(takes_s, code, said, run, monkeypatch):
+    clock = SimpleNamespace(now=0.0, monotonic=lambda: clock.now)
+    clock.sleep = lambda seconds: setattr(clock, "now", clock.now + seconds)
+    status = {"node": "edge-1", "version": "1", "restarts_refused": 0, "processes": []}
+    monkeypatch.setattr("gslb.cli.node.time", clock)
+    monkeypatch.setattr(client, "ask", lambda *_, **__: status | {"incarnation": int(clock.now > takes_s)})
+    done = run(cli, ["restart", "--node", "http://127.0.0.1:9470"])
+    assert (done.exit_code, said in done.output) == (code, True), done.output
+
+
+@pytest.mark.parametrize(("words", "is_told"), [(["--dry-run"], True), ([], False)])
+def test_only_a_dry_run_waits_for_a_busy_node_to_count_the_cost(words, is_told, run, monkeypatch):
+    def ask(url, path, answer_s=0.0, **_):
+        if path == "/drain-cost" and answer_s < 20:
+            raise client.NodeUnreachable("no answer", asked=True)
+        return {"lost_log_ins": [{"region": "west", "why": "", "networks": 1}], "overrides": [], "store": [REDIS]}
+
+    monkeypatch.setattr(client, "ask", ask)
+    done = run(cli, ["drain", "west", *words, "--node", "http://127.0.0.1:9470"])
+    assert (done.exit_code, "log in again" in done.output) == (0, is_told), done.output
 
 
 def test_a_drain_says_what_it_costs_before_it_is_ordered_and_waits_for_no_answer(run, tmp_path, monkeypatch):
