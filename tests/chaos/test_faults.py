@@ -108,6 +108,14 @@ def test_a_clock_that_jumps_changes_nothing(hosts):
     clock.write_text("+0\n")
 
 
+def fill(folder):
+    """Takes all room. Call it again: a file that was being replaced frees some afterwards."""
+    with contextlib.suppress(OSError), (folder / "filler").open("ab", buffering=0) as file:
+        while True:
+            file.write(b"x" * 512)
+    return True
+
+
 def test_a_full_disk_stops_nothing_and_leaves_the_last_good_state_whole(hosts):
     """The state directory of an edge is a full, tiny file system. The edge restarts with it while it is cut off."""
     folder = hosts.folder / "state/edge-1"
@@ -119,12 +127,11 @@ def test_a_full_disk_stops_nothing_and_leaves_the_last_good_state_whole(hosts):
     try:
         hosts.node("edge-1")
         until(lambda: '"eu-west":"up"' in (folder / "last-good").read_text(), 40, "it has saved what is good")
-        with contextlib.suppress(OSError), (folder / "filler").open("wb", buffering=0) as file:
-            while True:
-                file.write(b"x" * 512)
+        fill(folder)
         for other in ("edge-1", "edge-2", "us-east"):
             hosts.cut("eu-west", other)
-        until(lambda: hosts.answers() == BOTH_US, LOST_S, "health goes on")
+        until(lambda: fill(folder) and hosts.answers() == BOTH_US, LOST_S, "health goes on")
+        until(lambda: "last-good" in json.loads(hosts.status("edge-1"))["unsaved"], 10, "the status names the file")
         hosts.kill("edge-1")
         for other in ("edge-2", "us-east"):
             hosts.cut("edge-1", other)
