@@ -154,7 +154,7 @@ def test_a_stolen_host_speaks_for_itself_alone(tmp_path):
             others = [("region", "eu-west/x"), ("view", "edge-2"), ("view", "edge-9"), ("region", "mars/x")]
             reports = [("region", "us-east/x", own), *((kind, node, everything()) for kind, node in others)]
             async with speaking(hosts, hosts.pairs["us-east"][0], *reports):
-                await becomes(lambda: ordered(box) == {"us-east"}, "it drains itself")
+                await becomes(lambda: ordered(box) == ordered(box, "9471") == {"us-east"}, "it drains itself")
                 await becomes(lambda: self_reports(box, "us-east") == {"self-report (us-east/x)"}, "its self-report")
                 await becomes(lambda: ignored(box, "signature") > 2 and ignored(box, "unlisted") > 2, "the rest")
                 assert {"eu-west/x", "edge-2"} <= {*box.status()["store"][0]["unsigned"]}
