@@ -28,7 +28,7 @@ from pathlib import Path
 import pytest
 
 NUMBER = "GSLB_TEST_FORK"  # in the environment of a fork, from 0
-WAITING = ("chaos", "size", "e2e", "sessions", "judge", "bench", "io")  # folders, in their order: long tests first
+WAITING = ("chaos", "size", "e2e", "sessions", "judge", "bench")  # folders, in their order: long tests first
 STEADY_FORKS, COMPUTING_FORKS = range(3), range(3, 4)  # by their numbers; the others share what is left at the end
 RUNNABLE_MAX = len(COMPUTING_FORKS) + 1.5 * (os.cpu_count() or 1)
 SAMPLES, SAMPLE_S = 20, 0.05
