@@ -86,7 +86,7 @@ class ClientSimulator:
                 region = look()
             except NoAnswer:
                 region = ""
-            self.answers.append(DrillAnswer(at, source, region))
+            self.answers.append(DrillAnswer(at, source, region, self.clock() - at))
             self._stop.wait(WATCH_S)
 
         return turn

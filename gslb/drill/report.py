@@ -49,6 +49,7 @@ class DrillAnswer:
     at: float
     source: str
     region: str
+    took_s: float = 0.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -128,6 +129,8 @@ def measure(drill: Drill) -> DrillFigures:
     """The figures of a drill."""
     figures = DrillFigures()
     during = [one for one in drill.answers if 0 <= one.at < drill.lasted_s]
+    # An answer that arrived after the end of the fault may rightly have the region again.
+    during = [one for one in during if one.region != drill.region or one.at + one.took_s < drill.lasted_s]
     dns = [one for one in during if one.source == "dns"]
     figures.failed_answers = sum(not one.region for one in during)
     figures.detect_s = _first(at for at, state in drill.states if 0 <= at < drill.lasted_s and state != "up")

@@ -62,6 +62,13 @@ def test_an_answer_that_comes_back_too_early_is_the_last_wrong_one():
     assert figures.changes == 3
 
 
+@pytest.mark.parametrize(("region", "took_s", "ok"), [("eu", 0.3, True), ("eu", 0.01, False), ("", 0.3, False)])
+def test_an_answer_that_arrives_after_the_end_of_the_fault_may_have_the_region(region, took_s, ok):
+    seen = drill()
+    answers = sorted([*seen.answers, DrillAnswer(9.95, "front door", region, took_s)], key=lambda one: one.at)
+    assert judge(replace(seen, answers=answers)).ok is ok
+
+
 def test_all_clients_must_be_served_while_the_balancer_runs():
     requests = [DrillRequest(step / 100, "stubborn", step % 500 != 0) for step in range(1000)]
     assert judge(drill("servers", requests=requests)).missed == [
