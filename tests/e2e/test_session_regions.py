@@ -134,7 +134,7 @@ def test_nobody_is_logged_out_by_coming_to_another_region_and_once_by_the_loss_o
         until(lambda: state_of_eu() == "up", 20, "eu-west is back")
         until(lambda: users["now"].visit() == 3, 5, "the session returns to its first region, which has forgotten it")
         until(lambda: users["later"].visit() == 3, 20, "so does this one later")
-        assert time.monotonic() - killed_at > AFTER_S
+        assert time.monotonic() - killed_at > AFTER_S - 1  # a cookie has whole seconds
         for region in REGIONS:
             for name, log_ins in {"never": 2, "later": 3, "now": 3}.items():
                 users[name].region = region
@@ -210,6 +210,11 @@ def test_a_region_with_a_new_name_keeps_its_users_and_its_drain(sandbox, shops):
 def test_a_region_with_a_wrong_clock_logs_nobody_out(sandbox, shops, tmp_path):
     """A session lasts an hour. Of three nodes, two know what time it is."""
     clock = tmp_path / "clock"
+
+    def a_new_user_stays() -> bool:
+        user = User(sandbox, "never", "eu-west")
+        return [user.visit() for user.region in ("eu-west", "us-east", "eu-west")] == [1] * 3
+
     with RedisServer() as redis:
         cluster = sandbox.cluster(redis.url)
         set_clock_of(cluster, "eu-west", clock)
@@ -223,6 +228,7 @@ def test_a_region_with_a_wrong_clock_logs_nobody_out(sandbox, shops, tmp_path):
             for offset, way in (("+2h", "ahead"), ("-2h", "behind")):
                 clock.write_text(f"{offset}\n")
                 until(lambda way=way: f" s {way}" in str(sandbox.status("9471")["alerts"]), 30, "eu-west knows it")
+                until(a_new_user_stays, 10, "its worker knows it")
                 users.append(User(sandbox, "never", "eu-west"))
                 for user in users:
                     for user.region in ("eu-west", "us-east", "eu-west"):

@@ -19,7 +19,6 @@ from tests.support.sandbox import running, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 HOST = "www.example.com"
-RESULTS = ("found", "late", "skipped")
 PATIENT = {"state.session_records.TIMEOUT_S": 10.0}
 
 
@@ -125,7 +124,7 @@ def test_users_keep_their_servers_when_all_but_redis_is_new(sandbox, servers):
     sandbox.edit("eu-west.yaml", added, "")
     users, homes = [f"user-{number}" for number in range(30)], list[str]()
     with RedisServer() as redis:
-        sandbox.constants |= PATIENT
+        sandbox.constants |= PATIENT | {"proxy.reports.sessions.WAIT_MAX_S": 5.0}
         cluster = sandbox.cluster(redis.url)
         with running(cluster, "eu-west"):
             ready(sandbox, port)
@@ -143,10 +142,8 @@ def test_users_keep_their_servers_when_all_but_redis_is_new(sandbox, servers):
         shutil.rmtree(sandbox.folder / "run" / "state")
         with running(cluster, "eu-west"):
             ready(sandbox, port)
-            kept = [ask(port, User=user)[0] == home for user, home in zip(users, homes, strict=True)]
-            results = {one: sandbox.metric(f'gslb_session_lookups_total{{result="{one}"}}') for one in RESULTS}
-            assert results["found"] > 0
-            assert kept.count(False) <= results["late"] + results["skipped"]  # a busy machine takes over 20 ms
+            assert [ask(port, User=user)[0] for user in users] == homes
+            until(lambda: sandbox.metric('gslb_session_lookups_total{result="found"}') == len(users), 10, "the count")
 
 
 def test_log_ins_outlive_a_restart_in_place_and_killed_workers(sandbox, servers):
