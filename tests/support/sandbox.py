@@ -214,6 +214,17 @@ class Sandbox:
             deadline_s,
             "the cluster is ready",
         )
+        self.wait_for_workers(deadline_s)
+
+    def wait_for_workers(self, deadline_s: float = 20.0) -> None:
+        """Waits until the edge's workers answer by the state that its control has now: they get it a moment later."""
+        generation = self.status()["status_generation"]
+
+        def follow() -> bool:
+            workers = [one for one in self.status()["processes"] if one["role"] == "worker"]
+            return all(one["ready"] and one["status_generation"] >= generation for one in workers)
+
+        until(follow, deadline_s, "the workers follow")
 
 
 @contextlib.contextmanager

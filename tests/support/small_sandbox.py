@@ -47,6 +47,7 @@ class SmallSandbox(Sandbox):
         """Waits until the edge sees every region up."""
         up = ["up"] * (len([*self.config.glob("*.yaml")]) - 1)
         until(lambda: [one["state"] for one in self.status()["regions"].values()] == up, deadline_s, "all regions")
+        self.wait_for_workers(deadline_s)
 
 
 def wait_for_nodes(count: int, *admin_urls: str) -> None:
