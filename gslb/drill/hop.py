@@ -19,6 +19,7 @@ Mode = Literal["pass", "refuse", "swallow", "delay"]
 DELAY_S = 3.0  # longer than any probe's timeout
 CONNECTIONS_MAX = 2_000
 _PIECE_BYTES = 65_536
+_ACCEPT_TURNS = 5  # turns of the event loop from `accept` until the connection is served
 
 
 @dataclass(slots=True)
@@ -39,6 +40,10 @@ class FaultyHop:
     async def close(self) -> None:
         """Stops listening, and aborts open connections."""
         if self.server is not None:
+            for sock in self.server.sockets:
+                asyncio.get_running_loop().remove_reader(sock)
+            for _ in range(_ACCEPT_TURNS):  # asyncio leaks a connection that it has accepted if its server closes now
+                await asyncio.sleep(0)
             self.server.close()
             self.server = None
         for writer in tuple(self.writers):
@@ -69,8 +74,8 @@ class FaultyHop:
             finally:
                 out.transport.abort()
                 self.writers.discard(out)
-        except OSError:
-            pass  # one side has closed: the other one is closed below
+        except (OSError, asyncio.CancelledError):
+            pass  # one side has closed, or the drill ends: the rest is closed below
         finally:
             writer.transport.abort()
             self.writers.discard(writer)
@@ -85,6 +90,14 @@ class FaultyHop:
             await writer.drain()
         with contextlib.suppress(OSError):
             writer.write_eof()
+
+
+async def _end_tasks() -> None:
+    """Ends the tasks that still connect or delay, so that they close their sockets."""
+    tasks = asyncio.all_tasks() - {asyncio.current_task()}
+    for task in tasks:
+        task.cancel()
+    await asyncio.gather(*tasks, return_exceptions=True)
 
 
 class FaultyHops:
@@ -104,6 +117,7 @@ class FaultyHops:
         finally:
             for hop in self._hops:
                 self._run(hop.close())
+            self._run(_end_tasks())
             self._loop.call_soon_threadsafe(self._loop.stop)
             thread.join()
             self._loop.close()
