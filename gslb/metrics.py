@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Literal
 
-from gslb.model import Balancer, Plan
+from gslb.model import Balancer, BuiltinLimit, Plan
 
 OTHER = "other"
 Labels = tuple[str, ...]
@@ -77,6 +77,12 @@ _adaptive = _by_name(
 _limits = _by_name(
     lambda balancer: [*balancer.limits.names, *(["shedding"] if balancer.limits.shedding is not None else [])]
 )
+
+
+def _builtin_limits(plan: Plan) -> Iterable[Labels]:
+    """The limits that this kind of node has, each with the key that raises it."""
+    keys = {limit.label: limit.key(at_edge=plan.balancer is None) for limit in BuiltinLimit}
+    return ((label, key) for label, key in keys.items() if key)
 
 
 def _tcp_pools(plan: Plan) -> Iterable[Labels]:
@@ -241,6 +247,9 @@ _ALL = (
     Metric("gslb_client_connections_limited_total", "counter",
            "Client connections that were closed or refused: the worker or the client had too many.",
            ("bound", "result"), ("closed", "refused"), lambda _: (("worker",), ("client",))),
+    Metric("gslb_limit_reached_total", "counter",
+           "How often a [built-in limit](#built-in-limits) has acted; `key` raises it.",
+           ("limit", "key"), each=_builtin_limits),
     Metric("gslb_log_lines_total", "counter", "Lines of the access log and of the query log.",
            ("log", "result"), ("written", "dropped"), _logs),
     # ---------------------------------------------------------------- what control knows

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, MutableSequen
 from typing import TYPE_CHECKING
 
 from gslb.metrics import METRICS, OTHER, SECONDS, TIMES, Labels, Metric
-from gslb.model import Plan
+from gslb.model import BuiltinLimit, Plan
 
 if TYPE_CHECKING:
     from prometheus_client import core
@@ -270,7 +270,17 @@ def reference() -> str:
         "",
         f'A label that no Plan knows, or one beyond the bound of {MAX_SERIES} cells a process, counts as "{OTHER}".',
         f"The buckets of a histogram end at {', '.join(f'{bound:g}' for bound in SECONDS)} seconds.",
+        "",
+        "## Built-in limits",
+        "",
+        "The labels of `gslb_limit_reached_total`. [limits.md](limits.md) explains when these limits act.",
+        "",
+        "| `limit` | what happens | `key` in a region | `key` at an edge |",
+        "| --- | --- | --- | --- |",
     ]
+    for limit in BuiltinLimit:
+        keys = [f"`{key}`" if key else "" for key in (limit.region_key, limit.edge_key)]
+        lines.append(f"| `{limit.label}` | {limit.effect} | {' | '.join(keys)} |")
     return "\n".join(lines) + "\n"
 
 

@@ -19,6 +19,7 @@ from gslb.errors import HttpError
 from gslb.http.client_address import NOBODY, parse_address
 from gslb.http.own_responses import ERRORS
 from gslb.http.request_head import EMPTY_LINES, HEAD_BYTES_MAX, RequestHead, bad_request, parse_request
+from gslb.limit_log import LimitLog
 from gslb.listeners.client_connections import ClientConnections
 from gslb.listeners.client_socket import LINGER_S, ClientSocket, peer_address
 from gslb.listeners.socket_reader import LONG_READ_BYTES
@@ -51,6 +52,7 @@ class HttpServer:
         self.id_prefix = os.urandom(6).hex().encode() + b"-"
         self.connections: set[HttpConnection] = set()  # the connections of this server
         self.clients = ClientConnections()  # the connections of all listeners of the worker
+        self.limit_log = LimitLog(clock=clock)
         self.access_log: RequestLog[AccessLines] | None = None
         self.draining = False  # connections close after their next response
         self.head_s, self.keepalive_s, self.idle_s = HEAD_S, KEEPALIVE_S, KEEPALIVE_S

@@ -48,6 +48,7 @@ class Runtime(HttpServer):
         self.default_host = region.authority.encode() if region is not None else b"localhost"
         self.upgrades = frozenset(token.encode() for token in balancer.upgrades)
         self._trusted = parse_networks(balancer.trusted_proxies)
+        self.limit_log.configure(counters, at_edge=not balancer.region)
         index = counters.index
         self._cells = counters.cells
         self.access_log = renewed(

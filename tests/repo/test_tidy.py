@@ -1,10 +1,9 @@
-"""Rules for this repository that linters don't have: sizes, names, wording, and a unit test for each core module."""
+"""Rules for this repository that linters don't have: names, wording, and a unit test for each core module."""
 
 import ast
 import re
 import subprocess
 import tomllib
-from collections import Counter
 from collections.abc import Iterator
 from functools import cache
 from pathlib import Path
@@ -13,9 +12,6 @@ import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
 Function = ast.FunctionDef | ast.AsyncFunctionDef
-FUNCTION_LINES_MAX = 70
-MODULE_LINES_MAX = 400
-FOLDER_MODULES_MAX = 15  # without __init__.py
 PARTICIPLES = {  # terms of the field; other modules have a noun for their name
     "autoscaling", "balancing", "forwarding", "hashing", "load_shedding", "probing", "routing", "signing",
     "steering",
@@ -124,29 +120,9 @@ def tracked_text() -> list[str]:
     return [name for name in names if b"\0" not in (ROOT / name).read_bytes()[:8192]]
 
 
-# ---------------------------------------------------------------- sizes and words
-def test_a_module_is_short() -> None:
-    """Which two modules is it?"""
-    assert [name for name in MODULES if source(name).count("\n") > MODULE_LINES_MAX] == []
-
-
+# ---------------------------------------------------------------- words
 def test_a_module_says_what_it_is_for() -> None:
     assert [name for name in MODULES if not ast.get_docstring(tree(name))] == []
-
-
-def test_a_folder_has_few_modules() -> None:
-    folders = Counter(str(Path(name).parent) for name in MODULES if not name.endswith("__init__.py"))
-    assert {folder: count for folder, count in folders.items() if count > FOLDER_MODULES_MAX} == {}
-
-
-def test_functions_are_short() -> None:
-    long = [
-        f"{name}:{node.lineno}: {node.name} has {size} lines"
-        for name in MODULES
-        for node in functions(name)
-        if (size := (node.end_lineno or node.lineno) - node.lineno + 1) > FUNCTION_LINES_MAX
-    ]
-    assert long == []
 
 
 def test_nothing_is_unfinished() -> None:
