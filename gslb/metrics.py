@@ -241,8 +241,8 @@ _ALL = (
     Metric("gslb_limit_concurrency", "gauge", "Present value of an adaptive concurrency limit.",
            ("limit",), each=_adaptive),
     Metric("gslb_limit_keys", "gauge", "Keys of a rate limit in the memory of the workers.", ("limit",), each=_rates),
-    Metric("gslb_http_loop_lag_microseconds", "gauge", "Lag of the workers' event loops, added up.",
-           each=_region),
+    Metric("gslb_http_loop_lag_microseconds", "gauge", "How long requests wait for CPU time, added up over workers.",
+           each=_proxy),
     # ---------------------------------------------------------------- both
     Metric("gslb_client_connections_limited_total", "counter",
            "Client connections that were closed or refused: the worker or the client had too many.",

@@ -1,4 +1,4 @@
-"""Parses and formats durations, percentages, rates and escapes of the configuration. Pure; anybody may import it.
+"""Parses and formats durations, sizes, percentages, rates and escapes of the configuration. Pure.
 
 `Duration` and `Share` annotate a field of a plug-in's options or of a pydantic model: the file has `2s` or `20%`, and
 the code gets seconds or a fraction as a float.
@@ -19,6 +19,8 @@ _DURATION = re.compile(r"(?<!\d)(\d+(?:\.\d+)?)(ms|s|m|h|d)")
 _SECONDS = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0, "d": 86400.0}
 _RATE = re.compile(r"(\d{1,12})/(\d{0,6})(s|m|h|d)")
 _SHARE = re.compile(r"(\d+(?:\.\d+)?)\s*%")
+_SIZE = re.compile(r"(\d{1,9})\s?(B|KiB|MiB|GiB)")
+_BYTES = {"GiB": 1 << 30, "MiB": 1 << 20, "KiB": 1 << 10, "B": 1}
 _ESCAPE = re.compile(r"\\(x[0-9A-Fa-f]{2}|.?)", re.DOTALL)
 _NAMED = {"r": b"\r", "n": b"\n", "t": b"\t", "0": b"\0", "\\": b"\\"}
 DURATION_MAX_S = 366 * 86400.0
@@ -58,6 +60,14 @@ def rough_duration(seconds: float) -> str:
         if seconds >= 2 * size:
             return f"{seconds / size:.0f} {unit}"
     return f"{seconds:.0f} s"
+
+
+def parse_size(value: object) -> int:
+    """The bytes of `512KiB`, `1MiB` or `2GiB`. Raises ValueError for anything else."""
+    match = _SIZE.fullmatch(value.strip()) if isinstance(value, str) else None
+    if match:
+        return int(match[1]) * _BYTES[match[2]]
+    raise ValueError(f"{value!r} is not a size: write a whole number with its unit, as 512KiB, 1MiB or 2GiB")
 
 
 def parse_share(value: object) -> float:
@@ -141,6 +151,14 @@ class ShareRange(DurationRange):
     kind = "percentage"
 
 
+class SizeRange(DurationRange):
+    """Bounds of a size, as written in the files. Follows `Size`."""
+
+    parse = staticmethod(parse_size)
+    kind = "size"
+
+
+Size = Annotated[int, Parsed(parse_size)]
 Duration = Annotated[float, Parsed(parse_duration)]
 Share = Annotated[float, Parsed(parse_share)]
 

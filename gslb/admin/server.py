@@ -77,7 +77,7 @@ class AdminServer:
             self._begin(sock, source, None)
             return
         first = _FirstByte(sock, lambda byte: self._choose(first, source, context, byte))
-        surplus = self._opening.add(first, parse_address(source) or NOBODY)
+        surplus = self._opening.add(first, parse_address(source) or NOBODY, first.waits_since, may_overflow=False)
         if surplus is not None:
             surplus.abort()
 

@@ -78,6 +78,10 @@ class RetryState:
             self.tried += (server.id,)
         return server
 
+    def has_other_server(self, pool: PoolState, now: float) -> bool:
+        """Whether `other_server` would find one."""
+        return self._may_connect(now) and bool(pool.others(self.tried))
+
     def may_wait(self, pool: PoolState, now: float) -> bool:
         """After a failed connect, if there is no `other_server`: whether one will have room later."""
         return self._may_connect(now) and any(server.id not in self.tried for server in pool.candidates())

@@ -47,6 +47,7 @@ into the running nodes; if there is a mistake, nothing changes.
 - **YAML** is version 1.2: `NO` is text, and `010` is ten. Duplicate keys, tags and merge keys (`<<`) are errors.
 - **Unknown keys** are errors, and so is text instead of a number: `"10"` is not `10`.
 - **Durations** have a unit: `500ms`, `2s`, `1m30s`, `1h`. If a table has no bounds, they are 10ms to 1h.
+- **Sizes** have a unit: `512KiB`, `1MiB`, `2GiB`.
 - **Percentages** have a sign: `20%`. If a table has no bounds, they are 0% to 100%.
 - **Paths** are relative to the folder. `$CREDENTIALS_DIRECTORY/NAME` is a [credential of
   systemd](deploy.md#systemd).

@@ -9,21 +9,21 @@ from __future__ import annotations
 
 import asyncio
 import socket
-import time
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 from http import HTTPStatus
 from typing import cast
 
 from gslb.errors import HttpError
-from gslb.frontdoor.modes import SAFE, ForwardLimit, is_forwarded, survives_redirect
+from gslb.frontdoor.modes import OVERLOADED_S, SAFE, ForwardLimit, is_forwarded, survives_redirect
 from gslb.frontdoor.redirects import PreparedRedirect, Redirects, ServiceHost, checked, edge_self_report
 from gslb.http import region_hop
 from gslb.http.client_address import NOBODY, parse_address
 from gslb.http.own_responses import WELL_KNOWN
 from gslb.http.request import Request
 from gslb.http.request_head import Field
-from gslb.model import Address, Forwarding, Plan, Server, State, Status, World
+from gslb.listeners.socket_reader import set_socket_option
+from gslb.model import Address, BuiltinLimit, Forwarding, Plan, Server, State, Status, World
 from gslb.proxy.connection import Connection
 from gslb.proxy.pool import ProxyPool
 from gslb.proxy.proxy import Proxy
@@ -44,13 +44,17 @@ class ForwardingProxy(Proxy):
 
     def __init__(
         self, world: World, redirects: Redirects, counters: Counters, *, clock: Callable[[], float],
-        wall_clock: Callable[[], float],
+        wall_clock: Callable[[], float], default_buffer_bytes: int,
     ) -> None:  # fmt: skip
         """Needs a running event loop. See Proxy and `steer`."""
-        self.limit = ForwardLimit(world.plan.forwarding.max_rate, clock(), time.thread_time())
+        self.limit = ForwardLimit(world.plan.forwarding.max_rate)
+        self.is_overloaded = False
         self.world = World(world.plan, Status())
         self._lost: set[str] = set()  # the regions that are down, and not by an order
-        super().__init__(_with_balancer(world.plan), counters, clock=clock, wall_clock=wall_clock)
+        super().__init__(
+            _with_balancer(world.plan), counters, clock=clock, wall_clock=wall_clock,
+            default_buffer_bytes=default_buffer_bytes,
+        )  # fmt: skip
         self.steer(world, redirects, counters)
 
     def steer(self, world: World, redirects: Redirects, counters: Counters) -> None:
@@ -60,7 +64,7 @@ class ForwardingProxy(Proxy):
         if new is not old and (new.forwarding, new.access_log) != (old.forwarding, old.access_log):
             self.swap(World(_with_balancer(world.plan), Status()))  # steering knows the states, the pools don't
         if self.limit.max_rate != world.plan.forwarding.max_rate:
-            self.limit = ForwardLimit(world.plan.forwarding.max_rate, self.runtime.clock(), time.thread_time())
+            self.limit = ForwardLimit(world.plan.forwarding.max_rate)
         self.over_limit = {
             result: counters.index("gslb_frontdoor_over_limit_total", result=result)
             for result in ("redirected", "forwarded")
@@ -79,7 +83,7 @@ class ForwardingProxy(Proxy):
 
     def _tick(self) -> None:
         super()._tick()
-        self.limit.measure(self.runtime.now, time.thread_time())
+        self.is_overloaded = self.runtime.scheduler.requests.delay_s > OVERLOADED_S
         for pool in self.pools.values() if self._lost else ():
             for name in self._lost.intersection(pool.state.suspects):
                 pool.state.trust(name)  # health checks find out when it is back: no pool has to try, too
@@ -137,11 +141,11 @@ class ForwardingStream(Stream):
         self._regions: tuple[str, ...] = ()  # those that were tried
 
     def begin(
-        self, target: bytes, data: bytes, end: int, specials: Sequence[Field] = (), *, at_once: bool = False
+        self, target: bytes, data: bytes, end: int, specials: Sequence[Field] = (), *, continues: bool = False
     ) -> None:
         """See UploadStream. No body is collected for a redirect."""
         if self._admit(target, data, end, specials):
-            super().begin(target, data, end, specials, at_once=at_once)
+            super().begin(target, data, end, specials, continues=continues)
 
     def dispatch(self, target: bytes, data: bytes, end: int, specials: Sequence[Field] = ()) -> None:
         """See Stream. Sends the request to the region of its client."""
@@ -185,8 +189,17 @@ class ForwardingStream(Stream):
         if self.extras is not None and self.extras.peer is not None:  # it has the signed field
             self.refuse(HttpError("a region's URL leads to an edge", blame="us", status=508, reason="forward_loop"))
             return False
+        if self._guard.restricts_clients and self._is_restricted(None):
+            return False
         self._admitted = request.number
-        return proxy.limit.admits(self._runtime.now) or not self._shed(target, data, end)
+        if proxy.is_overloaded:
+            limit = BuiltinLimit.WORKER_CPU
+        elif not proxy.limit.admits(self._runtime.now):
+            limit = BuiltinLimit.FORWARD_RATE
+        else:
+            return True
+        self._runtime.limit_log.reached(limit)
+        return not self._shed(target, data, end)
 
     def _shed(self, target: bytes, data: bytes, end: int) -> bool:
         """The request is beyond the limit: redirects it if that does no harm. Returns whether it did."""
@@ -254,6 +267,9 @@ class ForwardingStream(Stream):
             return None
         return self._without(self._regions)
 
+    def can_leave_region(self) -> bool:
+        return self.next_place() is not None
+
     def fail(self, reason: str) -> None:
         """Tries the next region if the request wasn't sent, or may be sent twice; else answers with the error.
 
@@ -283,8 +299,7 @@ def _with_balancer(plan: Plan) -> Plan:
 def end_if_silent(transport: asyncio.Transport) -> None:
     """Lets the kernel probe the other end of a connection, and close it after SILENT_S without an answer."""
     if not transport.is_closing():
-        sock = transport.get_extra_info("socket")
-        sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        set_socket_option(transport, socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         options = {socket.TCP_KEEPIDLE: 1, socket.TCP_KEEPINTVL: 1, socket.TCP_USER_TIMEOUT: SILENT_S * 1000}
         for option, value in options.items():
-            sock.setsockopt(socket.IPPROTO_TCP, option, value)
+            set_socket_option(transport, socket.IPPROTO_TCP, option, value)

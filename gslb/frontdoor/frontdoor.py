@@ -17,6 +17,7 @@ import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
+from gslb.balancing.limits.uploads import MEMORY_DEFAULT_BYTES
 from gslb.errors import HttpError
 from gslb.frontdoor.forwarding import ForwardingProxy
 from gslb.frontdoor.modes import PLAIN_NAVIGATION, SAFE, is_forwarded
@@ -42,12 +43,15 @@ class FrontDoor(RedirectServer):
 
     def __init__(
         self, world: World, locator: Locator, counters: Counters, *, clock: Callable[[], float],
-        wall_clock: Callable[[], float] = time.time,
+        wall_clock: Callable[[], float] = time.time, default_buffer_bytes: int = MEMORY_DEFAULT_BYTES,
     ) -> None:  # fmt: skip
-        """Needs a running event loop. `clock`, `wall_clock`: see HttpServer."""
+        """Needs a running event loop. `clock`, `wall_clock`: see HttpServer. `default_buffer_bytes`: see Proxy."""
         super().__init__(clock, wall_clock)
         self.redirects = Redirects(world, locator, counters)
-        self.proxy = ForwardingProxy(world, self.redirects, counters, clock=clock, wall_clock=wall_clock)
+        self.proxy = ForwardingProxy(
+            world, self.redirects, counters, clock=clock, wall_clock=wall_clock,
+            default_buffer_bytes=default_buffer_bytes,
+        )  # fmt: skip
         self.share_clients(self.clients)
         self.swap(world, locator, counters)
 
@@ -58,6 +62,8 @@ class FrontDoor(RedirectServer):
         if not self.redirects.still_valid(world, locator):
             self.redirects = Redirects(world, locator, counters)
         self.proxy.steer(world, self.redirects, counters)
+        timeouts = world.plan.forwarding.balancer.timeouts
+        self.head_s, self.keepalive_s = timeouts.head_s, timeouts.keepalive_s
         self.trusted = parse_networks(world.plan.trusted_proxies)
         self.real_ip_header = world.plan.real_ip_header
         self.cell_302 = counters.index("gslb_frontdoor_requests_total", code=302)

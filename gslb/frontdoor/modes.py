@@ -13,10 +13,7 @@ from gslb.http.request_head import REQUEST_SPECIAL, ordinary_field, plain_reques
 from gslb.model import FrontDoorMode
 
 SAFE = frozenset({b"GET", b"HEAD"})
-CPU_SHARE_MAX = 0.9  # of one core: a worker that uses this much ...
-BUSY_S = 1.0  # ... in two such times in a row forwards less:
-LESS, MORE = 0.8, 1.1  # this share of what it did; then, while it has time, this much more each time, or twice as much
-RATE_MIN = 100  # requests a second that it forwards however busy it is
+OVERLOADED_S = 5.0  # while requests wait this long for a worker's CPU time, it redirects those that survive it
 
 _OF_SCRIPTS = rb"origin:|authorization:|upgrade:|sec-fetch-mode:(?![ \t]*+(?:%b)[ \t]*+\r)"
 _is_no_navigation = re.compile(rb"\n(?i:" + _OF_SCRIPTS % b"navigate" + rb")").search
@@ -47,32 +44,17 @@ def survives_redirect(data: bytes, end: int) -> bool:
 
 
 class ForwardLimit:
-    """How many requests one worker forwards: `max_rate` in a second, and fewer while its core is too slow for them."""
+    """How many requests one worker forwards in a second."""
 
-    def __init__(self, max_rate: int, now: float, cpu_s: float) -> None:
-        """`cpu_s`: the CPU time that the worker has used so far."""
+    def __init__(self, max_rate: int) -> None:
+        """`max_rate` 0: all."""
         self.max_rate = max_rate
-        self._bucket, self._state = TokenBucket(max_rate, max_rate), 0.0
-        self._measured = now, cpu_s
-        self._admitted = 0  # since then
-        self._was_busy = False
+        self._bucket = TokenBucket(max_rate, max_rate) if max_rate else None
+        self._state = 0.0
 
     def admits(self, now: float) -> bool:
         """Whether one more request is within the limit."""
+        if self._bucket is None:
+            return True
         self._state, wait_s = self._bucket.take(self._state, now)
-        self._admitted += not wait_s
         return not wait_s
-
-    def measure(self, now: float, cpu_s: float) -> None:
-        """Adjusts the limit by the CPU time. One busy second, as by a reload, changes nothing."""
-        lasted_s, used_s = now - self._measured[0], cpu_s - self._measured[1]
-        if lasted_s < BUSY_S:
-            return
-        rate, is_busy = self._bucket.rate, used_s >= CPU_SHARE_MAX * lasted_s
-        if not is_busy:
-            rate *= 2 if 2 * used_s < lasted_s else MORE
-        elif self._was_busy:
-            rate = LESS * min(rate, self._admitted / lasted_s)
-        rate = min(max(rate, RATE_MIN), self.max_rate)
-        self._bucket = TokenBucket(rate, rate)
-        self._measured, self._admitted, self._was_busy = (now, cpu_s), 0, is_busy

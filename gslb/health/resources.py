@@ -22,7 +22,6 @@ class _Kind:
 
 
 KINDS = {
-    # one client may have a quarter of the connections that fit (`client_connections`)
     "descriptors": _Kind(0.25, math.inf, "of the file descriptors of its {}", "raise the limit (LimitNOFILE)"),
     # 2 GiB is a day of access log with 100 requests a second, or 20 new GeoIP databases
     "disk": _Kind(0.1, 2 << 30, "of the disk of {}", "delete old files there, or rotate the logs sooner"),

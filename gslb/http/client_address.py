@@ -10,6 +10,7 @@ from __future__ import annotations
 import ipaddress
 import re
 from collections.abc import Iterable, Sequence
+from functools import lru_cache
 
 from gslb.http.request_head import Field
 from gslb.model import Address
@@ -46,6 +47,12 @@ def parse_address(text: str) -> Address | None:
 def client_of(address: Address) -> bytes:
     """Who has this address, for limits: itself, or with IPv6 its /64, of which each client has a whole one."""
     return address.packed if address.version == 4 else address.packed[:8]
+
+
+@lru_cache(maxsize=4_096)
+def client_key(address: bytes) -> bytes:
+    """As `client_of`, for an address as text."""
+    return client_of(parse_address(address.decode("ascii", "replace")) or NOBODY)
 
 
 def parse_networks(texts: Iterable[str]) -> tuple[Network, ...]:

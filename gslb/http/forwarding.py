@@ -15,14 +15,21 @@ from gslb.http.request_head import CHUNKED, HOST, Field, RequestHead
 from gslb.http.response_head import ResponseHead, bad_response
 
 VIA = b"1.1 gslb"
+DECHUNKED_MAX = 16_384  # chunks of one body; they take about 6 ms
 _ADDRESS = re.compile(rb"[0-9A-Fa-f.:]{2,45}").fullmatch
 _REQUEST_ID = re.compile(rb"[\x21-\x7e]{1,128}").fullmatch
 _NEVER = frozenset(
-    b"connection keep-alive proxy-connection proxy-authenticate proxy-authorization te upgrade x-gslb-hop".split(),
+    b"connection keep-alive proxy-connection proxy-authenticate proxy-authorization te upgrade".split()
+    + b"x-gslb-hop x-gslb-probe".split(),
 )
 _REPLACED = frozenset(
     {b"forwarded", b"x-forwarded-for", b"x-forwarded-proto", b"x-forwarded-host", b"x-real-ip", b"x-request-id"}
 )
+_EXPECT_LINE = re.compile(rb"\nexpect:[^\n]*+\n", re.IGNORECASE)
+_CODING_LINE = re.compile(rb"\ntransfer-encoding:[^\n]*+\n", re.IGNORECASE)
+_FORM_LINE = re.compile(
+    rb"\ncontent-type:[ \t]*+(?:multipart/form-data|application/x-www-form-urlencoded)", re.IGNORECASE
+).search
 _SCHEME = re.compile(rb"[A-Za-z]{2,5}").fullmatch
 _TLS = frozenset({b"https", b"wss"})  # Traefik sends wss for WebSockets
 
@@ -195,6 +202,39 @@ def _kept_lines(data: bytes, start: int, end: int, dropped: list[Field], options
         return pieces
     lines = b"".join(pieces).split(b"\r\n")[:-1]
     return [line + b"\r\n" for line in lines if line.partition(b":")[0].lower() not in options]
+
+
+def without_expect(message: bytes) -> bytes:
+    """A request without its Expect field, after the proxy has answered it. `message`: a head, and what follows it."""
+    end = message.index(b"\r\n\r\n") + 2
+    return _EXPECT_LINE.sub(b"\n", message[:end], count=1) + message[end:]
+
+
+def with_content_length(message: bytes) -> bytes:
+    """A complete chunked request with a Content-Length instead. WSGI applications read a chunked body as empty.
+
+    `message` has the chunks as `ChunkedBody` forwards them: valid, and without extensions. It stays as it is if it has
+    trailers, which only chunks can carry, or more than DECHUNKED_MAX chunks.
+    """
+    end = message.index(b"\r\n\r\n") + 2
+    view, payloads, at = memoryview(message), [], end + 2
+    for _ in range(DECHUNKED_MAX):
+        start = message.index(b"\n", at) + 1
+        size = int(message[at:start], 16)
+        if not size:
+            break
+        payloads.append(view[start : start + size])
+        at = start + size + 2
+    if size or start + 2 != len(message):
+        return message
+    length_line = b"\nContent-Length: %d\r\n" % sum(map(len, payloads))
+    head = _CODING_LINE.sub(length_line, message[:end], count=1)
+    return b"".join((head, b"\r\n", *payloads))
+
+
+def is_form(head: bytes) -> bool:
+    """Whether the body of this request is an HTML form. Its client never waits for the server before it is complete."""
+    return _FORM_LINE(head) is not None
 
 
 # ---------------------------------------------------------------- switching protocols

@@ -59,7 +59,7 @@ REQUEST_SPECIAL = (
     names(
         b"host", b"connection", b"content-length", b"transfer-encoding", b"expect", b"upgrade", b"te", b"trailer",
         b"keep-alive", b"proxy-connection", b"proxy-authenticate", b"proxy-authorization", b"forwarded",
-        b"x-real-ip", b"x-request-id", b"x-gslb-hop",
+        b"x-real-ip", b"x-request-id", b"x-gslb-hop", b"x-gslb-probe",
     )
     + rb"|x[-_]forwarded[-_][a-z0-9_-]*"
 )  # fmt: skip

@@ -1,26 +1,33 @@
-"""Bounds the client connections of one worker, and decides which one is closed if there are too many. Core.
+"""Counts the client connections of one worker, and decides which one is closed when there is no room. Core.
 
-Each connection takes a file descriptor and memory. If a worker or one client has as many as it may have, the connection
-that has waited longest for a request is closed, so a new one gets in. It is refused only if all others are busy.
+Each connection takes file descriptors and memory. While there is room, any client may use it. When there is little,
+idle and stalled connections are closed for new ones: see `balancing/limits/fair_share.py`. If all connections are in
+use, a new one waits in a small overflow area until its request shows what it is: a health probe is served, and a client
+gets 503.
 """
 
 from __future__ import annotations
 
-import itertools
-from collections import OrderedDict
+from collections import OrderedDict, deque
 from collections.abc import Callable, Iterator, Sequence
 from typing import Literal, Protocol
 
-from gslb.http.client_address import Network, client_of, is_trusted
+from gslb.balancing.limits.fair_share import Evictable, eviction_order, exceeds_share
+from gslb.http.client_address import NOBODY, Network, client_key, client_of, is_trusted, parse_address
 from gslb.model import Address
 
-CONNECTIONS_MAX = 65_536  # connections of one worker, even if there are more descriptors
-CLIENTS_MIN = 4  # one client has at most a quarter of the connections,
-OF_CLIENT_MAX = 4_096  # and at most this many, if nothing else is configured
-LOOKED_AT_MAX = 64  # connections that are compared before one is closed; the next time, others are compared
+CAPACITY_DEFAULT = 65_536  # until the worker has measured what it has room for
+OVERFLOW_MAX = 256  # four turns of the event loop during a flood of connections; a probe needs two to be recognised
+OVERFLOW_SHARE = 8  # of a small capacity, an eighth
+PROBES_MAX = 32  # connections of health probes beyond the capacity
+FORWARDERS_MAX = 4_096
+NEW_S = 2.0  # a client over its share can't displace connections of others that are younger: they may be in a handshake
+LOOKED_AT_MAX = 64  # connections of one client among which an idle one is looked for
+RANKINGS_PER_CAPACITY = 16  # ranking takes a pass over all connections, so it is repeated only after many new ones
 
-Bound = Literal["worker", "client"]
-Connections = OrderedDict["ClientConnection", tuple[bytes, float | None]]  # client, and since when it has waited
+PROXY = b""  # in place of a client: the connection carries requests of many clients
+
+Scope = Literal["worker", "client"]  # what had no room: the worker, or the limit that is configured for each client
 
 
 class ClientConnection(Protocol):
@@ -28,80 +35,191 @@ class ClientConnection(Protocol):
 
     @property
     def waits_since(self) -> float | None:
-        """Since when it has waited for a request, or for the rest of its head; None while it serves one."""
+        """Since when it has been idle or stalled; None while it is in use."""
 
     def abort(self) -> None:
         """Closes it now."""
 
 
 class ClientConnections:
-    """All client connections of one worker."""
+    """All client connections of one worker.
 
-    def __init__(self, most: int = CONNECTIONS_MAX) -> None:
-        """`most`: for how many there are descriptors."""
-        self.most = min(most, CONNECTIONS_MAX)
-        self.of_client_most = 0  # 0: the default
-        self.trusted: Sequence[Network] = ()  # proxies: theirs are the connections of many clients
-        self.on_bound: Callable[[Bound, Address, bool], None] = lambda *_: None  # which, for whom, whether refused
-        self._all: Connections = OrderedDict()
-        self._of_client: dict[bytes, Connections] = {}
+    Attributes:
+        capacity: for how many connections there are descriptors and memory.
+        client_max: the configured limit for each client; 0: none.
+        trusted: the networks of proxies.
+        probe_tokens: see `http/probe_token.py`.
+        on_limit: is called with the scope, the new connection's client, and whether that connection was refused.
+    """
+
+    def __init__(self, capacity: int = CAPACITY_DEFAULT) -> None:
+        self.capacity = capacity
+        self.client_max = 0
+        self.trusted: Sequence[Network] = ()
+        self.probe_tokens: Sequence[bytes] = ()
+        self.on_limit: Callable[[Scope, Address, bool], None] = lambda *_: None
+        self._clients: dict[ClientConnection, bytes] = {}
+        self._of_client: dict[bytes, OrderedDict[ClientConnection, None]] = {}
+        self._overflow: OrderedDict[ClientConnection, None] = OrderedDict()
+        self._attributed: set[ClientConnection] = set()  # of proxies, but counted for a client
+        self._forwarders: set[Address] = set()  # edges and other regions
+        self._ranking: deque[ClientConnection] = deque()  # in the order of eviction
+        self._evictions_until_ranking = 0
 
     def __len__(self) -> int:
-        return len(self._all)
+        """The number of connections, without those in the overflow area."""
+        return len(self._clients)
 
     def __iter__(self) -> Iterator[ClientConnection]:
-        return iter(self._all)
+        return iter(self._clients)
 
+    @property
+    def has_overflow(self) -> bool:
+        return bool(self._overflow)
+
+    def is_overflow(self, connection: ClientConnection) -> bool:
+        return connection in self._overflow
+
+    # ------------------------------------------------------------ connections come and go
     def add(
-        self, connection: ClientConnection, address: Address, since: float | None = None
+        self, connection: ClientConnection, address: Address, now: float, *, may_overflow: bool = True
     ) -> ClientConnection | None:
-        """Adds a new connection. If there are too many, returns the one to close, which may be the new one.
+        """Adds a new connection. Returns a connection that the caller must close, which may be the new one.
 
-        `since`: its `waits_since`, if it can't say that yet.
+        `may_overflow`: the connection will call `admit` with its first request.
         """
-        surplus = None
-        this_host = address.is_loopback or address.is_unspecified  # 0.0.0.0: a peer without an address
-        client = b"" if this_host else client_of(address)
-        own = self._of_client.get(client) if client else None
-        own_most = self.of_client_most or max(1, min(self.most // CLIENTS_MIN, OF_CLIENT_MAX))
-        if own is not None and len(own) >= own_most and not is_trusted(address, self.trusted):
-            surplus = self._longest_waiting(own) or connection
-            self.on_bound("client", address, surplus is connection)
-        elif len(self._all) >= self.most:
-            surplus = self._longest_waiting(self._all) or connection
-            self.on_bound("worker", address, surplus is connection)
-        if surplus is connection:
-            return surplus
-        if surplus is not None:
-            self.remove(surplus)
-        self._all[connection] = entry = client, connection.waits_since if since is None else since
-        if client:
-            self._of_client.setdefault(client, OrderedDict())[connection] = entry
-        return surplus
+        client = self._client(address)
+        scope = self._lacks_room(client)
+        if scope is None:
+            self._insert(connection, client)
+            return None
+        evicted = self._evict(scope, client, now)
+        if evicted is not None:
+            self.on_limit(scope, address, False)
+            self._insert(connection, client)
+            self._ranking.append(connection)
+            return evicted
+        self.on_limit(scope, address, True)
+        if scope == "client" or not may_overflow:
+            return connection
+        self._overflow[connection] = None
+        if len(self._overflow) > min(OVERFLOW_MAX, self.capacity // OVERFLOW_SHARE + 1):
+            oldest, _ = self._overflow.popitem(last=False)
+            return oldest
+        return None
+
+    def admit(self, connection: ClientConnection, address: Address, *, is_probe: bool) -> bool:
+        """Whether a connection may be served. One from the overflow area is counted from now on if it may."""
+        if connection not in self._overflow:
+            return True
+        client = self._client(address)
+        has_reserve = is_probe and len(self._clients) < self.capacity + PROBES_MAX
+        if self._lacks_room(client) and not has_reserve:
+            return False
+        del self._overflow[connection]
+        self._insert(connection, client)
+        return True
+
+    def attribute(self, connection: ClientConnection, address: bytes) -> bool:
+        """Counts a proxy's connection for the client of its current request; `address`: that client's, as text.
+
+        Returns False if there is no room for another connection of that client.
+        """
+        client = client_key(address)
+        if self._clients.get(connection, client) == client:
+            return True
+        self.remove(connection)
+        scope = self._lacks_room(client) if client in self._of_client else None
+        if scope is not None and not self._forget_finished_request(client):
+            self._insert(connection, PROXY)
+            self.on_limit(scope, parse_address(address.decode()) or NOBODY, True)
+            return False
+        self._insert(connection, client)
+        self._attributed.add(connection)
+        return True
+
+    def _forget_finished_request(self, client: bytes) -> bool:
+        """Stops counting a proxy's idle connection for this client. Returns False if there is none."""
+        idle = self._idle_of(client)
+        if idle is None or idle not in self._attributed:
+            return False
+        self.remove(idle)
+        self._insert(idle, PROXY)
+        return True
+
+    def add_forwarder(self, address: Address) -> None:
+        """Treats this address as a proxy from now on: it has sent a request with the signature of our cluster."""
+        if len(self._forwarders) < FORWARDERS_MAX:
+            self._forwarders.add(address)
 
     def remove(self, connection: ClientConnection) -> None:
         """Removes a connection that is closed; it may have been removed before."""
-        client, _ = self._all.pop(connection, (b"", None))
-        if client:
+        client = self._clients.pop(connection, None)
+        if client is None:
+            self._overflow.pop(connection, None)
+        elif client != PROXY:
+            self._attributed.discard(connection)
             own = self._of_client[client]
             del own[connection]
             if not own:
                 del self._of_client[client]
 
-    def _longest_waiting(self, connections: Connections) -> ClientConnection | None:
-        """The first one that was not used since it was looked at, or since it is there; the others move to the end.
+    def _insert(self, connection: ClientConnection, client: bytes) -> None:
+        self._clients[connection] = client
+        if client != PROXY:
+            self._of_client.setdefault(client, OrderedDict())[connection] = None
 
-        This is the CLOCK algorithm: nothing has to be noted when a connection is used. Of LOOKED_AT_MAX that were all
-        used, it is the one that has waited longest; None if all of them are busy.
-        """
-        found, longest = None, 0.0
-        for connection in tuple(itertools.islice(connections, LOOKED_AT_MAX)):
-            client, before = connections[connection]
-            since = connection.waits_since
-            if since is not None and since == before:
+    def _client(self, address: Address) -> bytes:
+        is_this_host = address.is_loopback or address.is_unspecified  # 0.0.0.0: a peer without an address
+        if is_this_host or (self.trusted and is_trusted(address, self.trusted)):
+            return PROXY
+        return PROXY if self._forwarders and address in self._forwarders else client_of(address)
+
+    # ------------------------------------------------------------ when there is no room
+    def _lacks_room(self, client: bytes) -> Scope | None:
+        held = len(self._of_client.get(client, ()))
+        if 0 < self.client_max <= held:
+            return "client"
+        return "worker" if exceeds_share(held, self.capacity - len(self._clients)) else None
+
+    def _evict(self, scope: Scope, client: bytes, now: float) -> ClientConnection | None:
+        """Removes the connection that makes room for a new one of `client`; None if all are in use."""
+        evicted = self._idle_of(client) if scope == "client" else self._next_in_ranking(client, now)
+        if evicted is not None:
+            self.remove(evicted)
+        return evicted
+
+    def _idle_of(self, client: bytes) -> ClientConnection | None:
+        """An idle connection of this client. Looks at a few, and at others the next time."""
+        own = self._of_client[client]
+        for _ in range(min(len(own), LOOKED_AT_MAX)):
+            connection = next(iter(own))
+            own.move_to_end(connection)
+            if connection.waits_since is not None:
                 return connection
-            connections.move_to_end(connection)
-            connections[connection] = client, since
-            if since is not None and (found is None or since < longest):
-                found, longest = connection, since
-        return found
+        return None
+
+    def _next_in_ranking(self, client: bytes, now: float) -> ClientConnection | None:
+        if self._evictions_until_ranking <= 0:
+            self._rank()
+        self._evictions_until_ranking -= 1
+        is_over_share = exceeds_share(len(self._of_client.get(client, ())), max(1, self.capacity - len(self._clients)))
+        while self._ranking:
+            connection = self._ranking.popleft()
+            holder = self._clients.get(connection)
+            since = None if holder is None else connection.waits_since
+            if since is None:
+                continue
+            if is_over_share and holder != client and now - since < NEW_S:
+                continue
+            return connection
+        return None
+
+    def _rank(self) -> None:
+        candidates = [
+            Evictable(connection, client, since)
+            for connection, client in self._clients.items()
+            if (since := connection.waits_since) is not None
+        ]
+        self._ranking = deque(candidate.work for candidate in eviction_order(candidates))
+        self._evictions_until_ranking = len(self._clients) // RANKINGS_PER_CAPACITY

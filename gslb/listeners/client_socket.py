@@ -7,12 +7,12 @@ import socket
 import struct
 
 from gslb.http.proxy_protocol import ConnectionAddresses
-from gslb.listeners.socket_reader import SocketReader
+from gslb.listeners.socket_reader import LONG_READ_BYTES, SocketReader, set_socket_option, unacknowledged_bytes
 
 DRAIN_IDLE_S = 1.0  # how long a drain waits for a request on an idle connection
-LINGER_S = 2.0  # time for the client to read the last response and close
+LINGER_S = 5.0  # after the last response, the client may pause its sending for this long (nginx: lingering_timeout)
+LINGER_TOTAL_S = 30.0  # and go on for this long, if its request was invalid (nginx: lingering_time)
 QUIET_S = 0.25  # over TLS: how long nothing must come before the connection is closed
-LINGER_BYTES_MAX = 4 * 1024 * 1024
 RESET_ON_CLOSE = struct.pack("ii", 1, 0)  # struct linger: on, 0 s
 
 
@@ -49,15 +49,17 @@ class ClientSocket(SocketReader):
         if (connection := self.transport.get_extra_info("http2")) is not None:
             connection.go_away()
 
-    def linger(self) -> None:
+    def linger(self, *, expects_body: bool) -> None:
         """Closes the sending side after all that is written, and reads on.
 
         The client may still be sending. Closing both sides would reset the connection, and the client could lose the
-        response (RFC 9112 §9.6). The caller limits the time to LINGER_S.
+        response (RFC 9112 §9.6). The caller limits the time.
+
+        `expects_body`: the client is sending the body of a valid request, and closes when it has read the response.
         """
         if self.transport.can_write_eof():
             self.transport.write_eof()
-        else:  # with TLS: the client sees no end before the connection is closed
+        elif not expects_body:  # with TLS: the client sees no end before the connection is closed
             self._close_when_quiet(-1)
         self.resume(self.paused)
 
@@ -70,13 +72,18 @@ class ClientSocket(SocketReader):
             loop.call_later(QUIET_S, self._close_when_quiet, self._discarded_bytes)
 
     def discard(self, data: bytes) -> None:
-        """Discards what comes while lingering; aborts if it is too much."""
+        """Discards what comes while lingering."""
         self._discarded_bytes += len(data)
-        if self._discarded_bytes > LINGER_BYTES_MAX:
-            self.transport.abort()
+        if len(data) > LONG_READ_BYTES:
+            self.end_turn()
+
+    def undelivered_bytes(self) -> int:
+        """What was written, and has not reached the client yet. Of a stream of HTTP/2, only what is not framed yet."""
+        buffered = self.transport.get_write_buffer_size()
+        return buffered if self.is_stream else buffered + unacknowledged_bytes(self.transport)
 
     def reset(self) -> None:
         """Closes with a RST: after a normal close, a body that ends with the connection would look complete."""
         if not self.transport.is_closing():
-            self.transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, RESET_ON_CLOSE)
+            set_socket_option(self.transport, socket.SOL_SOCKET, socket.SO_LINGER, RESET_ON_CLOSE)
         self.transport.abort()

@@ -1,6 +1,6 @@
-"""Makes HTTP connections of accepted sockets, after a TLS handshake if there is a context.
+"""Makes HTTP connections of accepted ones, after a TLS handshake if the listener has a context.
 
-A server of asyncio would do the same, but nobody could see or bound the connections whose handshake isn't complete.
+A connection counts among the worker's from the start, so those with an incomplete handshake are limited, too.
 """
 
 from __future__ import annotations
@@ -11,14 +11,17 @@ import ssl
 import time
 from collections.abc import Callable
 from functools import partial
+from typing import cast
 
 from gslb.http.client_address import NOBODY, parse_address
+from gslb.http.probe_token import has_token
 from gslb.http.request import host_name
 from gslb.listeners.client_connections import ClientConnections
+from gslb.listeners.client_socket import peer_address
 from gslb.listeners.http_server import HttpConnection
+from gslb.listeners.scheduler import RunQueue, get_scheduler
+from gslb.listeners.tls_handshake import TlsHandshake
 from gslb.tls.contexts import HTTP2
-
-SHUTDOWN_S = 2.0  # the longest wait for the other side's close_notify
 
 Serve = Callable[[bytes, str], asyncio.Protocol]
 
@@ -42,7 +45,7 @@ def with_h2c(serve: Serve) -> Serve:
 
 
 class Handshakes:
-    """The handshakes of one listener; `begin` takes each accepted socket."""
+    """Makes the protocols for the connections of one listener."""
 
     def __init__(
         self, serve: Serve, clients: ClientConnections, *, scheme: bytes, context: ssl.SSLContext | None, head_s: float
@@ -51,58 +54,92 @@ class Handshakes:
 
         `head_s`: the most time for a handshake.
         """
-        self.serve, self.clients, self.scheme = serve, clients, scheme
+        self.clients = clients
+        self.head_s = head_s
         self.serves: Callable[[ssl.SSLObject, str], bool] = lambda *_: True  # see TlsTerminator
-        self._context, self._head_s = context, head_s
-        self._loop = asyncio.get_running_loop()
+        self._serve = serve
+        self._scheme = scheme
+        self._context = context
+        self._tasks: set[asyncio.Task[None]] = set()
 
-    def begin(self, sock: socket.socket, source: str) -> None:
-        """Takes an accepted socket of the client `source`."""
-        handshake = _Handshake(self, sock, source)
-        handshake.task = self._loop.create_task(self._run(handshake))
-        surplus = self.clients.add(handshake, parse_address(source) or NOBODY)
+    def protocol(self, source: str = "") -> asyncio.Protocol:
+        """The first protocol of a connection. `source`: the client's address, if a PROXY header names it."""
+        if self._context is None:
+            return self._serve(self._scheme, source)
+        return _ClientHandshake(self, self._context, source)
+
+    def begin(self, sock: socket.socket, source: str = "") -> None:
+        """Takes a socket that the event loop has not accepted itself. `source`: see `protocol`."""
+        task = asyncio.get_running_loop().create_task(self._adopt(sock, source))
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+
+    async def _adopt(self, sock: socket.socket, source: str) -> None:
+        try:
+            await asyncio.get_running_loop().connect_accepted_socket(partial(self.protocol, source), sock)
+        except OSError:  # the client is gone
+            sock.close()
+
+    def negotiated_protocol(self, tls: ssl.SSLObject, source: str) -> asyncio.Protocol:
+        """The protocol of a connection after its handshake."""
+        serve = partial(self._serve, self._scheme, source)
+        if tls.selected_alpn_protocol() == HTTP2:
+            return _http2(serve, lambda host: self.serves(tls, host_name(host)))
+        return serve()
+
+
+class _ClientHandshake(TlsHandshake):
+    """The TLS handshake with one client. It is a ClientConnection."""
+
+    def __init__(self, handshakes: Handshakes, context: ssl.SSLContext, source: str) -> None:
+        super().__init__(context)
+        self._handshakes = handshakes
+        self._source = source
+        self._began = time.monotonic()
+        self._later_steps: RunQueue | None = None
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        super().connection_made(transport)
+        self._timer = asyncio.get_running_loop().call_later(self._handshakes.head_s, self._time_out)
+        self._address = parse_address(self._source or peer_address(transport)) or NOBODY
+        surplus = self._handshakes.clients.add(self, self._address, self._began)
         if surplus is not None:
             surplus.abort()
 
-    async def _run(self, handshake: _Handshake) -> None:
-        context = self._context
-        times_s = (None, None) if context is None else (self._head_s, SHUTDOWN_S)
-        try:
-            async with asyncio.timeout(self._head_s + SHUTDOWN_S):  # uvloop may wait for ever if the client is gone
-                await self._loop.connect_accepted_socket(
-                    lambda: handshake, handshake.sock, ssl=context, ssl_handshake_timeout=times_s[0],
-                    ssl_shutdown_timeout=times_s[1],
-                )  # fmt: skip
-        except OSError:  # also ssl.SSLError: the client is gone, or the handshake failed
-            handshake.sock.close()
-        finally:
-            self.clients.remove(handshake)
-
-
-class _Handshake(asyncio.Protocol):
-    """The protocol of a connection until its handshake is complete."""
-
-    __slots__ = ("_handshakes", "_source", "sock", "task", "waits_since")
-    task: asyncio.Task[None]
-
-    def __init__(self, handshakes: Handshakes, sock: socket.socket, source: str) -> None:
-        self._handshakes, self.sock, self._source = handshakes, sock, source
-        self.waits_since = time.monotonic()
-
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        handshakes = self._handshakes
-        handshakes.clients.remove(self)
-        protocol: asyncio.Protocol
-        tls = transport.get_extra_info("ssl_object")
-        if tls is not None and tls.selected_alpn_protocol() == HTTP2:
-            serve = partial(handshakes.serve, handshakes.scheme, self._source)
-            protocol = _http2(serve, lambda host: handshakes.serves(tls, host_name(host)))
-        else:
-            protocol = handshakes.serve(handshakes.scheme, self._source)
-        transport.set_protocol(protocol)
-        protocol.connection_made(transport)
+    @property
+    def waits_since(self) -> float | None:
+        return None if self.is_queued else self._began
 
     def abort(self) -> None:
-        """See ClientConnection. The task may not have begun yet."""
-        self.task.cancel()
-        self.sock.close()
+        self.transport.abort()
+
+    def _time_out(self) -> None:
+        if self.is_queued:  # the client is waiting for us
+            self._timer = asyncio.get_running_loop().call_later(self._handshakes.head_s, self._time_out)
+        else:
+            self.abort()
+
+    def _queue_for(self, data: bytes) -> RunQueue:
+        if self._later_steps is not None:
+            return self._later_steps
+        scheduler, clients = get_scheduler(), self._handshakes.clients
+        if has_token(data, clients.probe_tokens):
+            clients.admit(self, self._address, is_probe=True)
+            self._later_steps = scheduler.probes
+            return scheduler.probes
+        self._later_steps = scheduler.client_handshakes
+        return scheduler.client_hellos
+
+    def _succeeded(self, encrypted: asyncio.Transport) -> None:
+        self._end()
+        tls = cast("ssl.SSLObject", encrypted.get_extra_info("ssl_object"))
+        protocol = self._handshakes.negotiated_protocol(tls, self._source)
+        encrypted.set_protocol(protocol)
+        protocol.connection_made(encrypted)
+
+    def _failed(self, error: Exception) -> None:
+        self._end()
+
+    def _end(self) -> None:
+        self._timer.cancel()
+        self._handshakes.clients.remove(self)

@@ -8,6 +8,7 @@ requests, deadlines, and the end. No request needs a timer: a periodic call of `
 from __future__ import annotations
 
 import asyncio
+import math
 import os
 import random
 from abc import ABC, abstractmethod
@@ -21,12 +22,12 @@ from gslb.http.own_responses import ERRORS
 from gslb.http.request_head import EMPTY_LINES, HEAD_BYTES_MAX, RequestHead, bad_request, parse_request
 from gslb.limit_log import LimitLog
 from gslb.listeners.client_connections import ClientConnections
-from gslb.listeners.client_socket import LINGER_S, ClientSocket, peer_address
+from gslb.listeners.client_socket import LINGER_S, LINGER_TOTAL_S, ClientSocket, peer_address
 from gslb.listeners.socket_reader import LONG_READ_BYTES
 from gslb.requestlogs.access_lines import AccessLines
 from gslb.requestlogs.request_log import RequestLog
 
-HEAD_S = 10.0  # a whole head must arrive within this time
+HEAD_S = 60.0  # a whole head must arrive within this time
 KEEPALIVE_S = 75.0  # the longest wait for the next request, and for a client that doesn't read a response
 
 # Phases of a connection:
@@ -34,7 +35,8 @@ KEEPALIVE_S = 75.0  # the longest wait for the next request, and for a client th
 #   FLUSHING (the client has not read the last response, or its next request starts soon) -> IDLE
 #   BUSY -> TUNNEL (the server switched protocols) -> CLOSED
 #   any -> LINGERING (the last response is written, waits until the client closes) | CLOSED
-IDLE, PARTIAL, BUSY, FLUSHING, TUNNEL, LINGERING, CLOSED = range(7)
+#   IDLE -> DEFERRED (the worker is congested: the request waits in a run queue) -> IDLE
+IDLE, PARTIAL, BUSY, FLUSHING, TUNNEL, LINGERING, CLOSED, DEFERRED = range(8)
 
 PIPELINED = 1  # a reason to pause reading: see SocketReader
 
@@ -69,7 +71,7 @@ class HttpServer:
     def add(self, connection: HttpConnection) -> None:
         """Adds a client connection, and closes one if there are too many."""
         self.connections.add(connection)
-        surplus = self.clients.add(connection, connection.address, self.head_deadline - self.head_s)
+        surplus = self.clients.add(connection, connection.address, self.clock())
         if surplus is not None:
             surplus.abort()
 
@@ -93,8 +95,8 @@ class HttpConnection(asyncio.Protocol, ABC):
     """One client connection."""
 
     __slots__ = (
-        "_buffer", "_first_deadline", "_scanned", "_scheme", "_source", "_target_scheme", "address", "deadline",
-        "h2c", "phase", "runtime", "socket", "transport", "write_paused",
+        "_buffer", "_first_deadline", "_linger_ends", "_scanned", "_scheme", "_source", "_target_scheme", "address",
+        "deadline", "h2c", "phase", "runtime", "socket", "transport", "write_paused",
     )  # fmt: skip
     write_buffer_bytes = 65_536  # beyond it the client reads slowly
 
@@ -120,7 +122,10 @@ class HttpConnection(asyncio.Protocol, ABC):
 
     @property
     def waits_since(self) -> float | None:
-        if self.phase not in (IDLE, PARTIAL):
+        """See ClientConnection."""
+        if self.phase == LINGERING and not self.socket.undelivered_bytes():
+            return self.runtime.now
+        if self.phase not in (IDLE, PARTIAL) or self.transport.get_write_buffer_size():
             return None
         waits_for_next = self.phase == IDLE and self.deadline != self._first_deadline
         return self.deadline - (self.runtime.keepalive_s if waits_for_next else self.runtime.head_s)
@@ -153,6 +158,7 @@ class HttpConnection(asyncio.Protocol, ABC):
             self._parse(data, self._scanned)
         elif phase == LINGERING:
             self.socket.discard(data)
+            self.deadline = self._linger_deadline()
         elif phase != CLOSED:
             self._buffer_rest(self._buffer + data)
 
@@ -249,16 +255,29 @@ class HttpConnection(asyncio.Protocol, ABC):
         else:
             self.abort()
 
-    def _end(self, *, linger: bool) -> None:
-        """Closes the connection after all that is written. `linger`: the client may still be sending."""
+    def _end(self, *, linger: bool, expects_body: bool = False) -> None:
+        """Closes the connection after all that is written.
+
+        Args:
+            linger: the client may still be sending.
+            expects_body: it is sending the body of a valid request. Many clients read the response only after that.
+        """
+        runtime = self.runtime
         self.phase = LINGERING
         self._buffer = b""
+        self._linger_ends = math.inf if expects_body else runtime.now + LINGER_TOTAL_S
         if linger and not self.socket.is_stream:
-            self.deadline = self.runtime.clock() + LINGER_S
-            self.socket.linger()
+            self.deadline = runtime.idle_deadline if expects_body else runtime.clock() + LINGER_S
+            self.socket.linger(expects_body=expects_body)
         else:
-            self.deadline = self.runtime.idle_deadline
+            self.deadline = runtime.idle_deadline
             self.socket.close()
+
+    def _linger_deadline(self) -> float:
+        """The deadline after the client has sent more data."""
+        if self._linger_ends == math.inf:
+            return self.runtime.idle_deadline
+        return min(self.runtime.now + LINGER_S, self._linger_ends)
 
     def abort(self) -> None:
         self.phase = CLOSED

@@ -57,7 +57,7 @@ class ProxyProtocolAcceptor:
             return
         pending = _Pending(self, sock, peer)
         self.pending.add(pending)
-        surplus = self.clients.add(pending, NOBODY)
+        surplus = self.clients.add(pending, NOBODY, pending.waits_since)
         if surplus is not None:
             surplus.abort()
 

@@ -115,7 +115,7 @@ class RedirectConnection(HttpConnection, ABC):
             self._buffer_rest(rest)
         self.write(response)
         if self.closing:
-            self._end(linger=has_body or bool(rest))
+            self._end(linger=has_body or bool(rest), expects_body=head.length != 0 and not head.continues)
         else:
             self._wait_for_next()
 

@@ -16,6 +16,7 @@ from gslb.model.balancing import (
     Agent,
     Backoff,
     Balancer,
+    Buffers,
     Connections,
     Discovery,
     HealthCheck,

@@ -29,9 +29,12 @@ from gslb.model.types import (
     ShortTime,
     parse_failback,
 )
-from gslb.units import Duration, DurationRange, unescaped
+from gslb.units import Duration, DurationRange, Size, SizeRange, unescaped
 
 RETRY_KINDS = ("connect", "reset", "timeout")
+IDLE_MAX = 65_535  # one for each local port: no limit
+CONNECT_FAILOVER_S = 2.0
+CONNECT_S = 60.0
 _TLS = ServerTls()  # for a server that uses HTTPS in a pool without TLS
 
 ACTIVE, INACTIVE, MAINTENANCE = "ACTIVE", "INACTIVE", "MAINTENANCE"
@@ -223,7 +226,10 @@ class Agent:
 class Connections:
     """Persistent connections of each worker to each server."""
 
-    idle: Annotated[int, Ge(0), Le(4096), doc("the most idle connections")] = 256
+    idle: Annotated[
+        int, Ge(0), Le(IDLE_MAX), NullIs(IDLE_MAX),
+        doc("the most idle connections; default: all are kept for `timeouts.idle`, while descriptors are free"),
+    ] = IDLE_MAX
     warm: Annotated[
         int, Ge(0), Le(1024), doc("connections that are opened before a request needs them; at most `idle`")
     ] = 0
@@ -295,10 +301,14 @@ class Pool:
 class Timeouts:
     """Timeouts of a request through the proxy."""
 
-    connect_s: Annotated[ShortTime, doc("for the connection to a server")] = 2.0
-    first_byte_s: Annotated[LongTime, doc("from the request's end to the response's first byte")] = 30.0
+    connect_s: Annotated[
+        ShortTime, NullIs(0.0),
+        doc("for the connection to a server, with its TLS handshake; default: 2s if another server or region can take "
+            "the request, else 1m"),
+    ] = 0.0
+    first_byte_s: Annotated[LongTime, doc("from the request's end to the response's first byte")] = 300.0
     idle_s: Annotated[LongTime, doc("without any data in either direction")] = 60.0
-    head_s: Annotated[ShortTime, doc("for a client to send the head of its request")] = 10.0
+    head_s: Annotated[ShortTime, doc("for a client's TLS handshake, and for the head of its request")] = 60.0
     keepalive_s: Annotated[LongTime, doc("between two requests of a client")] = 75.0
     tunnel_s: Annotated[
         LongTime, doc("without any data in either direction, on a WebSocket or another tunnel")
@@ -311,6 +321,31 @@ class Timeouts:
         doc("after `gslb restart`, for the requests and connections that the old workers still serve; then they are "
             "closed"),
     ] = 3600.0
+
+    @property
+    def connect_failover_s(self) -> float:
+        """The timeout of a connect if the request can go elsewhere."""
+        return self.connect_s or CONNECT_FAILOVER_S
+
+    @property
+    def connect_limit_s(self) -> float:
+        """The timeout of a connect if it can't."""
+        return self.connect_s or CONNECT_S
+
+
+@dataclass(frozen=True, slots=True)
+class Buffers:
+    """Memory for the bodies of requests and responses: see docs/proxy.md."""
+
+    body_bytes: Annotated[
+        Size, SizeRange("1KiB", "64MiB"), Hint("size, 1KiB to 64MiB", "`1MiB`"),
+        doc("a request body up to this size is buffered before its request goes to a server", name="body"),
+    ] = 1 << 20
+    memory_bytes: Annotated[
+        Size, SizeRange("1MiB", "1024GiB"), NullIs(0), Hint("size, 1MiB to 1024GiB"),
+        doc("for all buffers of one worker; default: a quarter of the memory of the host or the control group, "
+            "divided by the workers", name="memory"),
+    ] = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -343,9 +378,10 @@ class Balancer:
     routes: tuple[Route, ...]
     pools: Mapping[str, Pool]
     timeouts: Timeouts = Timeouts()
+    buffers: Buffers = Buffers()
     trusted_proxies: tuple[str, ...] = ()
     real_ip_header: str = "x-forwarded-for"  # the field in which they name the client
-    client_connections: int = 0  # the most of one client to each worker; 0: a part of those that fit
+    client_connections: int = 0  # the most of one client to each worker; 0: no limit
     upgrades: tuple[str, ...] = ("websocket",)  # protocols that a connection may be switched to
     strict_targets: bool = False  # whether a query must be valid, too, not only the path
     via: bool = False  # whether servers get a Via field

@@ -7,7 +7,9 @@ from __future__ import annotations
 
 from enum import Enum, unique
 
-OPEN_FILES = "LimitNOFILE"  # the only key that is not in our configuration: systemd's name for `ulimit -n`
+# The keys that belong to the host, not to our configuration.
+OPEN_FILES = "LimitNOFILE"  # systemd's name for `ulimit -n`
+LOCAL_PORT_RANGE = "net.ipv4.ip_local_port_range"
 
 
 @unique
@@ -24,6 +26,66 @@ class BuiltinLimit(Enum):
         "the worker has no free file descriptors: it closes idle and stalled connections",
         OPEN_FILES,
         OPEN_FILES,
+    )
+    LOCAL_PORTS = (
+        "the host has no free port for another connection to a server",
+        LOCAL_PORT_RANGE,
+        LOCAL_PORT_RANGE,
+    )
+    CLIENT_CONNECTIONS = (
+        "a client has as many connections as it may have: its idle ones are closed, or new ones are refused",
+        "balancer.client_connections",
+        "",
+    )
+    BUFFER_MEMORY = (
+        "the worker is short of memory: it streams request bodies, and closes idle and stalled connections",
+        "balancer.buffers.memory",
+        "edge.frontdoor.buffers.memory",
+    )
+    SERVER_SLOTS = (
+        "a pool is full: stalled requests are closed, and a client that holds most of its slots gets no more",
+        "balancer.pools.NAME.servers.max_connections",
+        "",
+    )
+    WORKER_CPU = (
+        "requests wait too long for the worker's CPU time: they get 503, or a redirect at an edge",
+        "balancer.workers",
+        "edge.workers",
+    )
+    FORWARD_RATE = (
+        "the worker forwards as many requests as it may: it redirects those that survive a redirect",
+        "",
+        "edge.frontdoor.max_rate",
+    )
+    CONNECT_TIMEOUT = (
+        "a server did not accept a connection in time",
+        "balancer.timeouts.connect",
+        "edge.frontdoor.timeouts.connect",
+    )
+    FIRST_BYTE_TIMEOUT = (
+        "a server did not begin its response in time",
+        "balancer.timeouts.first_byte",
+        "edge.frontdoor.timeouts.first_byte",
+    )
+    HEAD_TIMEOUT = (
+        "a client did not complete the head of its request in time",
+        "balancer.timeouts.head",
+        "edge.frontdoor.timeouts.head",
+    )
+    IDLE_TIMEOUT = (
+        "no data of a request or a response moved for too long",
+        "balancer.timeouts.idle",
+        "edge.frontdoor.timeouts.idle",
+    )
+    TUNNEL_TIMEOUT = (
+        "no data moved on a WebSocket or another tunnel for too long",
+        "balancer.timeouts.tunnel",
+        "edge.frontdoor.timeouts.tunnel",
+    )
+    TOTAL_TIMEOUT = (
+        "a request took too long in total",
+        "balancer.timeouts.total",
+        "edge.frontdoor.timeouts.total",
     )
 
     def __init__(self, effect: str, region_key: str, edge_key: str) -> None:

@@ -18,12 +18,12 @@ class Forwarding:
     Attributes:
         modes: by service; the requests of one that is missing are all redirected.
         balancer: of no region. Each of these services has a pool, whose servers are its regions, with their names.
-        max_rate: the requests that one worker forwards in a second.
+        max_rate: the requests that one worker forwards in a second; 0: no limit.
     """
 
     modes: Mapping[str, FrontDoorMode] = field(default_factory=dict)
     balancer: Balancer = field(default_factory=lambda: Balancer("", (), {}))
-    max_rate: int = 10_000
+    max_rate: int = 0
 
     def mode_of(self, service: str) -> FrontDoorMode:
         return self.modes.get(service, "redirect")

@@ -66,6 +66,7 @@ class Plan:
     forwarding: Forwarding = field(default_factory=Forwarding)  # of the front door
     session_secret: bytes = field(default=b"", repr=False)  # signs session cookies; the same on every node
     old_session_secrets: tuple[bytes, ...] = field(default=(), repr=False)  # they sign nothing, but are accepted
+    probe_tokens: tuple[bytes, ...] = field(default=(), repr=False)  # see http/probe_token.py
     session_records: bool = False  # whether there is a Redis with records of sessions
     session_cookies: Mapping[str, tuple[SessionCookie, ...]] = field(default_factory=dict)  # by service
     listeners: tuple[Listener, ...] = ()

@@ -10,19 +10,38 @@ from __future__ import annotations
 
 import asyncio
 
+from gslb.balancing.limits.fair_share import Progress
 from gslb.errors import HttpError
+from gslb.http.client_address import client_key
 from gslb.http.forwarding import is_plain, plain_suffix
+from gslb.http.own_responses import ERRORS
+from gslb.http.probe_token import has_token
 from gslb.http.proxy_protocol import ConnectionAddresses
 from gslb.http.request_head import CHUNKED, PLAIN_LINE, PLAIN_REQUEST, RequestHead
-from gslb.listeners.http_server import BUSY, CLOSED, FLUSHING, IDLE, PARTIAL, PIPELINED, TUNNEL, HttpConnection
-from gslb.listeners.socket_reader import LONG_READ_BYTES, SLOW_SINK
+from gslb.listeners.http_server import (
+    BUSY,
+    CLOSED,
+    DEFERRED,
+    FLUSHING,
+    IDLE,
+    LINGERING,
+    PARTIAL,
+    PIPELINED,
+    TUNNEL,
+    HttpConnection,
+)
+from gslb.listeners.socket_reader import LONG_READ_BYTES, SLOW_SINK, unacknowledged_bytes
+from gslb.model import BuiltinLimit
 from gslb.proxy.response_writer import ResponseWriter
 from gslb.proxy.runtime import Runtime
 from gslb.proxy.stream import SharedParts, Stream
+from gslb.proxy.streams.request_extras import NO_EXTRAS
 from gslb.proxy.tunnel import Tunnel
 from gslb.proxy.upstream import WRITE_BUFFER_HIGH_BYTES, Upstream
 from gslb.proxy.upstream_request import COLLECTING, NOT_CONNECTED, SLOW_SERVER, STREAMING, WAITING
 
+OVERLOADED_S = 10.0  # a request that has waited this long for the worker's CPU time gets 503
+WINDOW_BYTES_MIN = 16_384  # a client of HTTP/2 that has not taken this much of a response has closed its window
 FIELDS_BYTES_MAX = 1_024  # longer fields are not kept for the next request
 _VERSION_BYTES = len(" HTTP/1.1")
 LEAVE_S = 1.0  # a request ends this long after its client has left
@@ -32,7 +51,10 @@ CLIENT_LEFT = 8  # a reason to pause reading, as SLOW_SERVER and NOT_CONNECTED o
 class Connection(HttpConnection):
     """See the module."""
 
-    __slots__ = ("_fields", "_host", "_shared", "_suffix", "peer", "request", "stream", "tunnel", "writer")
+    __slots__ = (
+        "_body_bytes", "_deferred_at", "_fields", "_host", "_is_forwarder", "_progress", "_progress_of", "_shared",
+        "_suffix", "is_invalid", "peer", "request", "stream", "tunnel", "writer",
+    )  # fmt: skip
     write_buffer_bytes = WRITE_BUFFER_HIGH_BYTES
     runtime: Runtime
 
@@ -43,6 +65,11 @@ class Connection(HttpConnection):
         self._host: bytes | None = None  # the Host that `_suffix` was made for
         self._suffix = b""
         self._fields = b""  # the fields of the last plain request without a body, from the end of its first line
+        self._is_forwarder = False  # the peer is an edge or another region
+        self.is_invalid = False  # the client has sent an invalid request
+        self._body_bytes = 0  # received, of bodies that did not come with their head
+        self._progress: Progress | None = None  # while a request waits for the client
+        self._progress_of = 0  # the number of that request
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
@@ -59,12 +86,15 @@ class Connection(HttpConnection):
         return Stream(self._shared, self, self.writer)
 
     # ------------------------------------------------------------ the hot path
-    def data_received(self, data: bytes) -> None:
-        """Forwards a plain request without changes, in one write; all others are parsed."""
+    def data_received(self, data: bytes, has_waited: bool = False) -> None:
+        """Forwards a plain request without changes, in one write; all others are parsed. `has_waited`: see `_defer`."""
         runtime = self.runtime
         runtime.received += len(data)
         if self.phase:
             self._data_slow(data)
+            return
+        if runtime.is_congested and not has_waited:
+            self._defer(data)
             return
         request, fields, end = self.request, self._fields, len(data)
         runtime.number = request.number = number = runtime.number + 1
@@ -100,12 +130,47 @@ class Connection(HttpConnection):
     def response_done(self) -> None:
         """The response is written: starts the next request, or closes the connection."""
         if self.writer.closing or self.request.body_left:
-            self._end(linger=bool(self.request.body_left or self.socket.paused))
+            has_body = bool(self.request.body_left)
+            expects_body = has_body and self.writer.minor == 1 and not self.is_invalid
+            self._end(linger=has_body or bool(self.socket.paused), expects_body=expects_body)
         elif self.write_paused or self._buffer:
             self._wait_for_next()
         else:  # as in `_wait_for_next`, without a call
             self.phase = IDLE
             self.deadline = self.runtime.keepalive_deadline
+
+    # ------------------------------------------------------------ while the worker is congested
+    def _defer(self, data: bytes) -> None:
+        """Queues a new request until the worker has time for it. A health probe doesn't wait for those of clients."""
+        runtime = self.runtime
+        is_probe = has_token(data, runtime.clients.probe_tokens)
+        if not runtime.clients.admit(self, self.address, is_probe=is_probe):
+            self._shed("too_many_connections", data)
+            return
+        self.phase = DEFERRED
+        self._deferred_at = runtime.clock()
+        self._buffer_rest(data)
+        queue = runtime.scheduler.probes if is_probe else runtime.scheduler.requests
+        queue.submit(self._start_deferred)
+
+    def _start_deferred(self) -> None:
+        if self.phase != DEFERRED or self.transport.is_closing():
+            return
+        runtime = self.runtime
+        data, self._buffer = self._buffer, b""
+        self.phase = IDLE
+        self.socket.resume(PIPELINED)
+        if runtime.clock() - self._deferred_at > OVERLOADED_S:
+            runtime.limit_log.reached(BuiltinLimit.WORKER_CPU)
+            self._shed("overloaded", data)
+            return
+        runtime.received -= len(data)  # it is counted again
+        self.data_received(data, has_waited=True)
+
+    def _shed(self, reason: str, data: bytes) -> None:
+        """Answers with one of `own_responses.ERRORS` without parsing the request, and closes the connection."""
+        status, detail = ERRORS[reason]
+        self.refuse(HttpError(detail, blame="us", status=status, reason=reason), data)
 
     # ------------------------------------------------------------ requests that are not plain
     def _set_host(self, host: bytes) -> None:
@@ -125,7 +190,7 @@ class Connection(HttpConnection):
     def _data_slow(self, data: bytes) -> None:
         """See HttpConnection. A body waits if it comes before the connection to the server."""
         request = self.request
-        if self.phase == BUSY and request.body_left and (request.upstream is not None or self.stream.collects):
+        if self.phase == BUSY and request.body_left and (request.upstream is not None or request.phase == COLLECTING):
             self._body(data)
         else:
             super()._data_slow(data)
@@ -155,12 +220,22 @@ class Connection(HttpConnection):
         if rest:
             self._keep_rest(rest)
         self.phase = BUSY
-        if request.body_left or head.upgrade:
-            self.stream.begin(head.target, data, head.end, head.specials, at_once=head.continues)
+        if head.length == CHUNKED and not request.body_left:
+            self.stream.drop_chunks()
+        if (self._is_forwarder or self.peer.trusted) and not self._count_for_client():
+            self.stream.shed("client_limited")
+        elif request.body_left or head.upgrade:
+            self.stream.begin(head.target, data, head.end, head.specials, continues=head.continues)
         else:
             self.stream.dispatch(head.target, data, head.end, head.specials)
 
+    def _count_for_client(self) -> bool:
+        """Counts a proxy's connection for the client of its request. Returns False if that client has too many."""
+        address = self.client_address()
+        return address == self.peer.address or self.runtime.clients.attribute(self, address)
+
     def _body(self, data: bytes) -> None:
+        self._body_bytes += len(data)
         try:
             pieces, rest = self.stream.split_body(data)
         except HttpError as error:
@@ -168,9 +243,13 @@ class Connection(HttpConnection):
             return
         if rest:
             self._keep_rest(rest)
-        elif self.request.body_left == CHUNKED and len(data) > LONG_READ_BYTES:
+        elif len(data) > LONG_READ_BYTES and self.request.body_left and self._is_body_expensive():
             self.socket.end_turn()
         self.stream.send_body(pieces)
+
+    def _is_body_expensive(self) -> bool:
+        """Whether other connections get their turn after each long read of the body."""
+        return self.request.body_left == CHUNKED or self.runtime.is_congested
 
     def _keep_rest(self, rest: bytes) -> None:
         """Keeps what comes after the current request, or what was too much of its body for one turn."""
@@ -188,6 +267,12 @@ class Connection(HttpConnection):
     # ------------------------------------------------------------ what the Stream needs
     def addresses(self) -> ConnectionAddresses:
         return self.socket.addresses(self.peer.address.decode(), has_port=not self._source)
+
+    def mark_forwarder(self) -> None:
+        """The peer has sent a request with the signature of our cluster."""
+        if not self._is_forwarder:
+            self._is_forwarder = True
+            self.runtime.clients.add_forwarder(self.address)
 
     def pause_body(self, reason: int) -> None:
         self.socket.pause(reason)
@@ -223,6 +308,68 @@ class Connection(HttpConnection):
         upstream.connections.open -= 1
         self.request.upstream = None
         self.connection_lost(None)
+
+    # ------------------------------------------------------------ what it holds, and whether its client makes progress
+    def client_address(self) -> bytes:
+        """The address of the current request's client, also behind a trusted proxy or another node."""
+        return (self.stream.extras or NO_EXTRAS).client or self.peer.address
+
+    def client_key(self) -> bytes:
+        return client_key(self.client_address())
+
+    @property
+    def waits_since(self) -> float | None:
+        """See ClientConnection. A request whose client is stalled counts, too."""
+        progress = self._progress
+        if progress is not None and self._progress_of == self.request.number and progress.stalls_at <= self.runtime.now:
+            return progress.stalls_at
+        return super().waits_since
+
+    def transit_bytes(self) -> int:
+        """The bytes that wait in memory for a slow client or a slow server."""
+        size_bytes = _buffered_bytes(self.transport)
+        upstream = self.request.upstream
+        return size_bytes if upstream is None else size_bytes + _buffered_bytes(upstream.transport)
+
+    def observe_progress(self, now: float) -> float | None:
+        """When the client counts as stalled unless it moves more data; None if nothing waits for the client."""
+        request = self.request
+        is_reading = self.write_paused or self.transport.get_write_buffer_size()
+        is_sending = self.phase == BUSY and request.body_left and not (self.socket.paused or self.stream.is_grpc_stream)
+        if is_reading or is_sending or (self.phase == LINGERING and self.socket.undelivered_bytes()):
+            return self._observe(now).stalls_at
+        self._progress = None
+        return None
+
+    def _observe(self, now: float) -> Progress:
+        request = self.request
+        has_response = self.phase != BUSY or request.phase == STREAMING
+        delivered = self.writer.sent_bytes - self.socket.undelivered_bytes() if has_response else 0
+        if self.socket.is_stream and delivered >= WINDOW_BYTES_MIN:  # the rest may wait in the shared socket
+            delivered -= unacknowledged_bytes(self.transport)
+        position = self._body_bytes + delivered
+        if self._progress is None or self._progress_of != request.number:
+            self._progress = Progress(position, now, is_proxied=self._is_forwarder or self.peer.trusted)
+            self._progress_of = request.number
+        else:
+            self._progress.observe(position, now)
+        return self._progress
+
+    def _extend_for_slow_reader(self) -> bool:
+        """Moves the deadline if the client is still reading the response. Returns whether it did.
+
+        The kernel asks for more data only when a third of its buffer is free, which takes minutes at 64 kbit/s.
+        """
+        if not (self.write_paused or (self.phase != BUSY and self.socket.undelivered_bytes())):
+            return False
+        now, timeouts = self.runtime.now, self.runtime.balancer.timeouts
+        # Another node reads in large steps for a slow client, and ends the request itself if that client stalls.
+        patience_s = max(timeouts.idle_s, timeouts.tunnel_s) if self._is_forwarder else timeouts.idle_s
+        deadline = self._observe(now).moved_at + patience_s
+        if deadline <= now:
+            return False
+        self.deadline = self.request.deadline = deadline
+        return True
 
     # ------------------------------------------------------------ the client reads slowly, or is gone
     def pause_writing(self) -> None:
@@ -271,21 +418,36 @@ class Connection(HttpConnection):
     def expire(self) -> None:
         """The deadline has passed (called by the proxy's sweep)."""
         phase, request, runtime = self.phase, self.request, self.runtime
+        if phase == DEFERRED:  # it waits for us
+            return
+        if phase == PARTIAL:
+            self.report_timeout(BuiltinLimit.HEAD_TIMEOUT)
         if phase in (IDLE, PARTIAL):
             super().expire()
+        elif phase != TUNNEL and self._extend_for_slow_reader():
+            return
         elif self.waits_for_client():
             left_s = runtime.balancer.timeouts.idle_s - request.idle_s
             if left_s > 0:  # it was the deadline of a try, which doesn't limit the client
                 request.deadline = runtime.now + left_s
             else:
-                request.time_out_client()
+                request.time_out_client(BuiltinLimit.IDLE_TIMEOUT)
         elif phase == BUSY and request.phase == COLLECTING:
             self.stream.expire_collecting()
         elif phase == BUSY:
             request.expire()
         else:
+            if phase == TUNNEL:
+                self.report_timeout(BuiltinLimit.TUNNEL_TIMEOUT)
+            elif self.socket.undelivered_bytes():
+                self.report_timeout(BuiltinLimit.IDLE_TIMEOUT)
             request.cancel()
             self.abort()
+
+    def report_timeout(self, limit: BuiltinLimit) -> None:
+        pool = self.request.pool if self.phase in (BUSY, TUNNEL) else None
+        details = {} if pool is None else {"pool": pool.name}
+        self.runtime.limit_log.reached(limit, client=self.client_address().decode(), **details)
 
     def drain(self, idle_deadline: float) -> None:
         """Makes the next response the last one. An idle connection is closed at `idle_deadline`.
@@ -303,8 +465,16 @@ class Connection(HttpConnection):
 
     def abort(self, *, truncated: bool = False) -> None:
         """Closes the connection now; `truncated`: in a way that an incomplete body doesn't look complete."""
+        truncated = truncated or (self.phase == BUSY and self.request.phase == STREAMING)
         self.phase = CLOSED
         if truncated and not self.writer.minor:  # without chunks, a normal close would look like the end of the body
             self.socket.reset()
         else:
             self.transport.abort()
+
+
+def _buffered_bytes(transport: asyncio.Transport) -> int:
+    """What a transport has in memory. Only a stream of HTTP/2 reads ahead."""
+    size_bytes = transport.get_write_buffer_size()
+    read_buffer_size = getattr(transport, "get_read_buffer_size", None)
+    return size_bytes if read_buffer_size is None else size_bytes + int(read_buffer_size())

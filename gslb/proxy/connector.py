@@ -12,24 +12,27 @@ import socket
 import ssl
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import lru_cache, partial
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING
 
 from gslb.balancing.own_address import HostPort, is_reached
 from gslb.errors import HttpError
 from gslb.http.proxy_protocol import ConnectionAddresses, encode
+from gslb.listeners.scheduler import RunQueue, get_scheduler
 from gslb.listeners.socket_reader import closed_by_peer
-from gslb.model import Balancer, Server, ServerTls
-from gslb.proxy.pool import ProxyPool
+from gslb.listeners.tls_handshake import TlsHandshake
+from gslb.model import Balancer, BuiltinLimit, Server, ServerTls
+from gslb.proxy.pool import FAULTS_APART_S, ProxyPool
 from gslb.proxy.runtime import Runtime
 from gslb.proxy.upstream import CLOSED, PRIVATE, ReportingUpstream, ServerConnections, Upstream
-from gslb.tls.contexts import HTTP, HTTP2, client_contexts
+from gslb.tls.contexts import HTTP, HTTP2, client_contexts, tls_reason
 from gslb.tls.material import TlsSecrets
 from gslb.units import host_port
 
 if TYPE_CHECKING:
     from gslb.proxy.upstream_request import UpstreamRequest
 
-CONNECTIONS_PER_SERVER_MAX = 4_096
+RECHECK_S = 1.0  # how often a connect that takes too long looks for another server or region
+POLL_S = 0.005  # a timer that is later than this has waited for our own work, and so may the server's answer
 WARM_PAUSE_S = 1.0  # time between two tries to open spare connections to a server
 
 # Errors of this host, which say nothing of the server: no descriptors, ports or memory.
@@ -47,6 +50,7 @@ class Connector:
         self._keys = TlsSecrets()
         self._contexts: dict[ServerTls, ssl.SSLContext] = {}
         self._http2_contexts: dict[ServerTls, ssl.SSLContext] = {}
+        self._is_closed = False
         self.close_idle: Callable[[], None] = lambda: None  # is called if no file descriptor is free
 
     # ------------------------------------------------------------ TLS
@@ -75,58 +79,80 @@ class Connector:
     def connect(
         self, connections: ServerConnections, client: UpstreamRequest | None, opened: Callable[[], None] = lambda: None
     ) -> None:
-        """Starts a Task that opens a connection for `client`; without a client it is kept for the next request.
+        """Opens a connection for `client`; without a client it is kept for the next request.
 
         If the client's `attempt` has changed until then, the connection is kept, too. `opened` is called if it is kept.
         """
-        if connections.open >= CONNECTIONS_PER_SERVER_MAX:
-            if client is not None:
-                client.connect_failed(_unreachable("server_busy"))
-            return
         connections.open += 1
-        attempt = client.attempt if client is not None else 0
-        task = self._runtime.loop.create_task(self._connect(connections, client, attempt, opened))
+        dial = _Dial(self._runtime, connections, client)
+        self._runtime.scheduler.connects.submit(partial(self._start, dial, opened))
+
+    def _start(self, dial: _Dial, opened: Callable[[], None]) -> None:
+        if self._is_closed or (dial.client is not None and not dial.is_wanted):
+            dial.connections.open -= 1
+            return
+        task = self._runtime.loop.create_task(self._connect(dial, opened))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    async def _connect(
-        self, connections: ServerConnections, client: UpstreamRequest | None, attempt: int, opened: Callable[[], None]
-    ) -> None:
-        runtime = self._runtime
+    async def _connect(self, dial: _Dial, opened: Callable[[], None]) -> None:
+        runtime, connections, client = self._runtime, dial.connections, dial.client
+        if client is not None and not dial.is_wanted:
+            connections.open -= 1
+            return
         upstream, open_it = self._prepare(connections, client)
-        reason, blame, began = "", "server", runtime.clock()
+        failure = None
         try:
-            async with asyncio.timeout(runtime.balancer.timeouts.connect_s):
-                await open_it()
+            await dial.wait_for(open_it())
             refuse_admin(connections.host, upstream.transport, runtime.balancer.admins)
-        except TimeoutError:
-            reason = "connect_timeout"
-        except ssl.SSLError:  # before OSError, which it is a subclass of
-            reason = "tls_failed"
         except OSError as error:
-            reason, blame = "connect_failed", "us" if error.errno in _OWN_ERRORS else "server"
-            if error.errno == errno.EMFILE:
-                self.close_idle()
+            failure = self._failure(error, dial)
         except asyncio.CancelledError:
             _drop(upstream)
             raise
         else:
             # A server may be far away. Another stream of an open connection takes no time, and doesn't show it.
             least_s = connections.patience_s if connections.http2 else connections.rule.slow_s
-            connections.patience_s = max(least_s, 2 * (runtime.clock() - began))
-        wanted = client is not None and client.attempt == attempt
-        if reason:
+            connections.patience_s = max(least_s, 2 * dial.waited_s())
+        if failure is not None:
             _drop(upstream)
         elif upstream.phase == CLOSED:
-            reason = "connect_failed"
-        elif not wanted:
+            failure = _unreachable("connect_failed", "server")
+        elif not dial.is_wanted:
             connections.add_idle(upstream, runtime.idle_deadline)  # for the next request
             opened()
-        if client is not None and wanted:
-            if reason:
-                client.connect_failed(_unreachable(reason, blame))
+        if client is not None and dial.is_wanted:
+            if failure is not None:
+                client.connect_failed(failure)
             else:
                 client.connected(upstream)
+
+    def _failure(self, error: OSError, dial: _Dial) -> HttpError:
+        """What a failed connect means for its request. Reports it where the operator has to act."""
+        to, limit_log = dial.connections, self._runtime.limit_log
+        server = host_port(to.host, to.port)
+        if isinstance(error, TimeoutError):
+            if dial.is_wanted:
+                limit_log.reached(BuiltinLimit.CONNECT_TIMEOUT, server=server)
+            return _unreachable("connect_timeout", "server")
+        if isinstance(error, ssl.SSLError | _ClosedInHandshake):
+            self._log_tls_failure(to, error)
+            return _unreachable("tls_failed" if isinstance(error, ssl.SSLError) else "connect_failed", "server")
+        if error.errno in (errno.EMFILE, errno.ENFILE):
+            limit_log.reached(BuiltinLimit.OPEN_FILES, server=server)
+            self.close_idle()
+        elif error.errno == errno.EADDRNOTAVAIL:
+            limit_log.reached(BuiltinLimit.LOCAL_PORTS, server=server)
+        if error.errno in _OWN_ERRORS:
+            return _unreachable("server_busy", "us")
+        return _unreachable("connect_failed", "server")
+
+    def _log_tls_failure(self, to: ServerConnections, error: OSError) -> None:
+        now = self._runtime.clock()
+        if now >= to.tls_log_due:
+            to.tls_log_due = now + FAULTS_APART_S
+            why = tls_reason(error) if isinstance(error, ssl.SSLError) else "it closed the connection in the handshake"
+            log.warning("server %s: no TLS connection", host_port(to.host, to.port), extra={"why": why})
 
     def _prepare(
         self, to: ServerConnections, client: UpstreamRequest | None
@@ -145,40 +171,42 @@ class Connector:
             return stream, partial(open_stream, stream, runtime.idle_deadline, connect)
         upstream = ReportingUpstream(to) if to.reports else Upstream(to)
         upstream.keep_until = 0.0 if to.http2 else keep_until
+        header = b""
         if to.proxy_protocol and not to.addresses:
-            return upstream, partial(self._open_with_header, upstream, client)
-        return upstream, partial(self._open, to, self._contexts, upstream)
+            header = encode(to.proxy_protocol, client.addresses() if client is not None else ConnectionAddresses())
+        return upstream, partial(self._open, to, self._contexts, upstream, header)
 
     async def _open(
-        self, to: ServerConnections, contexts: dict[ServerTls, ssl.SSLContext], protocol: asyncio.Protocol
+        self,
+        to: ServerConnections,
+        contexts: dict[ServerTls, ssl.SSLContext],
+        protocol: asyncio.Protocol,
+        header: bytes = b"",
     ) -> None:
-        loop, (context, name) = self._runtime.loop, _tls_of(to, contexts)
+        """Connects `protocol` to the server. `header`: of the PROXY protocol, which comes before TLS."""
+        loop = self._runtime.loop
+        handshake = None
+        if to.tls is not None:
+            context = contexts.get(to.tls)
+            if context is None:  # never in clear instead
+                raise ssl.SSLError("a reload has changed the TLS settings of this server")
+            handshake = _ServerHandshake(context, to.tls.server_name or to.host, protocol, header)
+        first = handshake or protocol
         if to.addresses:
-            sock = await self._connected(to)
-            await loop.create_connection(lambda: protocol, sock=sock, ssl=context, server_hostname=name)
+            transport, _ = await loop.create_connection(lambda: first, sock=await self._connected(to))
         else:
-            await loop.create_connection(lambda: protocol, to.host, to.port, ssl=context, server_hostname=name)
-
-    async def _open_with_header(self, upstream: Upstream, client: UpstreamRequest | None) -> None:
-        """Opens a connection that begins with a PROXY header."""
-        loop, to = self._runtime.loop, upstream.connections
-        context, name = _tls_of(to, self._contexts)
-        header = encode(to.proxy_protocol, client.addresses() if client is not None else ConnectionAddresses())
-        if context is None:
-            await loop.create_connection(lambda: upstream, to.host, to.port)
-            upstream.write(header)
+            transport, _ = await loop.create_connection(lambda: first, to.host, to.port)
+        if handshake is None:
+            if header:
+                transport.write(header)
             return
-        transport, _ = await loop.create_connection(asyncio.Protocol, to.host, to.port)
         try:
-            cast("asyncio.WriteTransport", transport).write(header)  # before the handshake (§2 of the PROXY protocol)
-            secure = await loop.start_tls(transport, upstream, context, server_hostname=name)
-        except BaseException:
+            error = await handshake.outcome
+        except asyncio.CancelledError:
             transport.abort()
             raise
-        if secure is None or upstream.phase == CLOSED:  # already lost, and `connection_lost` was called
-            upstream.established = True
-        else:
-            upstream.connection_made(secure)  # start_tls doesn't call it
+        if error is not None:
+            raise error
 
     async def _connected(self, to: ServerConnections) -> socket.socket:
         """A socket that is connected to one of the server's addresses, chosen by chance. Raises OSError."""
@@ -218,8 +246,103 @@ class Connector:
                 self.connect(pool.connections[server_id], None, partial(pool.state.trust, server_id))
 
     def close(self) -> None:
+        self._is_closed = True
         for task in tuple(self._tasks):
             task.cancel()
+
+
+class _Dial:
+    """One attempt to connect to a server, with its timeouts. Time in our own queues doesn't count against them.
+
+    After the server's usual time, the request is told that the server is slow. After `connect_failover_s` the attempt
+    ends if the request can go elsewhere, and after `connect_limit_s` in any case.
+    """
+
+    __slots__ = ("_attempt", "_began", "_is_slow", "_own_s", "_runtime", "_timeout", "_timer", "client", "connections")
+
+    def __init__(self, runtime: Runtime, connections: ServerConnections, client: UpstreamRequest | None) -> None:
+        self._runtime = runtime
+        self.connections = connections
+        self.client = client
+        self._attempt = client.attempt if client is not None else 0
+        self._is_slow = False
+        self._own_s = 0.0
+
+    @property
+    def is_wanted(self) -> bool:
+        """Whether a request still waits for this connection."""
+        return self.client is not None and self.client.attempt == self._attempt
+
+    def waited_s(self) -> float:
+        """How long the attempt has waited for the server."""
+        if self.connections.tls is not None:  # a handshake has at least two steps in that queue
+            self._own_s = max(self._own_s, 2 * self._runtime.scheduler.connects.delay_s)
+        return self._runtime.clock() - self._began - self._own_s
+
+    async def wait_for(self, opening: Awaitable[None]) -> None:
+        """Raises what `opening` raises, or TimeoutError."""
+        self._began = self._runtime.clock()
+        self._check_after(min(self.connections.patience_s, self._runtime.balancer.timeouts.connect_failover_s))
+        try:
+            async with asyncio.timeout(None) as self._timeout:
+                await opening
+        finally:
+            self._timer.cancel()
+
+    def _check_after(self, delay_s: float) -> None:
+        self._timer = self._runtime.loop.call_later(delay_s, self._check, self._runtime.clock() + delay_s)
+
+    def _check(self, due: float) -> None:
+        late_s = self._runtime.clock() - due
+        if late_s > POLL_S and self._own_s < RECHECK_S:
+            self._own_s += late_s
+        waited_s, timeouts = self.waited_s(), self._runtime.balancer.timeouts
+        patience_s = self.connections.patience_s
+        if waited_s >= timeouts.connect_limit_s or (waited_s >= timeouts.connect_failover_s and self._may_end()):
+            self._timeout.reschedule(self._runtime.loop.time())
+            return
+        if waited_s >= patience_s and not self._is_slow and self.client is not None and self.is_wanted:
+            self._is_slow = True
+            self.client.connect_is_slow()
+        ahead_s = [at_s - waited_s for at_s in (patience_s, timeouts.connect_failover_s) if at_s > waited_s]
+        self._check_after(max(POLL_S, min(ahead_s, default=RECHECK_S)))
+
+    def _may_end(self) -> bool:
+        return self.client is None or not self.is_wanted or self.client.can_go_elsewhere()
+
+
+class _ClosedInHandshake(ConnectionResetError):
+    """The server has closed the connection during the TLS handshake."""
+
+
+class _ServerHandshake(TlsHandshake):
+    """The TLS handshake with a server. `outcome` gets None after `protocol` has the connection, or the error."""
+
+    def __init__(self, context: ssl.SSLContext, name: str, protocol: asyncio.Protocol, header: bytes) -> None:
+        super().__init__(context, name)
+        self._protocol = protocol
+        self._header = header
+        self.outcome: asyncio.Future[OSError | None] = asyncio.get_running_loop().create_future()
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        super().connection_made(transport)
+        if self._header:
+            self.transport.write(self._header)
+
+    def _queue_for(self, data: bytes) -> RunQueue:
+        return get_scheduler().connects
+
+    def _succeeded(self, encrypted: asyncio.Transport) -> None:
+        if self.outcome.cancelled():
+            encrypted.abort()
+            return
+        encrypted.set_protocol(self._protocol)
+        self._protocol.connection_made(encrypted)
+        self.outcome.set_result(None)
+
+    def _failed(self, error: Exception) -> None:
+        if not self.outcome.done():
+            self.outcome.set_result(error if isinstance(error, ssl.SSLError) else _ClosedInHandshake())
 
 
 class PrivateConnections:
@@ -302,13 +425,6 @@ def is_open(upstream: Upstream) -> bool:
     return not upstream.transport.is_closing() and not closed_by_peer((upstream.transport,))
 
 
-def _tls_of(
-    to: ServerConnections, contexts: dict[ServerTls, ssl.SSLContext]
-) -> tuple[ssl.SSLContext | None, str | None]:
-    """The context for a server, and the name that its certificate must have."""
-    return (None, None) if to.tls is None else (contexts.get(to.tls), to.tls.server_name or to.host)
-
-
 def _drop(upstream: Upstream) -> None:
     """Gives up a connection that could not be opened."""
     if upstream.established:
@@ -317,6 +433,6 @@ def _drop(upstream: Upstream) -> None:
         upstream.connections.open -= 1
 
 
-def _unreachable(reason: str, blame: str = "us") -> HttpError:
+def _unreachable(reason: str, blame: str) -> HttpError:
     """The error of a try that has sent nothing, so another server may be tried."""
     return HttpError(reason, blame=blame, status=502, reason=reason)

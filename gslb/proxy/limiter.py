@@ -253,7 +253,7 @@ class Limiter:
 
     # ------------------------------------------------------------ time
     def tick(self, now: float, late_s: float) -> None:
-        """Called by the proxy's sweep, which ran `late_s` too late."""
+        """Called by the proxy's sweep. `late_s`: how long work has to wait for the worker's CPU time."""
         self.shedder.measure(late_s)
         cells = self._cells
         for name, limiter in self.concurrency.items():
@@ -262,6 +262,5 @@ class Limiter:
                 cells[self._bounds[name]] = int(limiter.gradient.limit)
         for name, rate in self.rates.items():
             cells[self._keys[name]] = len(rate.counter)
-        if self.shedder.shedding is not None:
-            cells[self._lag] = int(self.shedder.lag_s * MICROSECONDS)
+        cells[self._lag] = int(self.shedder.lag_s * MICROSECONDS)
         self._check_control(now)

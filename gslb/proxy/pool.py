@@ -97,6 +97,15 @@ class ProxyPool:
         """How many requests its usable servers take at the same time; 0 if not all have `max_connections`."""
         return int(self._places * self.state.usable)
 
+    @property
+    def free_slots(self) -> int:
+        """How many more requests its usable servers take, from all workers together. Only for a pool with `places`."""
+        state = self.state
+        return sum(
+            max(0, server.max_connections - state.active(server.id) - self.inflight.others(server.id))
+            for server in state.usable_servers
+        )
+
     def bind_pick(self) -> None:
         """Sets `pick`, which chooses the server of a new request, and `ended`. Nothing else may set them.
 

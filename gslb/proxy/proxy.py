@@ -11,11 +11,9 @@ import contextlib
 import math
 import time
 from collections.abc import Callable, Sequence
-from functools import partial
-from operator import itemgetter
 from typing import cast
 
-from gslb.balancing.limits.uploads import Uploads
+from gslb.balancing.limits.uploads import MEMORY_DEFAULT_BYTES
 from gslb.balancing.pool import PoolState
 from gslb.balancing.selection.inflight import InflightCounters
 from gslb.balancing.self_report import self_report
@@ -24,6 +22,7 @@ from gslb.balancing.sessions.stickiness import StickTable
 from gslb.causes.failed_requests import FailureCounts
 from gslb.listeners.client_socket import DRAIN_IDLE_S
 from gslb.listeners.http_server import BUSY, IDLE, TUNNEL
+from gslb.listeners.scheduler import TASKS_PER_TURN_MAX
 from gslb.listeners.socket_reader import closed_by_peer
 from gslb.model import Balancer, Connections, Plan, Pool, ServerTls, Status, World
 from gslb.proxy.connection import CLIENT_LEFT, Connection
@@ -33,6 +32,7 @@ from gslb.proxy.pool import ProxyPool
 from gslb.proxy.region_failover import RegionFailover
 from gslb.proxy.reports.outcome_reporter import OutcomeReporter
 from gslb.proxy.reports.sessions import SessionLookups, SessionSender
+from gslb.proxy.resources import ResourceGuard
 from gslb.proxy.rules import Rules
 from gslb.proxy.runtime import Runtime
 from gslb.proxy.stream import SharedParts
@@ -43,8 +43,8 @@ from gslb.telemetry import Cells, Counters
 from gslb.tls.material import TlsSecrets
 
 SWEEP_INTERVAL_S = 0.25  # timeouts are late by at most this
-STALLED_MAX = 2_048  # responses that wait for a slow client, each with 256 KiB or more; if there are more,
-STALLED_S = 10.0  # connections are closed whose client has read nothing for this time
+CONGESTED_LAG_S = 0.03  # if the sweep is this late, the turns of the event loop are too long
+CONGESTED_S = 2.0  # the worker stays congested for this long after the last sign of it
 # DRAIN_IDLE_S for connections of a balancer, unless the node stops. It may be sending a request: then it would count
 # this node as failed.
 BALANCER_IDLE_S = 10.0
@@ -66,6 +66,7 @@ class Proxy:
         workers: int = 1,
         others: Sequence[Cells] = (),
         wake: Callable[[int], None] = lambda _: None,
+        default_buffer_bytes: int = MEMORY_DEFAULT_BYTES,
     ) -> None:
         """Needs a running event loop.
 
@@ -77,6 +78,7 @@ class Proxy:
             workers: how many the node has; they share its limits.
             others: the other workers' cells.
             wake: makes another worker, by its index in `others`, call `serve_queues` soon.
+            default_buffer_bytes: `buffers.memory`, if it isn't configured.
         """
         assert plan.balancer is not None
         self._cells, self._slots, self._others = counters.cells, counters.slots, others
@@ -87,6 +89,9 @@ class Proxy:
         self._handover = False
         self._sweep_due = 0.0
         self._loads_due = 0.0
+        self._congested_until = 0.0
+        self._default_buffer_bytes = default_buffer_bytes
+        self.guard = ResourceGuard(runtime, workers)
         self.limiter = Limiter(clock, workers, others, runtime.loop.call_later)
         self.sessions = SessionSender(runtime.loop, self._stick_tables, runtime.wall_clock)
         self.lookups = SessionLookups(runtime, self._stick_tables)
@@ -99,7 +104,7 @@ class Proxy:
         self._mirrors = Mirrors(runtime.loop, self.connector.context)
         self._rules = Rules(runtime, self.limiter, self.sessions, self.lookups)
         self.used_sessions = self._rules.used_sessions
-        self._shared = SharedParts(runtime, self._rules, self.failover, self.connector, self._mirrors, Uploads(workers))
+        self._shared = SharedParts(runtime, self._rules, self.failover, self.connector, self._mirrors, self.guard)
         clear_loads(self._cells, self._counters(plan).slots)
         self._world = World(plan, Status())
         self.swap(self._world)
@@ -150,6 +155,8 @@ class Proxy:
     def _configure(self, plan: Plan, balancer: Balancer, status: Status) -> None:
         counters = self._counters(plan)
         self.runtime.configure(plan, balancer, counters)
+        self.guard.memory.limit_bytes = balancer.buffers.memory_bytes or self._default_buffer_bytes
+        self.guard.memory.body_bytes_max = balancer.buffers.body_bytes
         self._active = [
             counters.index(name)
             for name in ("gslb_http_active_connections", "gslb_http_active_requests", "gslb_http_tunnels")
@@ -232,8 +239,21 @@ class Proxy:
 
     def _choose_inspection(self) -> None:
         """Inspects every request during overload or a drain; otherwise only those of routes with rules."""
-        self._shedding = self.limiter.shedder.active
+        self._shedding = self._may_shed
         self._rules.inspect_all(self._shedding or self.failover.draining)
+
+    @property
+    def _may_shed(self) -> bool:
+        return self.limiter.shedder.active or self.guard.restricts_clients
+
+    def _measure_load(self, late_s: float, now: float) -> None:
+        """Decides whether new requests wait in a run queue. `late_s`: how late the sweep is."""
+        runtime, scheduler = self.runtime, self.runtime.scheduler
+        has_backlog = len(scheduler.requests) + len(scheduler.transfers) > TASKS_PER_TURN_MAX
+        if late_s > CONGESTED_LAG_S or has_backlog:
+            self._congested_until = now + CONGESTED_S
+        runtime.is_congested = now < self._congested_until or runtime.clients.has_overflow
+        self.limiter.tick(now, max(late_s, scheduler.requests.delay_s))
 
     def _tick(self) -> None:
         """Sets the deadlines for everything that starts before the next sweep."""
@@ -250,8 +270,9 @@ class Proxy:
         self._tick()
         now = runtime.now
         due, self._sweep_due = self._sweep_due, now + SWEEP_INTERVAL_S
-        self.limiter.tick(now, now - due if due else 0.0)
-        if self.limiter.shedder.active != self._shedding:
+        self._measure_load(now - due if due else 0.0, now)
+        self.guard.sweep(self.connections, now)
+        if self._may_shed != self._shedding:
             self._choose_inspection()
         if runtime.draining or self.failover.draining:
             self._close_after_response()
@@ -259,8 +280,7 @@ class Proxy:
         self._tunnel_drain.close_late(now)
         pools = (*self.pools.values(), *self._region_pools.values())
         self._expire(pools, now)
-        for connections in self._server_connections.values():
-            connections.sweep(now)
+        self._sweep_server_connections(now)
         for pool in pools:
             restored = pool.state.sweep(now)
             if pool.recorder is not None:
@@ -279,12 +299,20 @@ class Proxy:
         self.reporter.sweep(now)
         runtime.publish_bytes()
 
+    def _sweep_server_connections(self, now: float) -> None:
+        """Closes connections that were idle for too long, and all idle ones if they take descriptors of clients."""
+        opened = 0
+        for connections in self._server_connections.values():
+            connections.sweep(now)
+            opened += connections.open
+        if opened > self.runtime.clients.capacity:
+            self._close_idle()
+
     def _expire(self, pools: Sequence[ProxyPool], now: float) -> None:
         """Ends connections and requests that are past their deadline, and counts the active ones."""
         requests = tunnels = 0
         leaving = 0  # idle connections of a balancer: no client waits for their end
         late: list[Callable[[], None]] = []
-        stalled: list[tuple[float, Connection]] = []
         unread: list[Connection] = []
         started_before = now - (self.runtime.balancer.timeouts.total_s or math.inf)
         for pool in pools:
@@ -308,12 +336,6 @@ class Proxy:
                 leaving += 1
             if deadline < now:
                 late.append(connection.expire)
-            elif connection.write_paused and connection.phase != TUNNEL:
-                stalled.append((deadline, connection))
-        if len(stalled) > STALLED_MAX:
-            stalled.sort(key=itemgetter(0))
-            reads = now + self.runtime.balancer.timeouts.idle_s - STALLED_S  # deadline of clients that have read since
-            late += [partial(one.abort, truncated=True) for at, one in stalled[:-STALLED_MAX] if at < reads]
         for expire in late:
             expire()
         for index, value in zip(self._active, (self.active - leaving, requests, tunnels), strict=True):

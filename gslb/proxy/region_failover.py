@@ -216,9 +216,13 @@ class RegionFailover:
         here = {self._runtime.balancer.region: State.DRAINING if status.draining else State.UP}
         return here | states_for(session, status, service, self._rule.services[service].regions)
 
+    def is_session_pool(self, pool: ProxyPool | None) -> bool:
+        """Whether this pool forwards requests to the region of their session."""
+        return pool is not None and pool.state.pool.name == self._rule.sessions
+
     def serves_again(self, reason: str, pool: ProxyPool | None, *, repeatable: bool) -> bool:
         """Whether a request that failed at the region of its session is served here: it was not sent, or is safe."""
-        if pool is None or pool.state.pool.name != self._rule.sessions:
+        if not self.is_session_pool(pool):
             return False
         if reason not in UNSENT and not (repeatable and reason == "upstream_closed"):
             return False

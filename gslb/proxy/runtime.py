@@ -12,6 +12,7 @@ from gslb.http.client_address import NOBODY, client_end, is_trusted, parse_addre
 from gslb.http.forwarding import Peer
 from gslb.http.request_head import PLAIN_HEAD_BYTES_MAX, Field
 from gslb.listeners.http_server import HttpConnection, HttpServer
+from gslb.listeners.scheduler import get_scheduler
 from gslb.metrics import CODES
 from gslb.model import Address, Balancer, Plan
 from gslb.requestlogs.access_lines import AccessLines
@@ -36,6 +37,8 @@ class Runtime(HttpServer):
         self.received = self.sent = 0  # bytes from and to clients that are not in the counters yet
         self.self_report = b""  # the body of the region's well-known URL
         self.failures = FailureTable()
+        self.scheduler = get_scheduler()
+        self.is_congested = False  # the worker is short of CPU time or of connections: see `Connection._defer`
 
     # ------------------------------------------------------------ plans
     def configure(self, plan: Plan, balancer: Balancer, counters: Counters) -> None:
@@ -70,6 +73,7 @@ class Runtime(HttpServer):
     def add(self, connection: HttpConnection) -> None:
         self._cells[self._connections] += 1
         super().add(connection)
+        self.is_congested = self.is_congested or self.clients.has_overflow
 
     def peer(self, address: Address, scheme: bytes) -> Peer:
         header, via = self.balancer.real_ip_header, self.balancer.via

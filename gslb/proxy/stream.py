@@ -11,9 +11,9 @@ from collections.abc import Callable, Collection, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
 from gslb.balancing.breakers.outcomes import GATEWAY
-from gslb.balancing.limits.uploads import Uploads
 from gslb.balancing.sessions.stickiness import STAYS
 from gslb.errors import HttpError
+from gslb.http.client_address import client_key
 from gslb.http.forwarding import believed_request_id, client_scheme, request_head, switch_head, upgrades, uses_tls
 from gslb.http.own_responses import ERRORS, HEALTH_AGENT, WELL_KNOWN
 from gslb.http.request import Request
@@ -25,6 +25,7 @@ from gslb.proxy.limiter import Refusal
 from gslb.proxy.pool import ProxyPool
 from gslb.proxy.region_failover import Forward, RegionFailover, RegionRedirect
 from gslb.proxy.reports.outcome_reporter import COUNTED, FAILURES, answered_as
+from gslb.proxy.resources import ResourceGuard
 from gslb.proxy.response_writer import ResponseWriter
 from gslb.proxy.rules import RoutedRequest, RouteEntry, Rules
 from gslb.proxy.runtime import Runtime
@@ -52,7 +53,7 @@ class SharedParts(NamedTuple):
     failover: RegionFailover
     connector: Connector
     mirrors: Mirrors
-    uploads: Uploads
+    guard: ResourceGuard
 
 
 class Stream(UploadStream):
@@ -61,7 +62,7 @@ class Stream(UploadStream):
     __slots__ = ("_known", "_shared")
 
     def __init__(self, shared: SharedParts, connection: Connection, writer: ResponseWriter) -> None:
-        super().__init__(shared.runtime, connection, writer, shared.rules, shared.uploads)
+        super().__init__(shared.runtime, connection, writer, shared.rules, shared.guard)
         self._shared = shared
         self.request = UpstreamRequest(self, connection, writer, shared.connector)
         self._known: KnownSession | None = None
@@ -121,9 +122,12 @@ class Stream(UploadStream):
         extras.request_id = believed_request_id(head, peer if peer.trusted else extras.peer or peer) or b""
         extras.upgrade = upgrades(head, self._runtime.upgrades) if head.upgrade else b""
         if extras.peer is not None:
+            if extras.peer is not peer:  # the signature is valid
+                self._connection.mark_forwarder()
             peer = extras.peer
             recognise_check(self.request, self._writer, head)
         client, named = self._runtime.client_end(peer, head.specials) if peer.trusted else (peer.address, b"")
+        extras.client = client
         extras.scheme = client_scheme(head.specials, peer, named)
         return request_head(data, head, peer, host, self._request_id, extras.upgrade, client, extras.scheme)
 
@@ -147,8 +151,12 @@ class Stream(UploadStream):
         request, extras, now = self.request, self.make_extras(), self.request.started
         if self._shared.failover.draining and self._leaves(entry, seen) and self._fail_over(request.message):
             return
+        if self._guard.restricts_clients and self._is_restricted(self._rules.find_pool(seen)):
+            return
         extras.original = request.message
-        routed = self._rules.apply(entry, seen, request.message, trusted=self._connection.peer.trusted, now=now)
+        # An edge or a region passes on the fields of its client, even if its address is among the trusted proxies.
+        is_trusted = self._connection.peer.trusted and extras.peer is None
+        routed = self._rules.apply(entry, seen, request.message, trusted=is_trusted, now=now)
         if not isinstance(routed, RoutedRequest):
             self._reject(routed, seen)
             return
@@ -172,6 +180,15 @@ class Stream(UploadStream):
         request.try_server(routed.pool, routed.server)
         if entry.only_sessions:  # Not after a miss: if the cookies differ each time, keeping them saves nothing.
             self._known = None if self._known else known_session(entry, routed, self._runtime.wall_s)
+
+    def _is_restricted(self, pool: ProxyPool | None) -> bool:
+        """Refuses the request if its client holds too much of a scarce resource. Returns whether it did."""
+        address = self._connection.client_address()
+        limit = self._guard.refusing_limit(client_key(address), pool)
+        if limit is not None:
+            self._runtime.limit_log.reached(limit, client=address.decode())
+            self.shed("client_limited")
+        return limit is not None
 
     def _recall(self) -> None:
         """The server of a request has failed: makes its RequestExtras, if the session of the last one has sent it."""
@@ -225,8 +242,11 @@ class Stream(UploadStream):
         request.send_body(pieces)
         if extras is None:
             return
-        if extras.upload is not None and not request.body_left:
-            extras.upload.complete()
+        if extras.upload is not None and extras.upload.size_bytes:  # the request can't be sent again any more
+            extras.upload.release()
+            extras.original = extras.original[: extras.original.find(b"\r\n\r\n") + 4]
+        if not request.body_left:  # from now on the server, not the client, decides how long the request takes
+            self._release_slot(extras)
         if extras.mirrored is not None:
             extras.mirrored = extras.mirrored.add(pieces, not request.body_left, request.started)
 
@@ -275,6 +295,20 @@ class Stream(UploadStream):
         elif not request.is_check:
             self._runtime.count_refused(status)
         self._answer(status, reason, detail)
+
+    def shed(self, reason: str) -> None:
+        """Answers with one of `own_responses.ERRORS` because this worker lacks a resource; no server is involved."""
+        status, detail = ERRORS[reason]
+        self._runtime.count_refused(status)
+        self._answer(status, reason, detail)
+
+    def can_leave_region(self) -> bool:
+        """Whether another region could take the request if no server here accepts its connection."""
+        failover, request, extras = self._shared.failover, self.request, self.extras or NO_EXTRAS
+        if failover.is_session_pool(request.pool):  # it would be served here
+            return True
+        is_second_hop = extras.peer is not None and not extras.peer.from_edge
+        return failover.has_other and not is_second_hop and failover.applies("connect_timeout", request)
 
     def _goes_on(self, reason: str, pool: ProxyPool | None) -> bool:
         """Sends a failed request to another region; or to a server here, if the region of its session has failed."""
@@ -328,6 +362,7 @@ class Stream(UploadStream):
             self._connection.abort()
             return
         self._runtime.count_refused(error.status)
+        self._connection.is_invalid = True
         self.request.body_left = CHUNKED  # whatever else comes is discarded
         self._answer(error.status, error.reason, str(error))
 
@@ -392,8 +427,6 @@ class Stream(UploadStream):
         self.request.end_retries()
         if self.extras is None:
             return
-        if self.extras.upload is not None:
-            self.extras.upload.end()
-            self.request.collected_s = 0.0
+        self._release_upload(self.extras)
         if self.extras.routed is not None:
             self.extras.routed.release(seconds, failed, self._runtime.clock())

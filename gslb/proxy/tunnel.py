@@ -127,6 +127,8 @@ class TunnelEnd(asyncio.Protocol):
         client = self.tunnel.client
         client.deadline = client.runtime.tunnel_deadline
         client.runtime.sent += len(data)
+        if client.runtime.is_congested:
+            self.reader.end_turn()
         self.other.transport.write(data)
 
     def pause_writing(self) -> None:
@@ -160,6 +162,8 @@ class ClientEnd(TunnelEnd):
         runtime = client.runtime
         client.deadline = runtime.tunnel_deadline
         runtime.received += len(data)
+        if runtime.is_congested:
+            self.reader.end_turn()
         self.other.transport.write(data)
 
 
@@ -181,6 +185,8 @@ class WebSocketEnd(TunnelEnd):
         runtime.sent += size
         if self._next or not 1 < size < 128 or data[1] + 2 != size:  # most often, it is one short frame
             self._follow(data)
+        if runtime.is_congested:
+            self.reader.end_turn()
         self.other.transport.write(data)
 
     def _follow(self, data: bytes) -> None:

@@ -43,7 +43,7 @@ class ServerConnections:
 
     __slots__ = (
         "addresses", "host", "http2", "idle", "idle_max", "open", "patience_s", "port", "private", "proxy_protocol",
-        "reports", "retired", "rule", "shared", "streams_max", "tls", "unsafe_until", "warm_from",
+        "reports", "retired", "rule", "shared", "streams_max", "tls", "tls_log_due", "unsafe_until", "warm_from",
     )  # fmt: skip
 
     def __init__(
@@ -65,6 +65,7 @@ class ServerConnections:
         self.private: dict[Upstream, None] = {}  # idle, too, but each for one client; in order of use
         self.open = 0  # their number: idle, busy and connecting
         self.retired = False
+        self.tls_log_due = 0.0  # the earliest time to log another failed handshake
         self.unsafe_until = 0.0  # until then, the server may close idle connections just when they are used
         self.patience_s = rule.slow_s  # how long a request waits for a connection before it tries another server
 
@@ -94,7 +95,9 @@ class ServerConnections:
     def remove(self, upstream: Upstream) -> None:
         """This one is not idle any more."""
         self.private.pop(upstream, None)
-        if upstream in self.idle:
+        if self.idle and self.idle[-1] is upstream:  # there may be thousands; most often it is the first or the last
+            self.idle.pop()
+        elif upstream in self.idle:
             self.idle.remove(upstream)
 
     def sweep(self, now: float) -> None:
@@ -308,7 +311,7 @@ class Upstream(SocketReader, asyncio.Protocol):
             request.writer.body(pieces)
         if done:
             self._body_done(request, extra=used < took)
-        elif used < took or (self.chunks is not None and took > LONG_READ_BYTES):
+        elif used < took or (took > LONG_READ_BYTES and (self.chunks is not None or request.runtime.is_congested)):
             self.buffer = data[used:] + rest
             self.end_turn(self._next_part)
 

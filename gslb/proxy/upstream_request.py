@@ -14,7 +14,7 @@ from gslb.http.proxy_protocol import ConnectionAddresses
 from gslb.http.region_hop import MISDIRECTED
 from gslb.http.request_head import is_connection_login
 from gslb.http.response_head import ResponseHead, is_connection_challenge
-from gslb.model import Server
+from gslb.model import BuiltinLimit, Server
 from gslb.proxy.connector import Connector, PrivateConnections, has_safe_idle
 from gslb.proxy.pool import ProxyPool
 from gslb.proxy.reports.outcome_reporter import SMALL_BYTES_MAX, blamed
@@ -113,8 +113,7 @@ class UpstreamRequest:
         self.deadline = self.runtime.clock() + wait_s
         if self.retries is not None:
             self.deadline = min(self.deadline, self.retries.deadline)
-        if self.body_left:
-            self._downstream.pause_body(NOT_CONNECTED)
+        self.pause_until_connected()
         return True
 
     def leave_queue(self, server: Server) -> None:
@@ -150,7 +149,6 @@ class UpstreamRequest:
         """Opens a new connection. Until then the body is not read."""
         self.pause(self.runtime.first_byte_deadline)  # the Connector has a shorter timeout
         pool.cells[pool.connects] += 1
-        self.runtime.loop.call_later(connections.patience_s, self._connect_slowly, self.attempt)
         self._connector.connect(connections, self)
 
     def pause(self, deadline: float) -> None:
@@ -158,13 +156,22 @@ class UpstreamRequest:
         self.phase = CONNECTING
         self.deadline = deadline
         self.attempt += 1
+        self.pause_until_connected()
+
+    def pause_until_connected(self) -> None:
+        """Stops reading the request's body."""
         if self.body_left:
             self._downstream.pause_body(NOT_CONNECTED)
 
-    def _connect_slowly(self, attempt: int) -> None:
-        if self.attempt == attempt and self.phase == CONNECTING and self.pool and self.server:
+    def connect_is_slow(self) -> None:
+        """The server takes unusually long to accept the connection: other requests avoid it, and this one may leave."""
+        if self.pool and self.server:
             self.pool.state.suspect(self.server.id, self.runtime.clock())
             self.make_retries().leave_slow_server()
+
+    def can_go_elsewhere(self) -> bool:
+        """Whether another server or another region could take the request, of which nothing was sent yet."""
+        return self.make_retries().has_untried_server() or self.stream.can_leave_region()
 
     def connected(self, upstream: Upstream) -> None:
         if self.pool and self.server:
@@ -261,7 +268,7 @@ class UpstreamRequest:
                 self.count_failure("upstream_closed")
             self.connect(self.pool, upstream.connections)
         elif self._downstream.waits_for_client() and self.idle_s > LATE_BODY_S:
-            self.time_out_client()
+            self.time_out_client(None)
         else:
             self._retry_or_fail("connect" if retries.unread else "reset", "upstream_closed")
 
@@ -320,14 +327,17 @@ class UpstreamRequest:
         """How long ago the last part of the request came."""
         return self.runtime.now - (self.started if self.message else self._body_at)
 
-    def time_out_client(self) -> None:
-        """The request's body is late, which says nothing about its server."""
+    def time_out_client(self, limit: BuiltinLimit | None) -> None:
+        """The request's body is late, which says nothing about its server. `limit` None: the server's has acted."""
+        if limit is not None:
+            self._downstream.report_timeout(limit)
         self.cancel()
         self.fail("request_timeout")
 
     def expire(self) -> None:
         """The deadline has passed (called by the proxy's sweep)."""
         if self.phase == STREAMING:
+            self._downstream.report_timeout(BuiltinLimit.IDLE_TIMEOUT)
             if self.upstream is not None and self.upstream.body_left < 0:
                 self.paced = self.number  # perhaps a stream of events, and there was none
             stalled = not self._downstream.write_paused and not self.body_left  # the server stalls, not the client
@@ -339,6 +349,10 @@ class UpstreamRequest:
                 self.pool.queue.count("timeout")
             self.fail("queue_timeout")
         else:
+            if self.body_left and self.phase == WAITING:  # the server doesn't read the body
+                self._downstream.report_timeout(BuiltinLimit.IDLE_TIMEOUT)
+            elif self.pool is None or not self.pool.state.pool.retries.per_try_s:
+                self._downstream.report_timeout(BuiltinLimit.FIRST_BYTE_TIMEOUT)
             self.attempt += 1
             self._drop_upstream()
             self._retry_or_fail("timeout", "first_byte_timeout")
@@ -348,8 +362,9 @@ class UpstreamRequest:
         # who took most of this time has failed: the client with its body, or the server with its response
         is_client_late = self.phase == WAITING and 2 * self.idle_s < self.runtime.now - self.started + self.collected_s
         if is_client_late or self._downstream.waits_for_client():
-            self.time_out_client()
+            self.time_out_client(BuiltinLimit.TOTAL_TIMEOUT)
             return
+        self._downstream.report_timeout(BuiltinLimit.TOTAL_TIMEOUT)
         streaming = self.phase == STREAMING
         self.cancel("" if streaming else "total_timeout")
         if streaming:

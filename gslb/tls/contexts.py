@@ -28,6 +28,7 @@ CONTEXTS_MAX = 1_000  # contexts of one listener in one worker
 _VERSIONS = {"1.2": ssl.TLSVersion.TLSv1_2, "1.3": ssl.TLSVersion.TLSv1_3}
 HTTP, HTTP2 = "http/1.1", "h2"
 _NAME = "gslb_server_name"  # an attribute of a connection: Python keeps the name of SNI only for clients
+_UNKNOWN_AUTHORITY = {18, 19, 20, 21}  # OpenSSL's X509_V_ERR_…: self-signed, or its issuer is missing
 T = TypeVar("T")
 
 log = logging.getLogger("gslb.worker")
@@ -149,6 +150,15 @@ def client_contexts(
             warn(f"{error} ({error.remedy})")
             made[tls] = before.get(tls) or ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     return made
+
+
+def tls_reason(error: ssl.SSLError) -> str:
+    """What is wrong with the certificate, such as `its certificate has expired`, or OpenSSL's message."""
+    if isinstance(error, ssl.SSLCertVerificationError):
+        if error.verify_code in _UNKNOWN_AUTHORITY:
+            return "this node doesn't know the authority of its certificate: name that in `ca`"
+        return f"its {error.verify_message.rpartition('mismatch, ')[2].rstrip('.')}"  # "Hostname mismatch, cert…"
+    return (error.reason or type(error).__name__).lower().replace("_", " ")
 
 
 def try_pair(material: CertifiedKey) -> None:

@@ -40,6 +40,7 @@ def test_unfinished_uploads_leave_servers_for_others(sandbox, framing):
     url = f"http://127.0.0.1:{sandbox.ports['8101']}/"
     head = f"POST / HTTP/1.1\r\nHost: {HOST}\r\n{framing}\r\n\r\n".encode()
     taken = 'gslb_server_places_taken{pool="web",server="web-1"}'
+    limited = 'gslb_limit_reached_total{key="balancer.pools.NAME.servers.max_connections",limit="server_slots"}'
     with contextlib.ExitStack() as stack:
         server = stack.enter_context(ThreadingHTTPServer(("127.0.0.1", sandbox.ports["9001"]), Handler))
         server.daemon_threads = True
@@ -49,10 +50,9 @@ def test_unfinished_uploads_leave_servers_for_others(sandbox, framing):
         until(lambda: get(url, host=HOST).status == 200, 20, "eu-west")
         for _ in range(CLIENTS):
             stack.enter_context(socket.create_connection(("127.0.0.1", sandbox.ports["8101"]))).sendall(head)
-        until(lambda: sandbox.metric("gslb_http_active_connections") >= CLIENTS, 10, "all connections")
-        if "chunked" in framing:  # they may be streams, so some of them go on after a second
-            until(lambda: sandbox.metric(taken) >= MOST // 2, 10, "its part of the places")
-        for _ in range(10):
-            assert get(url, host=HOST).status == 200
-        held = (MOST // 2, MOST // 2 + 1) if "chunked" in framing else (0,)
-        until(lambda: sandbox.metric(taken) in held, 2, f"they hold {held} places")
+        until(lambda: sandbox.metric("gslb_http_connections_total") > CLIENTS, 10, "all connections")
+        if "chunked" in framing:  # they may be streams, so they go on after a second
+            until(lambda: sandbox.metric(limited) > 0, 10, "the limit acts")
+        until(lambda: all(get(url, host=HOST).status == 200 for _ in range(10)), 10, "others are served")
+        held = range(1, MOST) if "chunked" in framing else (0,)
+        until(lambda: sandbox.metric(taken) in held, 2, f"they hold {held} slots")

@@ -574,7 +574,7 @@ def test_drain_closes_idle_connections_and_finishes_others():
 
 
 def test_a_new_client_gets_in_and_the_longest_idle_connection_closes(door):
-    door.call(lambda: setattr(door.door.clients, "most", 3))
+    door.call(lambda: setattr(door.door.clients, "capacity", 3))
     with door.connect() as first, door.connect() as second, door.connect() as third:
         for sock in (first, third, second):
             sock.sendall(get())

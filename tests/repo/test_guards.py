@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
-RULES = range(1, 14)  # the numbers of that list
+RULES = range(1, 16)  # the numbers of that list
 
 
 @dataclass(frozen=True)
@@ -132,10 +132,19 @@ GUARDS = [
           "tests/unit/node/runtime/test_patience.py"),
     Guard(10, "gslb/node/runtime/publisher.py", "if newest is None or peer.bulk.get(kind) is newest:",
           "if newest is None:", "tests/io/test_link.py"),
-    Guard(10, "gslb/balancing/limits/uploads.py", "uploads.bytes >= WORKER_BYTES_MAX", "False",
+    Guard(10, "gslb/balancing/limits/uploads.py", " or self._memory.is_scarce", "",
           "tests/unit/balancing/limits/test_uploads.py"),
-    Guard(10, "gslb/balancing/limits/uploads.py", "< self._uploads.most(places, is_tunnel=self._is_long)", "< 1e9",
-          "tests/unit/balancing/limits/test_uploads.py"),
+    # No client occupies what others need, and overload takes no healthy region down.
+    Guard(14, "gslb/balancing/limits/fair_share.py", "return held >= HELD_PER_FREE * free", "return free <= 0",
+          "tests/unit/listeners/test_client_connections.py"),
+    Guard(14, "gslb/proxy/resources.py", "self._held[key]) and _are_slots_scarce(pool)", "self._held[key]) and False",
+          "tests/io/proxy/test_proxy_resources.py -k last_slots"),
+    Guard(14, "gslb/proxy/resources.py", "self._held[key]) and _are_slots_scarce(pool)", "self._held[key])",
+          "tests/io/proxy/test_proxy_resources.py -k last_slots"),
+    Guard(15, "gslb/listeners/scheduler.py", "range(min(len(tasks), TASKS_PER_TURN_MAX))", "range(len(tasks))",
+          "tests/io/test_scheduler.py"),
+    Guard(15, "gslb/proxy/connection.py", "runtime.scheduler.probes if is_probe else ", "",
+          "tests/io/proxy/test_proxy_overload.py -k probe_overtakes"),
     Guard(10, "gslb/http/chunked.py", "while steps > 0 and at < end", "while at < end",
           "tests/unit/http/test_chunked.py -k little_work"),
     Guard(10, "gslb/proxy/pool.py", "self.pick, self.ended = queue.pick, queue.ended",

@@ -49,7 +49,18 @@ from gslb.http.chunked import ChunkedBody, ChunkedEncoder
 from gslb.http.client_address import NOBODY, client_end, parse_networks
 from gslb.http.compression import Compression, coded_head, not_modified_head
 from gslb.http.cookies import cookie_set, with_cookie, without_cookie
-from gslb.http.forwarding import Peer, is_plain, request_head, response_head, switch_head, upgrades
+from gslb.http.forwarding import (
+    Peer,
+    is_form,
+    is_plain,
+    request_head,
+    response_head,
+    switch_head,
+    upgrades,
+    with_content_length,
+    without_expect,
+)
+from gslb.http.probe_token import has_token
 from gslb.http.proxy_protocol import V2_BODY_BYTES_MAX, ProxyHeader
 from gslb.http.region_hop import verify
 from gslb.http.request import Request
@@ -150,6 +161,8 @@ def read_request(data: bytes) -> None:
     escaped(data)
     FailureTable().add("pool", "server", "500", "host", sent, b"192.0.2.1")
     grpc.is_call(sent)
+    is_form(without_expect(sent))
+    has_token(data, [b"token"])
     is_forwarded("auto", b"GET", data, head.end)
     survives_redirect(data, head.end)
     messages.write_head(b"", messages.write_lines(messages.read_request(sent, b"http").fields))
@@ -177,7 +190,10 @@ def read_response(data: bytes) -> None:
 
 
 def read_chunks(data: bytes, blame: str = "client") -> None:
-    pieces, _ = ChunkedBody(blame).feed(data)
+    body = ChunkedBody(blame)
+    pieces, _ = body.feed(data)
+    if body.done:
+        with_content_length(b"".join((b"POST / HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n", *pieces)))
     ChunkedEncoder(COMPRESSION.coder("gzip")).encode(pieces)
     ChunkedEncoder(COMPRESSION.coder("zstd")).encode(pieces)
 

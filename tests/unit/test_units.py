@@ -5,7 +5,16 @@ from hypothesis import given
 from hypothesis import strategies as st
 from pydantic import BaseModel, ValidationError
 
-from gslb.units import DURATION_MAX_S, Duration, DurationRange, Share, format_duration, parse_duration, parse_share
+from gslb.units import (
+    DURATION_MAX_S,
+    Duration,
+    DurationRange,
+    Share,
+    format_duration,
+    parse_duration,
+    parse_share,
+    parse_size,
+)
 
 
 @pytest.mark.parametrize(
@@ -80,3 +89,10 @@ def test_pydantic_refuses_what_is_out_of_a_span(value, words):
     with pytest.raises(ValidationError, match=words):
         Bounded.model_validate({"wait": value})
     assert Bounded.model_validate({"wait": "1m"}).wait == 60.0
+
+
+def test_a_size_has_a_binary_unit():
+    assert [parse_size(text) for text in ("512B", "64KiB", "1 MiB", "2GiB")] == [512, 65_536, 1 << 20, 2 << 30]
+    for value in (1024, "1MB", "1.5MiB", "MiB"):
+        with pytest.raises(ValueError, match="is not a size: write"):
+            parse_size(value)

@@ -1,70 +1,84 @@
-"""Bounds how much memory and how many servers a worker gives to unfinished requests of slow clients. Core.
+"""Decides how much of a request's body is buffered before the request goes to a server. Core.
 
-A client that sends its request's body slowly would keep a server busy for nothing. So the body is collected first. The
-request goes to a server when its body is complete. It goes there unfinished only if BODY_BYTES_MAX are collected, if
-the memory for bodies is full, if a chunked body goes on for longer than STREAM_S (it may be a stream), or if its pool
-or its head requires it. One client may occupy only a part of a pool's servers with unfinished requests and tunnels.
+A client that sends its body slowly would keep a server busy for nothing, so small bodies are buffered first. A request
+goes to a server when its body is complete. The rest of a body is streamed, with backpressure, if the body is larger
+than `buffers.body`, if memory is scarce, if it is chunked and looks like a stream, or if its pool doesn't buffer.
+No request waits for memory.
 """
 
 from __future__ import annotations
 
-import ipaddress
-import math
 from collections.abc import Iterable
 
-from gslb.http.client_address import client_of
 from gslb.http.request_head import CHUNKED
+from gslb.model import Buffers
 
-BODY_BYTES_MAX = 262_144  # collected bytes of one request
-CLIENT_BYTES_MAX = 8_388_608  # collected bytes of all requests of one client
-WORKER_BYTES_MAX = 67_108_864  # collected bytes of all requests of a worker
-STREAM_S = 1.0
+STREAM_S = 1.0  # a chunked body that takes longer may be a stream whose client waits for the server
 CALL_S = 0.01  # the same for gRPC: a unary call is complete by then, so it can be sent again
-HELD_SHARE = 0.5  # one client's share of a pool whose servers have `max_connections`
-HELD_MAX = 32  # one client's unfinished requests in other pools; tunnels have no limit there
+PREFIX_BYTES = 65_536  # of a body that is known to be too large: a client must send this much to get a server
+MEMORY_DEFAULT_BYTES = 1 << 30  # until the worker has measured its host
 
 
-class Uploads:
-    """The unfinished requests of one worker."""
+class BufferMemory:
+    """The memory for bodies in one worker.
 
-    def __init__(self, workers: int) -> None:
-        """`workers`: how many share the places."""
-        self._workers = workers
-        self.bytes = 0
-        self.bytes_of: dict[bytes, int] = {}  # by client
-        self.held: dict[tuple[bytes, str], int] = {}  # unfinished requests at servers, by client and pool
-        self.told = False  # whether the log has said that a client reached its limit
+    Attributes:
+        limit_bytes: `buffers.memory`.
+        body_bytes_max: `buffers.body`.
+        upload_bytes: in buffered request bodies.
+        transit_bytes: waiting to be written to slow clients and slow servers, as last measured.
+    """
 
-    def most(self, places: int, *, is_tunnel: bool) -> float:
-        """How many unfinished requests one client may have at a pool's servers. `places`: the pool's limit; 0: none."""
-        if places:
-            return max(1, math.ceil(places * HELD_SHARE / self._workers))
-        return math.inf if is_tunnel else HELD_MAX
+    def __init__(self) -> None:
+        self.limit_bytes = MEMORY_DEFAULT_BYTES
+        self.body_bytes_max = Buffers().body_bytes
+        self.upload_bytes = 0
+        self.transit_bytes = 0
+
+    @property
+    def excess_bytes(self) -> int:
+        """By how much more than half of the memory is used. The other half is for bodies that are streamed."""
+        return self.upload_bytes + self.transit_bytes - self.limit_bytes // 2
+
+    @property
+    def is_scarce(self) -> bool:
+        return self.excess_bytes >= 0
+
+    @property
+    def is_exhausted(self) -> bool:
+        return self.upload_bytes + self.transit_bytes >= self.limit_bytes
 
 
 class Upload:
-    """One request, from its head to its end. `end` returns all that it has taken."""
+    """The buffered part of one request's body. `release` returns its memory.
 
-    __slots__ = (
-        "_body", "_client", "_holds", "_is_long", "_is_tunnel", "_size", "_uploads", "at_once", "began", "moved",
-        "pool",
-    )  # fmt: skip
+    Attributes:
+        began: when the head came, in monotonic seconds.
+        moved: when the last piece came.
+        size_bytes: what counts as this request's memory.
+    """
 
-    def __init__(
-        self, uploads: Uploads, address: bytes, pool: str, size: int, now: float, *,
-        at_once: bool = False, is_tunnel: bool = False, is_call: bool = False,
-    ) -> None:  # fmt: skip
-        """`size`: of what has come. `at_once`: no more is collected. `is_tunnel`: it asks for another protocol.
+    __slots__ = ("_body", "_memory", "_size_max", "began", "moved", "size_bytes", "streams_at")
 
-        `is_call`: it is a call of gRPC, which may go on for as long as a tunnel.
+    def __init__(self, memory: BufferMemory, received_bytes: int, left: int, now: float, streams_at: float) -> None:
+        """Begins with a request's head.
+
+        Args:
+            memory: of the worker.
+            received_bytes: the head, and the part of the body that came with it.
+            left: the rest of the body in bytes, or CHUNKED.
+            now: monotonic seconds.
+            streams_at: from this time on, the request doesn't wait for the rest of its body.
         """
-        self._uploads, self._client, self.pool = uploads, client_of(ipaddress.ip_address(address.decode())), pool
-        self.at_once, self._is_tunnel, self._is_long = at_once or is_tunnel, is_tunnel, is_tunnel or is_call
-        self._holds = False  # a place at a server
+        self._memory = memory
+        self.streams_at = streams_at
         self._body = bytearray()
-        self._size = 0  # bytes that count for the client
-        self.began = self.moved = now  # when the head came, and the last piece
-        self._count(size)
+        is_too_large = left != CHUNKED and left > memory.body_bytes_max
+        self._size_max = min(PREFIX_BYTES, memory.body_bytes_max) if is_too_large else memory.body_bytes_max
+        self.began = now
+        self.moved = now
+        self.size_bytes = 0
+        self._count(received_bytes)
 
     def add(self, pieces: Iterable[bytes | memoryview], now: float) -> None:
         before = len(self._body)
@@ -73,55 +87,19 @@ class Upload:
         self._count(len(self._body) - before)
         self.moved = now
 
+    def must_stream(self, now: float) -> bool:
+        """Whether the request goes to a server now, although its body is incomplete."""
+        return now >= self.streams_at or len(self._body) > self._size_max or self._memory.is_scarce
+
     def take(self) -> bytearray:
-        """What was collected. It counts until the end of the request, which may be sent again."""
+        """What was buffered. It counts until `release`, since the request may be sent again."""
         body, self._body = self._body, bytearray()
         return body
 
-    def _count(self, size: int) -> None:
-        uploads, client = self._uploads, self._client
-        self._size += size
-        uploads.bytes += size
-        uploads.bytes_of[client] = left = uploads.bytes_of.get(client, 0) + size
-        if not left:
-            del uploads.bytes_of[client]
+    def release(self) -> None:
+        """The request is not in memory any more."""
+        self._count(-self.size_bytes)
 
-    @property
-    def is_full(self) -> bool:
-        """Whether no more is collected."""
-        uploads = self._uploads
-        return (
-            self.at_once
-            or self._size >= BODY_BYTES_MAX
-            or uploads.bytes >= WORKER_BYTES_MAX
-            or uploads.bytes_of.get(self._client, 0) >= CLIENT_BYTES_MAX
-        )
-
-    def may_go(self, left: int, places: int, now: float) -> bool:
-        """Whether the request goes to a server now. `left`: what is still to come of its body."""
-        if self._holds or (not left and not self._is_tunnel):
-            return True
-        if not self.is_full and (left != CHUNKED or now < self.began + STREAM_S):
-            return False
-        held, key = self._uploads.held, (self._client, self.pool)
-        self._holds = held.get(key, 0) < self._uploads.most(places, is_tunnel=self._is_long)
-        if self._holds:
-            held[key] = held.get(key, 0) + 1
-        return self._holds
-
-    def complete(self) -> None:
-        """The body is complete: from now on its server, not its client, decides how long the request takes."""
-        if self._holds and not self._is_tunnel:
-            self._release()
-
-    def _release(self) -> None:
-        held, key = self._uploads.held, (self._client, self.pool)
-        self._holds = False
-        held[key] -= 1
-        if not held[key]:
-            del held[key]
-
-    def end(self) -> None:
-        self._count(-self._size)
-        if self._holds:
-            self._release()
+    def _count(self, size_bytes: int) -> None:
+        self.size_bytes += size_bytes
+        self._memory.upload_bytes += size_bytes

@@ -46,6 +46,7 @@ def compile_balancer(
         routes=routes or (Route(next(iter(balancer.pools))),),
         pools=pools,
         timeouts=balancer.timeouts,
+        buffers=balancer.buffers,
         trusted_proxies=balancer.trusted_proxies,
         real_ip_header=balancer.real_ip_header.lower(),
         client_connections=balancer.client_connections or 0,

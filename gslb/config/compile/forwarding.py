@@ -46,12 +46,13 @@ def compile_forwarding(
         routes=_routes(services[name] for name in modes),
         pools={pool.name: pool for pool in pools},
         timeouts=frontdoor_timeouts(config, door),
+        buffers=door.buffers,
         trusted_proxies=door.trusted_proxies,
         real_ip_header=door.real_ip_header.lower(),
         upgrades=tuple(dict.fromkeys(("websocket", *upgrades))),
         admins=admins,
     )
-    return Forwarding(modes, balancer, door.max_rate)
+    return Forwarding(modes, balancer, door.max_rate or 0)
 
 
 def frontdoor_modes(config: Config, door: FrontDoorSection) -> dict[str, FrontDoorMode]:

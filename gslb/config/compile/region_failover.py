@@ -13,7 +13,6 @@ from gslb.http.region_hop import MISDIRECTED
 from gslb.model import BreakerRule, Connections, Pool, Region, RegionFailoverRule, Retries, Server, ServerTls, Service
 
 POOL, SESSIONS = "@elsewhere", "@sessions"  # names that no pool in a file can have
-FORWARDS_MAX = 4000  # requests of sessions that a node has at one other region at the same time
 _UNSERVED = frozenset({MISDIRECTED})
 _CONNECTIONS = Connections(slow_s=1.5)  # four round trips to the other side of the Earth
 # A region that answers is well, whatever its servers say: only lost and late connections count.
@@ -68,9 +67,8 @@ def region_pool(name: str, regions: Iterable[Server], ca: str) -> Pool:
 
 def _sessions_pool(regions: Iterable[Server], ca: str) -> Pool:
     """A pool whose servers are regions, for requests that only one region can serve."""
-    servers = tuple(replace(one, max_connections=FORWARDS_MAX) for one in regions)
     return Pool(
-        SESSIONS, servers, ALGORITHMS.get("round_robin")(), retries=Retries(attempts=1, statuses=_UNSERVED),
+        SESSIONS, tuple(regions), ALGORITHMS.get("round_robin")(), retries=Retries(attempts=1, statuses=_UNSERVED),
         tls=ServerTls(ca=ca), breaker=_BREAKER, connections=_CONNECTIONS,
     )  # fmt: skip
 

@@ -30,7 +30,7 @@ from gslb.config.schema.services import (
 )
 from gslb.health.overrides import SafetyRule
 from gslb.health.probe_options import ProbeOptions
-from gslb.model import AdminAccess, Forwarding, FrontDoorMode, Listener, Timeouts
+from gslb.model import AdminAccess, Buffers, FrontDoorMode, Listener, Timeouts
 from gslb.model.keys import Hint, Section, fitting, refusal
 from gslb.model.regions import REGIONS_MAX
 from gslb.model.types import (
@@ -118,10 +118,11 @@ class FrontDoorSection(Section):
         (Listener("127.0.0.1:8080"),), description="where HTTP requests are taken"
     )
     mode: FrontDoorMode = Field("auto", description="for services without a `frontdoor.mode` of their own")
-    max_rate: Annotated[int, Ge(1), Le(1_000_000)] = Field(
-        Forwarding().max_rate, description="the requests that each worker forwards in a second; beyond that, it "
-        "redirects those that survive it: see docs/frontdoor.md",
+    max_rate: Annotated[int, Ge(1), Le(1_000_000)] | None = Field(
+        None, description="the requests that each worker forwards in a second; beyond that, it redirects those that "
+        "survive it: see docs/frontdoor.md; default: no limit",
     )
+    buffers: Buffers = Field(Buffers(), description="memory for the bodies of forwarded requests and their responses")
     timeouts: Timeouts | None = Field(
         None, description="of forwarded requests; default: a little longer than the longest ones of the regions"
     )

@@ -17,7 +17,7 @@ from gslb.config.schema.pool import PoolSection
 from gslb.config.schema.routes import RouteSection
 from gslb.geo.centroids import centroid, continent
 from gslb.health.check import CHECKS, CheckRule
-from gslb.model import InternalAddresses, Location, Shedding, Timeouts
+from gslb.model import Buffers, InternalAddresses, Location, Shedding, Timeouts
 from gslb.model.keys import Hint, Section, refusal
 from gslb.model.types import (
     Address,
@@ -40,7 +40,7 @@ ROUTES_MAX = 10_000
 POOLS_MAX = 1000
 
 UPGRADES_MAX = 16
-CONNECTIONS_MAX = 65_536
+CONNECTIONS_MAX = 1_000_000
 
 _PROTOCOL = re.compile(r"[a-z0-9!#$%&'*+.^_`|~-]{1,32}(/[a-z0-9!#$%&'*+.^_`|~-]{1,32})?")
 
@@ -144,7 +144,7 @@ class BalancerSection(Section):
     access_log: OptionalAccessLog = None
     client_connections: Annotated[int, Ge(1), Le(CONNECTIONS_MAX)] | None = Field(
         None, description="the most connections of one client (an IPv4 address or an IPv6 /64) to each worker: see "
-        "docs/proxy.md; default: a quarter of those that fit, at most 4096"
+        "docs/proxy.md; default: no limit while the worker has room"
     )
     upgrades: Annotated[tuple[Protocol, ...], MaxLen(UPGRADES_MAX)] = Field(
         ("websocket",), description="protocols that a client's connection may be upgraded to; `[]`: none"
@@ -158,6 +158,7 @@ class BalancerSection(Section):
         "its responses, unless it has `gzip_proxied any`"
     )
     timeouts: Timeouts = Field(Timeouts(), description="timeouts of a request")
+    buffers: Buffers = Field(Buffers(), description="memory for the bodies of requests and responses")
     routes: Annotated[tuple[RouteSection, ...], MaxLen(ROUTES_MAX)] = Field(
         (), description="which pool gets which requests: the first match applies; without any, the only pool gets all"
     )

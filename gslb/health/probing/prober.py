@@ -26,12 +26,11 @@ from gslb.health.probing.probes import (
 )
 from gslb.model import ServerTls
 from gslb.tasks import Contained
-from gslb.tls.contexts import HTTP, client_contexts
+from gslb.tls.contexts import HTTP, client_contexts, tls_reason
 from gslb.tls.material import TlsSecrets
 
 CONTEXTS_MAX = 1000
 EXCERPT_MAX_BYTES = 1024
-_UNKNOWN_AUTHORITY = {18, 19, 20, 21}  # OpenSSL's X509_V_ERR_…: self-signed, or its issuer is missing
 UNJUDGED = Result(False, "its reply can't be evaluated: this node's log says why")
 
 log = logging.getLogger("gslb.control")
@@ -50,8 +49,11 @@ class Prober:
         self.keys = keys
         self._context.cache_clear()
 
-    def _make_context(self, tls: ServerTls, alpn: str) -> ssl.SSLContext:
-        return client_contexts([tls], {}, self.keys, log.error, alpn)[tls]
+    def _make_context(self, tls: ServerTls, alpn: str, token: str) -> ssl.SSLContext:
+        context = client_contexts([tls], {}, self.keys, log.error, alpn)[tls]
+        if token:
+            context.set_alpn_protocols([alpn, token])
+        return context
 
     async def probe(self, target: ProbeTarget) -> ProbeResult:
         """Raises nothing but cancellation. A failure names the address, if there are several."""
@@ -74,7 +76,7 @@ class Prober:
             lost = ": large packets are lost on the way (compare the MTUs)" if target.notes.has_gap else ""
             return Result(False, f"no answer within {target.timeout_s:g} s{lost}"), None
         except ssl.SSLError as error:
-            return Result(False, f"TLS failed: {_tls_reason(error)}"), None
+            return Result(False, f"TLS failed: {tls_reason(error)}"), None
         except ConnectionResetError:
             return Result(False, "closed before a whole reply"), None
         except HttpError as error:
@@ -91,7 +93,7 @@ class Prober:
         if not (target.url.startswith("https:") or isinstance(asked, Handshake)):
             return None
         tls = replace(target.tls or ServerTls(), server_name="")  # the context is the same for all names
-        return self._context(tls, asked.alpn if isinstance(asked, Exchange) else HTTP)
+        return self._context(tls, asked.alpn if isinstance(asked, Exchange) else HTTP, target.token)
 
     async def _reply(self, target: ProbeTarget, asked: ProbeAction, context: ssl.SSLContext | None) -> ProbeReply:
         if isinstance(asked, ProbeRequest):
@@ -140,12 +142,3 @@ def _reason(error: OSError) -> str:
     if error.errno and error.errno > 0:
         return os.strerror(error.errno)
     return error.strerror or type(error).__name__
-
-
-def _tls_reason(error: ssl.SSLError) -> str:
-    """What is wrong with the certificate, such as `its certificate has expired`, or OpenSSL's message."""
-    if isinstance(error, ssl.SSLCertVerificationError):
-        if error.verify_code in _UNKNOWN_AUTHORITY:
-            return "this node doesn't know the authority of its certificate: name that in `ca`"
-        return f"its {error.verify_message.rpartition('mismatch, ')[2].rstrip('.')}"  # "Hostname mismatch, cert…"
-    return (error.reason or type(error).__name__).lower().replace("_", " ")

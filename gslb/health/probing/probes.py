@@ -18,6 +18,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from gslb.health.check import BODY_MAX_BYTES, Check, Command, Exchange, Handshake, ProbeReply, ProbeRequest
+from gslb.http import probe_token
 from gslb.http.chunked import ChunkedBody
 from gslb.http.proxy_protocol import ConnectionAddresses, encode
 from gslb.http.request_head import CHUNKED
@@ -57,6 +58,7 @@ class ProbeTarget:
     proxy_protocol: str = ""  # "v1" or "v2": what each connection begins with
     overlapping: bool = False  # the next probe doesn't wait for one that takes long: a target may swallow packets
     addresses: tuple[str, ...] = ()  # where to connect instead of resolving the URL's host, until one accepts
+    token: str = field(default="", repr=False)  # for a region of our own: see http/probe_token.py
     notes: ProbeNotes = field(default_factory=ProbeNotes, compare=False, repr=False)
 
     @property
@@ -88,6 +90,8 @@ async def ask(target: ProbeTarget, request: ProbeRequest, context: ssl.SSLContex
     reader, writer = await _open(target, context)
     try:
         fields = {"Host": parts.netloc, "User-Agent": "gslb-health", **request.headers, "Connection": "close"}
+        if target.token:
+            fields[probe_token.FIELD] = target.token
         lines = "".join(f"{name}: {value}\r\n" for name, value in fields.items())
         path = parts.path.rstrip("/") + request.path
         writer.write(f"{request.method} {path} HTTP/1.1\r\n{lines}\r\n".encode("ascii", "replace"))

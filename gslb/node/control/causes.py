@@ -143,10 +143,9 @@ class CauseFinder:
         count = partial(telemetry.total, self._context.scoreboard.counters, plan.counters, _OVER_LIMIT)
         noticed = [said for one, said in _BEYOND.items() if self._has_risen(one, count(result=one), FULL_S, now)]
         if noticed:
-            text = (
-                f"{node} gets more requests to forward than its workers can: add workers or edges, or raise "
-                f"edge.frontdoor.max_rate ({plan.forwarding.max_rate}) if their cores have time"
-            )
+            text = f"{node} gets more requests to forward than its workers can: add workers or edges"
+            if plan.forwarding.max_rate:
+                text += f", or raise edge.frontdoor.max_rate ({plan.forwarding.max_rate}) if their cores have time"
             yield Cause("frontdoor_full", node, text, "", "; ".join(noticed), "gslb status")
 
     # ------------------------------------------------------------ from region nodes

@@ -14,11 +14,12 @@ from gslb.health.resources import Supply, running_out
 from gslb.model import Plan
 from gslb.node.plans.plans import Plans
 from gslb.node.runtime.context import NodeContext
+from gslb.node.runtime.host_memory import memory_supplies
 from gslb.node.runtime.part import Part
 from gslb.node.runtime.shared_memory import PID
 
 INTERVAL_S = 10.0
-PROC, CGROUPS = Path("/proc"), Path("/sys/fs/cgroup")
+PROC = Path("/proc")
 
 
 class HostMonitor(Part):
@@ -37,7 +38,7 @@ class HostMonitor(Part):
 
 def measure(context: NodeContext, plan: Plan) -> list[Supply]:
     """The descriptors of the fullest process, the disks of state and logs, and memory; without what can't be read."""
-    return [*_descriptors(context), *_disks(context, plan), *_memory()]
+    return [*_descriptors(context), *_disks(context, plan), *memory_supplies()]
 
 
 def _descriptors(context: NodeContext) -> Iterator[Supply]:
@@ -64,18 +65,3 @@ def _disks(context: NodeContext, plan: Plan) -> Iterator[Supply]:
                 yield Supply("disk", str(folder), disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize)
                 if disk.f_files:  # some file systems have no limit
                     yield Supply("inodes", str(folder), disk.f_favail, disk.f_files)
-
-
-def _memory() -> Iterator[Supply]:
-    """The host's memory, and that of the control group (a service or a container) if it has a limit."""
-    with contextlib.suppress(OSError, ValueError, LookupError):
-        lines = dict(line.split(":", 1) for line in (PROC / "meminfo").read_text().splitlines())
-        left, total = (int(lines[key].split()[0]) * 1024 for key in ("MemAvailable", "MemTotal"))
-        yield Supply("memory", "the host", left, total)
-    with contextlib.suppress(OSError, ValueError, LookupError):
-        groups = dict(line.split("::", 1) for line in (PROC / "self/cgroup").read_text().splitlines() if "::" in line)
-        group = CGROUPS / groups["0"].lstrip("/")
-        limit = int((group / "memory.max").read_text())  # or "max"
-        cached = dict(line.split() for line in (group / "memory.stat").read_text().splitlines())["inactive_file"]
-        used = int((group / "memory.current").read_text()) - int(cached)
-        yield Supply("memory", "its control group", limit - used, limit)

@@ -301,4 +301,10 @@ def region_target(config: Config, plan: Plan, name: str, options: ProbeOptions) 
     has_tls = url.startswith("https:") or rule.ca is not None
     tls = ServerTls(ca=rule.ca or config.probe.ca) if has_tls else None
     addresses = direct_addresses(region, plan.services)
-    return ProbeTarget(rule.check, url, *times, tls=tls, overlapping=True, addresses=addresses)
+    token = token_for(config, plan, name)
+    return ProbeTarget(rule.check, url, *times, tls=tls, overlapping=True, addresses=addresses, token=token)
+
+
+def token_for(config: Config, plan: Plan, region: str) -> str:
+    """The token for probes of a region; "" if another balancer serves it."""
+    return plan.probe_tokens[0].decode() if plan.probe_tokens and region in config.balancers else ""

@@ -19,7 +19,7 @@ from gslb.health.services.service_view import ServiceHealth
 from gslb.health.uptimes import LostRegions
 from gslb.model import Plan, RegionStatus, ServerTls, State
 from gslb.node.monitor.probes import Probes
-from gslb.node.monitor.region_monitor import RegionMonitor
+from gslb.node.monitor.region_monitor import RegionMonitor, token_for
 from gslb.node.plans.plans import Plans
 from gslb.node.runtime.context import NodeContext
 from gslb.node.runtime.part import Part
@@ -77,6 +77,7 @@ class ServiceMonitor(Part):
                 one.options.timeout_s, tls=ServerTls(ca=one.ca),
                 server_name=one.server_name, overlapping=True,
                 addresses=one.addresses or self._usable.get(pair[1]) or direct_addresses(places[pair], plan.services),
+                token=token_for(self._plans.config, plan, pair[1]),
             )
             for pair, one in probes.items()
         }  # fmt: skip

@@ -22,7 +22,7 @@ LOOK_INTERVAL_S = 0.5
 REPORTED_AFTER_S = 3.0
 LIMITED_S = 60.0  # the problem is over if no connection was closed or refused for this time
 _TOO_MANY = {
-    "worker": "has as many client connections as fit; raise the limit of open files (LimitNOFILE=, ulimit -n)",
+    "worker": "has as many client connections as fit; the log names the key that raises the limit",
     "client": "has as many connections of one client as it may have; the log names the client",
 }
 

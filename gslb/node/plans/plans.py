@@ -26,6 +26,7 @@ from gslb.discovery.servers import with_discovered
 from gslb.errors import ConfigError, Problem, UnknownName
 from gslb.events import emit
 from gslb.geo.locate import Locator
+from gslb.http.probe_token import probe_tokens
 from gslb.model import UNIX, Balancer, Plan, Pool, Server
 from gslb.node.plans.certificate_changes import refuse_lost_certificates
 from gslb.node.plans.geo_database_copy import GeoDatabaseCopies
@@ -114,6 +115,7 @@ class Plans(Part):
             log.warning("a sticky session ends when its client comes to another region: nodes share no key",
                         extra={"remedy": "set secrets.cookie, see docs/sticky.md"})  # fmt: skip
         secret, *old = self._session_secrets(config)
+        plan = replace(plan, probe_tokens=probe_tokens(plan.cluster, config.secrets.cookie))
         return self._with_rows(replace(plan, session_secret=secret, old_session_secrets=tuple(old)))
 
     @property

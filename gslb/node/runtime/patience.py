@@ -26,15 +26,18 @@ class Patience:
         self._looked = now
         self._cpu_s: float | None = None
 
-    def look(self, pid: int, progress: Hashable, now: float) -> float:
-        """Returns `spent_s`, which is 0 if `progress` is not the same as at the last look."""
+    def look(self, pid: int, progress: Hashable, now: float, cpu_weight: float = 1.0) -> float:
+        """Returns `spent_s`, which is 0 if `progress` is not the same as at the last look.
+
+        `cpu_weight`: how much a second counts in which the process was running.
+        """
         elapsed_s, self._looked = min(now - self._looked, LOOKS_MAX_S), now
         if progress != self._progress:
             self._progress, self.spent_s, self._cpu_s = progress, 0.0, None
             return 0.0
         before, (self._cpu_s, wants_cpu) = self._cpu_s, _cpu(pid)
         if wants_cpu:
-            elapsed_s = 0.0 if before is None else min(elapsed_s, self._cpu_s - before)
+            elapsed_s = 0.0 if before is None else cpu_weight * min(elapsed_s, self._cpu_s - before)
         self.spent_s += elapsed_s
         return self.spent_s
 

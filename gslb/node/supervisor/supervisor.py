@@ -51,8 +51,10 @@ from gslb.node.supervisor.restart import InPlaceRestart
 
 WATCH_INTERVAL_S = 0.25
 # These three are times as Patience measures them. At an edge, a new Plan with 50,000 records takes a twentieth of it.
-# In a region, a client with TLS can take a second, and killing the worker would end the requests of all others.
-WORKER_HANG_S = {DNS: 1.0, HTTP: 1.0, "": 2.0, PROBER: 2.0}
+WORKER_HANG_S = {DNS: 1.0, HTTP: 2.0, "": 2.0, PROBER: 2.0}
+# A worker for HTTP that uses CPU time gets five times as long. Thousands of clients can make one turn of its event loop
+# take seconds, and killing it would end the requests of all of them.
+BUSY_WEIGHT = {HTTP: 0.2, "": 0.2}
 CONTROL_HANG_S = 10.0
 START_GRACE_S = 20.0  # the longest first start
 BEHIND_S = 5.0  # a worker that still uses an old state after this time gets a new link, and all messages again
@@ -265,7 +267,8 @@ class Supervisor:
             limit_s = CONTROL_HANG_S if child.slot == 0 else WORKER_HANG_S[child.row.serves]
             if not child.row.header[READY]:
                 limit_s = START_GRACE_S * 2 ** min(child.failures, DOUBLINGS_MAX)
-            if child.heartbeat.look(child.pid, child.row.header[BEATS], now) > limit_s:
+            cpu_weight = BUSY_WEIGHT.get(child.row.serves, 1.0) if child.slot else 1.0
+            if child.heartbeat.look(child.pid, child.row.header[BEATS], now, cpu_weight) > limit_s:
                 self._kill(child, f"has hung for {limit_s:.1f} s", now)
             elif child.slot:
                 self._catch_up(child, now)

@@ -1,22 +1,22 @@
-"""How many client connections a worker can have, and the log lines when there are too many."""
+"""Measures how many connections and how much memory a worker may use, and reports when its connections run out."""
 
 from __future__ import annotations
 
-import logging
 import os
 import resource
-import time
 
 from gslb.http.client_address import parse_networks
-from gslb.listeners.client_connections import Bound, ClientConnections
-from gslb.model import Address, Plan
+from gslb.limit_log import LimitLog
+from gslb.listeners.client_connections import ClientConnections, Scope
+from gslb.model import Address, BuiltinLimit, Plan
+from gslb.node.runtime.host_memory import memory_supplies
 from gslb.node.runtime.shared_memory import Row
 from gslb.telemetry import Counters
 
 SPARE_SHARE = 8  # an eighth of the descriptors is for links, logs, name lookups and the pipes of TCP connections
-LOG_INTERVAL_S = 60.0
-
-log = logging.getLogger("gslb.worker")
+BUFFER_SHARE = 4  # a quarter of the host's memory is for the buffers of all workers
+CONNECTION_BYTES = 16_384  # `buffers.memory` allows one connection for each of these
+MEMORY_ASSUMED_BYTES = 4 << 30  # if /proc can't be read
 
 
 def raise_descriptor_limit() -> None:
@@ -32,37 +32,42 @@ def client_connections_max() -> int:
     return max(1, (descriptors * (SPARE_SHARE - 1) // SPARE_SHARE - used) // 2)
 
 
-class ClientLimits:
-    """The bounds of one worker. `clients` has its connections."""
+def default_buffer_bytes(workers: int) -> int:
+    """The default of `buffers.memory`."""
+    total_bytes = min((supply.total for supply in memory_supplies()), default=MEMORY_ASSUMED_BYTES)
+    return int(total_bytes) // BUFFER_SHARE // workers
 
-    def __init__(self, row: Row) -> None:
+
+class ClientLimits:
+    """The limits of one worker. `clients` has its connections."""
+
+    def __init__(self, row: Row, workers: int) -> None:
         self._row = row
-        self.descriptors, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-        self.clients = ClientConnections(client_connections_max())
-        self.clients.on_bound = self._met
+        self._by_descriptors = client_connections_max()
+        self.default_buffer_bytes = default_buffer_bytes(workers)
+        self.clients = ClientConnections(self._by_descriptors)
+        self.clients.on_limit = self._report
         self._counters = Counters(row.cells, {})
-        self._logged_at: dict[Bound, float] = {}
+        self._limit_log = LimitLog()
 
     def configure(self, plan: Plan) -> None:
         self._counters = Counters(self._row.cells, plan.counters)
-        balancer = plan.balancer
-        self.clients.trusted = parse_networks((balancer or plan).trusted_proxies)
-        self.clients.of_client_most = balancer.client_connections if balancer is not None else 0
+        self._limit_log.configure(self._counters, at_edge=plan.balancer is None)
+        balancer = plan.balancer or plan.forwarding.balancer
+        by_memory = (balancer.buffers.memory_bytes or self.default_buffer_bytes) // CONNECTION_BYTES
+        self.clients.capacity = min(self._by_descriptors, by_memory)
+        self.clients.client_max = balancer.client_connections
+        self.clients.trusted = parse_networks((plan.balancer or plan).trusted_proxies)
+        self.clients.probe_tokens = plan.probe_tokens
 
-    def _met(self, bound: Bound, address: Address, refused: bool) -> None:
+    def _report(self, scope: Scope, address: Address, is_refused: bool) -> None:
         """A connection was closed or refused."""
-        result = "refused" if refused else "closed"
-        self._counters.add(self._counters.index("gslb_client_connections_limited_total", bound=bound, result=result))
-        now = time.monotonic()
-        if now - self._logged_at.get(bound, -LOG_INTERVAL_S) < LOG_INTERVAL_S:
-            return
-        self._logged_at[bound] = now
-        if bound == "client":
-            why = "as many connections as one client may have"
-            remedy = "raise client_connections, or name it in trusted_proxies if it is a proxy"
+        result = "refused" if is_refused else "closed"
+        self._counters.add(self._counters.index("gslb_client_connections_limited_total", bound=scope, result=result))
+        if scope == "client":
+            limit = BuiltinLimit.CLIENT_CONNECTIONS
+        elif self.clients.capacity < self._by_descriptors:
+            limit = BuiltinLimit.BUFFER_MEMORY
         else:
-            why = f"{len(self.clients)} client connections, as many as fit"
-            remedy = f"raise the limit of {self.descriptors} open files (LimitNOFILE=, ulimit -n)"
-        who = f"client {address}" if bound == "client" else self._row.title
-        log.warning("%s has %s: for a new one, the one that has waited longest for a request is closed", who, why,
-                    extra={"remedy": remedy})  # fmt: skip
+            limit = BuiltinLimit.OPEN_FILES
+        self._limit_log.reached(limit, client=str(address), connections=len(self.clients))

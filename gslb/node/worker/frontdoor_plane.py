@@ -31,7 +31,10 @@ class FrontDoorPlane(DataPlane):
         locator = self._geo.locator(world.plan, world.plan.services)
         counters = Counters(self._row.cells, world.plan.counters)
         if self._frontdoor is None:
-            door = FrontDoor(world, locator, counters, clock=time.monotonic, wall_clock=self._unix_s)
+            door = FrontDoor(
+                world, locator, counters, clock=time.monotonic, wall_clock=self._unix_s,
+                default_buffer_bytes=self._listeners.default_buffer_bytes,
+            )  # fmt: skip
             self._frontdoor = door
             door.share_clients(self._listeners.clients)
             door.proxy.certify(self._keys)

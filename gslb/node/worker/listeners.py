@@ -6,16 +6,14 @@ change with every Plan.
 
 from __future__ import annotations
 
-import asyncio
 import logging
 import socket
 import time
 from collections.abc import Callable
-from functools import partial
 from typing import TYPE_CHECKING
 
 from gslb.errors import TlsError
-from gslb.listeners.acceptor import ListeningSocket
+from gslb.listeners.acceptor import ProtocolServer, enable_keepalive
 from gslb.listeners.handshakes import Handshakes, Serve, with_h2c
 from gslb.listeners.https_redirect import HttpsRedirect, hosts_of
 from gslb.listeners.proxy_protocol_acceptor import ProxyProtocolAcceptor
@@ -40,7 +38,8 @@ class Listeners:
         self._context, self._index = context, index
         self._keys = TlsSecrets()
         self._plan: Plan | None = None
-        self._limits = ClientLimits(context.scoreboard.rows[index + 1])
+        self._limits = ClientLimits(context.scoreboard.rows[index + 1], max(1, context.workers))
+        self.default_buffer_bytes = self._limits.default_buffer_bytes
         self.clients = self._limits.clients
         self._acceptors: dict[str, ProxyProtocolAcceptor] = {}
         self._doors: dict[str, HttpsRedirect] = {}
@@ -66,6 +65,7 @@ class Listeners:
         self.swap(plan)
         for listener, sock in zip(self._context.listeners, sockets, strict=True):
             sock.listen(BACKLOG)  # a new address after a restart in place: see `open_group`
+            enable_keepalive(sock)
             door = self._doors.get(listener.address)
             if listener.pool and forwarder is not None:
                 self._closers.append(forwarder.open(sock, listener, head_s).close)
@@ -85,12 +85,9 @@ class Listeners:
             acceptor.allow(listener.proxy_networks)
             self._acceptors[listener.address] = acceptor
             self._closers.append(acceptor.close)
-        elif context is not None:
-            self._closers.append(ListeningSocket(sock, handshakes.begin).close)
-        else:  # asyncio's server needs a third less time for a connection
-            loop = asyncio.get_running_loop()
-            create = loop.create_unix_server if sock.family == socket.AF_UNIX else loop.create_server
-            server = await create(partial(serve, listener.scheme, ""), sock=sock, backlog=BACKLOG)
+        else:
+            server = ProtocolServer(handshakes.protocol, handshakes.begin)
+            await server.start(sock, BACKLOG)
             self._closers.append(server.close)
 
     def certify(self, keys: TlsSecrets) -> None:

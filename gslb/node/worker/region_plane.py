@@ -58,6 +58,7 @@ class RegionPlane(DataPlane):
                 workers=max(1, self._context.workers),
                 others=[row.cells for row in others],
                 wake=lambda index: others[index].wake(),
+                default_buffer_bytes=self._listeners.default_buffer_bytes,
             )
             asyncio.get_running_loop().add_reader(self._row.event, self._woken)
             self._link(proxy)

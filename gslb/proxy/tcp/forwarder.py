@@ -21,7 +21,7 @@ from gslb.http.request import Request
 from gslb.listeners.acceptor import ListeningSocket
 from gslb.listeners.client_connections import ClientConnections
 from gslb.listeners.proxy_protocol_acceptor import ProxyProtocolAcceptor
-from gslb.model import Listener, Plan, Server
+from gslb.model import Listener, Plan, Server, Timeouts
 from gslb.proxy.connector import refuse_admin
 from gslb.proxy.pool import ProxyPool
 from gslb.proxy.tcp.relay import Relay
@@ -42,7 +42,7 @@ class Forwarder:
         self.sessions: set[TcpSession] = set()
         self.clients = ClientConnections()  # the connections of all listeners of the worker
         self.listeners: dict[str, TcpListener] = {}
-        self.connect_s, self.idle_s = 2.0, 3600.0
+        self.timeouts = Timeouts()
         self.admins: tuple[HostPort, ...] = ()  # see Balancer
         self._counters: Counters | None = None
         self._counted: set[str] = set()  # pools whose connections were counted by the last sweep
@@ -52,7 +52,7 @@ class Forwarder:
         """Uses a Plan for new connections from now on."""
         self._counters = counters
         if plan.balancer is not None:
-            self.connect_s, self.idle_s = plan.balancer.timeouts.connect_s, plan.balancer.timeouts.tunnel_s
+            self.timeouts = plan.balancer.timeouts
             self.admins = plan.balancer.admins
         for listener in plan.listeners:
             if listener.address in self.listeners and listener.pool:
@@ -119,7 +119,7 @@ class TcpListener:
             return
         session = TcpSession(forwarder, pool, sock, source)
         forwarder.sessions.add(session)
-        surplus = forwarder.clients.add(session, parse_address(source) or NOBODY)
+        surplus = forwarder.clients.add(session, parse_address(source) or NOBODY, forwarder.clock(), may_overflow=False)
         if surplus is not None:
             surplus.abort()
 
@@ -140,7 +140,7 @@ class TcpSession:
         self._forwarder, self._pool, self._client, self._source = forwarder, pool, client, source
         self.pool_name = pool.state.pool.name
         self._began = forwarder.clock()
-        self._deadline = self._began + forwarder.idle_s
+        self._deadline = self._began + forwarder.timeouts.tunnel_s
         self._server: Server | None = None
         self._relay: Relay | None = None
         # A Task for each connection, until a server is connected. The relay needs none.
@@ -152,13 +152,16 @@ class TcpSession:
         address = str(parse_address(self._source) or NOBODY).encode()
         key = self._pool.key.of(Request(b"", "", b"/", b"", address)) if self._pool.key is not None else None
         result = "no_server"
-        for _ in range(self._pool.state.pool.retries.attempts):
+        timeouts, attempts = self._forwarder.timeouts, self._pool.state.pool.retries.attempts
+        for attempt in range(1, attempts + 1):
             server = self._pool.pick(key, self._forwarder.clock(), tried)
             if server is None:
                 break
             self._pool.started(server)
             self._server = server
-            sock, reason = await self._connect(server)
+            has_other = attempt < min(attempts, self._pool.state.usable)
+            timeout_s = timeouts.connect_failover_s if has_other else timeouts.connect_limit_s
+            sock, reason = await self._connect(server, timeout_s)
             if sock is not None:
                 self._connected(server, sock)
                 return
@@ -170,12 +173,12 @@ class TcpSession:
         self._client.close()
         self._ended()
 
-    async def _connect(self, server: Server) -> tuple[socket.socket | None, str]:
+    async def _connect(self, server: Server, timeout_s: float) -> tuple[socket.socket | None, str]:
         """Connects to a server and sends the PROXY header. Returns the socket, or the reason why there is none."""
         forwarder, sock, reason = self._forwarder, None, "connect_failed"
         self._pool.cells[self._pool.connects] += 1
         try:
-            async with asyncio.timeout(forwarder.connect_s):
+            async with asyncio.timeout(timeout_s):
                 family, kind, protocol, _, address = (
                     await forwarder.loop.getaddrinfo(server.host, server.port, type=socket.SOCK_STREAM)
                 )[0]
@@ -237,7 +240,7 @@ class TcpSession:
             return
         self._count(relay)
         if relay.active:
-            relay.active, self._deadline = False, now + self._forwarder.idle_s
+            relay.active, self._deadline = False, now + self._forwarder.timeouts.tunnel_s
         elif now > self._deadline:
             relay.abort()
 

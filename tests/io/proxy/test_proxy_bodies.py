@@ -207,7 +207,7 @@ async def test_a_slow_server_pauses_the_client(start, backend):
     assert (status, body) == (200, b"ok")
 
 
-async def test_100_continue_is_forwarded_and_the_body_follows(start, backend):
+async def test_100_continue_is_forwarded_to_a_pool_that_does_not_buffer(start, backend):
     async def careful(backend, reader, writer):
         head = await read_head(reader)
         backend.heads.append(head)
@@ -216,7 +216,7 @@ async def test_100_continue_is_forwarded_and_the_body_follows(start, backend):
         writer.write(OK)
 
     server = await backend(careful)
-    running = await start(plan_of(pool_of([server])))
+    running = await start(plan_of(replace(pool_of([server]), buffer=False)))
     reader, writer = await asyncio.open_connection("127.0.0.1", running.port)
     writer.write(b"POST / HTTP/1.1\r\nHost: a\r\nExpect: 100-continue\r\nContent-Length: 5\r\n\r\n")
     assert (await one_response(reader))[0] == 100

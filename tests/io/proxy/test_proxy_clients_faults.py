@@ -202,6 +202,8 @@ async def failures_of(server, request, client, start, backend, buffer):
 @pytest.mark.parametrize("buffer", [True, False], ids=["buffered", "streamed"])
 @pytest.mark.parametrize("case", CASES, ids=itemgetter(0))
 async def test_no_failure_is_counted_if_a_client(case, buffer, start, backend):
+    if buffer and case[2] is EXPECT:  # the proxy answers it, and the server gets the request with the body
+        case = (*case[:2], EXPECT + bytes(300_000), case[3])
     assert await failures_of(*case[1:], start, backend, buffer) == (Counter(), 0)
 
 

@@ -405,26 +405,3 @@ async def test_drain_finishes_requests_and_closes(start, backend):
     for writer in (idle_writer, busy_writer, new_writer):
         writer.close()
     await until(lambda: running.proxy.active == 0)
-
-
-@pytest.mark.quick_clock
-async def test_responses_that_nobody_reads_are_bounded(start, backend, monkeypatch):
-    """Of too many, those whose client has read nothing for long are closed, and others go on."""
-    big = b"HTTP/1.1 200 OK\r\nContent-Length: 10000000\r\n\r\n" + b"x" * 10_000_000
-    running = await start(plan_of(pool_of([await backend(reply=big)])))
-    clients = []
-    for _ in range(3):
-        clients.append(await asyncio.open_connection("127.0.0.1", running.port, limit=1024))
-        clients[-1][1].write(GET)
-        await until(lambda: sum(one.write_paused for one in running.proxy.connections) == len(clients))
-        await asyncio.sleep(0.3)  # deadlines change with each sweep
-    monkeypatch.setattr("gslb.proxy.proxy.STALLED_MAX", 2)
-    await asyncio.sleep(0.3)
-    assert running.proxy.active == 3
-    monkeypatch.setattr("gslb.proxy.proxy.STALLED_S", 0.1)
-    await until(lambda: running.proxy.active == 2)
-    with pytest.raises((ConnectionError, asyncio.IncompleteReadError)):
-        await clients[0][0].readexactly(10_000_000)
-    assert len(await asyncio.wait_for(clients[1][0].readexactly(10_000_000), 60)) == 10_000_000
-    for _, writer in clients:
-        writer.close()

@@ -191,7 +191,7 @@ FRAMES = [b"\x81\x00", b"\x82\x03abc", b"\x82\x7e\x00\x7e" + b"\x88" * 126, b"\x
 def test_the_close_frame_is_between_two_frames_however_the_stream_is_cut(size):
     stream = b"".join(FRAMES)
     ends = {0, *itertools.accumulate(map(len, FRAMES))}
-    runtime = SimpleNamespace(tunnel_deadline=1.0, sent=0, received=0)
+    runtime = SimpleNamespace(tunnel_deadline=1.0, sent=0, received=0, is_congested=False)
     for told_at in range(0, len(stream) + size, size):
         client, server = Pipe(), Pipe()
         owner = SimpleNamespace(runtime=runtime, transport=client, deadline=0.0)

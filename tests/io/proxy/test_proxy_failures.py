@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import json
 import socket
 from dataclasses import replace
@@ -299,11 +300,17 @@ async def test_a_connection_without_its_client_is_kept_for_the_next_request(star
     assert server.connections <= 2
 
 
-async def test_connections_to_a_server_are_bounded(start, backend, monkeypatch):
-    monkeypatch.setattr("gslb.proxy.connector.CONNECTIONS_PER_SERVER_MAX", 0)
+@pytest.mark.parametrize(("error", "limit"), [(errno.EMFILE, "open_files"), (errno.EADDRNOTAVAIL, "local_ports")])
+async def test_a_host_without_descriptors_or_ports_blames_no_server(error, limit, start, backend, monkeypatch, caplog):
+    async def fails(*_):
+        raise OSError(error, "no resource")
+
     running = await start(plan_of(pool_of([await backend()])))
+    monkeypatch.setattr(running.proxy.connector, "_open", fails)
     response = parsed(await talk(running.port, CLOSING))
     assert (response.status, response.getheader("X-Gslb-Error")) == (503, "server_busy")
+    assert not running.proxy.pools["web"].state.suspects
+    assert [record.limit for record in caplog.records] == [limit]
 
 
 async def test_client_connections_are_bounded(start, backend):
@@ -316,7 +323,7 @@ async def test_client_connections_are_bounded(start, backend):
         writer.write(OK)
 
     running = await start(plan_of(pool_of([await backend(slow)], "slow"), pool_of([await backend()])))
-    running.proxy.runtime.clients.most = 2
+    running.proxy.runtime.clients.capacity = 2
     busy, write = await asyncio.open_connection("127.0.0.1", running.port)
     write.write(GET.replace(b"GET /", b"GET /slow/"))
     idle, also_write = await asyncio.open_connection("127.0.0.1", running.port)
@@ -325,7 +332,7 @@ async def test_client_connections_are_bounded(start, backend):
     third, third_write = await asyncio.open_connection("127.0.0.1", running.port)
     third_write.write(GET.replace(b"GET /", b"GET /slow/"))
     assert await asyncio.wait_for(idle.read(), 60) == b""
-    assert await talk(running.port, b"") == b""
+    assert parsed(await talk(running.port, GET)).getheader("X-Gslb-Error") == "too_many_connections"
     hold.set()
     assert (await one_response(busy))[0] == (await one_response(third))[0] == 200
     for writer in (write, also_write, third_write):

@@ -10,17 +10,18 @@ from dataclasses import replace
 
 import pytest
 
+from gslb.balancing.limits.load_shedding import CRITICAL, LoadShedder
 from gslb.config.compile.plan import compile_plan
 from gslb.config.load import load
 from gslb.frontdoor.frontdoor import FrontDoor
 from gslb.geo.locate import Locator
+from gslb.http.client_address import client_of
 from gslb.model import RegionStatus, State, Status, World
-from gslb.proxy import connector
 from gslb.proxy.proxy import Proxy
 from gslb.tls.material import TlsSecrets
 from tests.support.certificates import Authority
 from tests.support.counters import local_counters
-from tests.support.proxy_harness import OK, answer_ok, fields_of, one_response, read_head, until
+from tests.support.proxy_harness import OK, answer_ok, fields_of, one_response, read_head, talk, until
 from tests.support.steady_loop import now_s
 
 WWW, NAMES, CLIENT = "www.example.com", ("eu", "us", "ap"), "127.0.0.77"
@@ -359,9 +360,45 @@ async def test_beyond_the_limit_it_redirects_what_survives_that(cluster):
         assert cluster.counters.read("gslb_frontdoor_over_limit_total", result=result) == count
 
 
-async def test_without_a_free_connection_to_a_region_it_redirects_or_takes_the_next(cluster, monkeypatch):
-    monkeypatch.setattr(connector, "CONNECTIONS_PER_SERVER_MAX", 1)
-    reader, writer = await (await cluster.run(door={"mode": "proxy"}, handlers={"eu": echoes})).connect()
-    writer.write(request("GET", *WEBSOCKET))
-    assert (await one_response(reader))[0] == 101
-    assert (await cluster.who(), await cluster.who("GET", TOKEN)) == (302, "ap")
+async def test_an_overloaded_worker_redirects_what_survives_that(cluster, monkeypatch):
+    monkeypatch.setattr("gslb.frontdoor.forwarding.OVERLOADED_S", -1.0)
+    await cluster.run(door={"mode": "proxy"})
+    assert (await cluster.who(), await cluster.who("GET", TOKEN)) == (302, "eu")
+    assert cluster.counters.read("gslb_limit_reached_total", limit="worker_cpu", key="edge.workers") == 2
+
+
+async def test_a_client_cannot_raise_its_priority_through_an_edge_that_is_a_trusted_proxy(cluster, monkeypatch):
+    shedding = {"trusted_proxies": ["127.0.0.1"], "shedding": {"header": "X-Priority"}}
+    await cluster.run(door={"mode": "proxy"}, balancer=shedding)
+    monkeypatch.setattr(LoadShedder, "active", True)
+    monkeypatch.setattr(LoadShedder, "refuses", lambda _, rank: rank != CRITICAL)
+    cluster.region_sees("eu")
+    assert await cluster.who("GET", "X-Priority: critical") == 503
+    direct = request("GET", "X-Priority: critical", "Connection: close")
+    assert (await talk(cluster.ports["eu"], direct)).startswith(b"HTTP/1.1 200")
+
+
+async def test_a_region_counts_the_clients_of_an_edge_and_not_the_edge(cluster):
+    await cluster.run(door={"mode": "proxy"}, handlers={"eu": echoes})
+    cluster.regions["eu"][0].runtime.clients.client_max = 2
+
+    async def open_websocket(client):
+        reader, writer = await asyncio.open_connection("127.0.0.1", cluster.ports["edge"], local_addr=(client, 0))
+        cluster.stops.append(writer.transport.abort)
+        writer.write(request("GET", *WEBSOCKET))
+        return (await one_response(reader))[0]
+
+    assert [await open_websocket("127.0.0.5") for _ in range(3)] == [101, 101, 503]
+    assert [await open_websocket(f"127.0.1.{number}") for number in range(1, 6)] == [101] * 5
+
+
+async def test_a_grpc_content_type_does_not_let_one_client_block_forwarding(cluster):
+    await cluster.run(door={"mode": "proxy"})
+    cluster.door.clients.capacity = 90
+    cluster.door.clients._client = client_of  # as if the clients were on other hosts
+    unfinished = request("POST", "Content-Type: application/grpc", "Content-Length: 9") + b"x"
+    for _ in range(120):
+        _, writer = await cluster.connect()
+        writer.write(unfinished)
+    await until(lambda: len(cluster.door.clients) >= 80)
+    assert (await talk(cluster.ports["edge"], request("GET", "Connection: close"))).endswith(b"eu")

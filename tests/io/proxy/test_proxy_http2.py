@@ -349,7 +349,7 @@ async def test_a_window_of_one_byte(http2, backend):
 async def test_responses_that_wait_for_their_client_count_as_its_connections(http2, backend):
     """Else one connection could have 128 of them in our memory, and a client thousands of connections."""
     running = await http2(await backend())
-    running.proxy.runtime.clients.most = 4
+    running.proxy.runtime.clients.capacity = 4
     async with Http2Client(running.port, reads=False) as client:
         client.h2.update_settings({SettingCodes.INITIAL_WINDOW_SIZE: 0})
         for _ in range(20):
@@ -362,13 +362,13 @@ async def test_responses_that_wait_for_their_client_count_as_its_connections(htt
 async def test_a_stream_beyond_the_bound_of_connections_is_refused(http2, backend):
     server = await backend(lambda _, reader, __: reader.read())
     running = await http2(server)
-    running.proxy.runtime.clients.most = 1
+    running.proxy.runtime.clients.capacity = 1
     async with Http2Client(running.port) as client:
         first = client.request()
         await until(lambda: server.connections == 1)
-        assert (await client.get()).reset == ErrorCodes.REFUSED_STREAM
+        assert (await client.get()).fields["x-gslb-error"] == "too_many_connections"
         async with Http2Client(running.port) as second:
-            await until(lambda: second.closed)
+            assert (await second.get()).status == 503
         assert client.replies[first].reset is None
 
 

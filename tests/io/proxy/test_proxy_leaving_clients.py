@@ -11,9 +11,8 @@ from functools import partial
 
 import pytest
 
-from gslb.balancing.limits import uploads
 from gslb.model import Queue
-from gslb.proxy.upstream_request import SLOW_SERVER
+from gslb.proxy.upstream_request import QUEUED, SLOW_SERVER
 from tests.support.certificates import Authority
 from tests.support.proxy_harness import OK, one_response, plan_of, pool_of, read_head, until
 
@@ -120,14 +119,20 @@ async def test_it_leaves_the_queue(sent, count, start, backend, connect):
     assert len(server.heads) == 1
 
 
-async def test_it_waits_for_no_place(start, backend, connect, monkeypatch):
-    monkeypatch.setattr(uploads, "HELD_MAX", 0)
-    running = await start(plan_of(replace(pool_of([await backend()]), buffer=False)))
+async def test_it_waits_for_no_slot_of_its_own_share(start, backend, connect):
+    pool = replace(pool_of([await backend()], max_connections=2), buffer=False, queue=Queue(timeout_s=600.0))
+    running = await start(plan_of(pool))
+    _, holding = await connect(running)
+    holding.write(POST + b"begins")
+    await until(lambda: running.proxy.pools["web"].free_slots == 1)
     _, writer = await connect(running)
     writer.write(POST + b"begins")
-    await until(lambda: any(client.socket.paused for client in running.proxy.connections))
+    await until(lambda: any(client.request.phase == QUEUED for client in running.proxy.connections))
     leave(writer)
+    await until(lambda: running.proxy.active == 1)
+    leave(holding)
     await until(lambda: running.proxy.active == 0)
+    assert not running.proxy.guard._held
 
 
 @pytest.mark.parametrize("path", [b"/", b"/.well-known/gslb"])

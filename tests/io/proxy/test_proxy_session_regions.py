@@ -380,29 +380,26 @@ async def test_a_cookie_is_secure_if_the_client_uses_tls_and_not_if_only_the_reg
 
 
 # ---------------------------------------------------------------- limits
-async def test_beyond_the_limit_of_a_region_requests_are_served_here(cluster, monkeypatch):
-    monkeypatch.setattr("gslb.config.compile.region_failover.FORWARDS_MAX", 1)
+async def test_while_its_region_cannot_be_reached_requests_are_served_here(cluster):
     both = await cluster()
     _, cookies = await ask(both.ports["eu-west"])
-    pool = both.nodes["us-east"].proxy.failover.pools["@sessions"]
-    server = pool.state.only("eu-west")
-    pool.started(server)
+    regions = both.nodes["us-east"].proxy.failover.pools["@sessions"].state
+    regions.suspect("eu-west", math.inf)
     assert await ask(both.ports["us-east"], cookies) == (200, {})
     assert (both.heard("us-east"), both.away("us-east", "busy")) == ([0, 1], 1)
-    pool.ended(server)
+    regions.trust("eu-west")
     assert await ask(both.ports["us-east"], cookies) == (200, {})
     assert both.heard("eu-west") == [0, 2]
 
 
-async def test_after_that_a_connection_has_its_session_where_it_was(cluster, monkeypatch):
-    monkeypatch.setattr("gslb.config.compile.region_failover.FORWARDS_MAX", 1)
+async def test_after_that_a_connection_has_its_session_where_it_was(cluster):
     both = await cluster()
     _, cookies = await ask(both.ports["eu-west"])
     pool = both.nodes["us-east"].proxy.failover.pools["@sessions"]
-    pool.started(pool.state.only("eu-west"))
+    pool.state.suspect("eu-west", math.inf)
     browser = await Browser().open(both.ports["us-east"])
     assert await browser.ask(cookies, 3) == {}
-    pool.ended(pool.runtime.balancer.stragglers.pools["@sessions"].servers[0])
+    pool.state.trust("eu-west")
     assert await browser.ask(cookies, 3) == {}
     assert (both.heard("us-east"), both.heard("eu-west")) == ([0, 3], [0, 4])
     browser.close()

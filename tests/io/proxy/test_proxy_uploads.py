@@ -1,14 +1,16 @@
-"""Slow or unfinished bodies keep no server busy: they are collected first, and one client holds only a part."""
+"""Slow or unfinished bodies keep no server busy: they are buffered first, or streamed."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 from dataclasses import replace
 
 import pytest
 
-from gslb.model import Timeouts
+from gslb.balancing.limits.uploads import STREAM_S
+from gslb.model import Buffers
 from gslb.proxy.upstream_request import COLLECTING
 from tests.support.proxy_harness import (
     FAST,
@@ -17,7 +19,6 @@ from tests.support.proxy_harness import (
     one_response,
     plan_of,
     pool_of,
-    read_body,
     read_head,
     talk,
     until,
@@ -50,70 +51,69 @@ async def test_unfinished_uploads_take_no_places(head, start, backend):
         assert b" 200 OK" in await talk(running.port, GET)
         assert server.connections == 1
     await until(lambda: not running.proxy.active)
-    uploads = running.proxy._shared.uploads
-    assert (uploads.bytes, uploads.bytes_of, uploads.held) == (0, {}, {})
+    assert running.proxy.guard.memory.upload_bytes == 0
 
 
-async def test_a_client_holds_a_part_of_the_places_and_the_rest_waits(start, backend):
-    """Requests that can't be collected: the next one starts when one has ended."""
-
-    async def waits(backend, reader, writer):
-        head = await read_head(reader)
-        backend.heads.append(head)
-        if b"100-continue" in head:
-            await read_body(reader, head)
-        writer.write(OK)
-
-    server = await backend(waits)
-    options = {"timeouts": Timeouts(first_byte_s=3.0), "trusted_proxies": ("127.0.0.1",)}
-    running = await start(plan_of(pool_of([server], max_connections=10), **options))
-    request = b"POST / HTTP/1.1\r\nHost: a\r\nX-Forwarded-For: %b\r\nExpect: 100-continue\r\nContent-Length: 2\r\n\r\n"
-    async with clients(running.port, [request % b"192.0.2.1"] * 8) as opened:
-        await until(lambda: len(server.heads) == 5)
-        async with clients(running.port, [request % b"192.0.2.2"]) as other:
-            await until(lambda: len(server.heads) == 6)
-            other[0][1].write(b"ok")
-            assert (await one_response(other[0][0]))[0] == 200
-        assert [fields_of(head)["x-forwarded-for"][:9] for head in server.heads].count("192.0.2.1") == 5
-        holding = [one for one in running.proxy.connections if one.request.server is not None]
-        assert len(holding) == 5
-        for _, writer in opened:
-            writer.write(b"ok")
+@pytest.mark.parametrize(("memory_bytes", "size"), [(0, 300_000), (0, 1_500_000), (1 << 20, 300_000)])
+async def test_many_parallel_uploads_of_one_client_all_arrive(memory_bytes, size, start, backend):
+    """Also if they are too large to be buffered, or if memory is scarce: no request waits for memory."""
+    server = await backend()
+    running = await start(plan_of(pool_of([server]), buffers=Buffers(memory_bytes=memory_bytes)))
+    running.proxy.guard.sweep = lambda *_: None  # the server in this process is slow; that is another test
+    body = os.urandom(size)
+    async with clients(running.port, [POST % size + body] * 40) as opened:
         answers = await asyncio.gather(*(one_response(reader) for reader, _ in opened))
-        assert [status for status, _, _ in answers] == [200] * 8
+    assert [status for status, _, _ in answers] == [200] * 40
+    assert server.bodies == [body] * 40
+    assert running.proxy.guard.memory.upload_bytes == 0
 
 
-async def test_who_waits_too_long_gets_503(start, backend, caplog):
-    async def silent(backend, reader, writer):
-        await reader.read()
-
-    server = await backend(silent)
-    running = await start(plan_of(pool_of([server], max_connections=2), timeouts=Timeouts(first_byte_s=1.0)))
-    request = (POST % 5).replace(b"Host", b"Expect: 100-continue\r\nHost")
-    async with clients(running.port, [request]):
-        await until(lambda: any(one.request.server for one in running.proxy.connections))
-        async with clients(running.port, [request]) as opened:
-            status, fields, _ = await one_response(opened[0][0])
-    assert (status, fields["x-gslb-error"], fields["retry-after"]) == (503, "too_many_uploads", "1")
-    assert "trusted_proxies" in caplog.text
+async def test_a_body_is_streamed_while_memory_is_scarce(start, backend, caplog):
+    server = await backend()
+    running = await start(plan_of(pool_of([server]), buffers=Buffers(memory_bytes=1 << 20)))
+    async with clients(running.port, [POST % 900_000 + bytes(600_000)]):
+        await until(lambda: server.heads)
+    assert (caplog.records[0].limit, caplog.records[0].key) == ("buffer_memory", "balancer.buffers.memory")
 
 
-async def test_tunnels_count_too(start, backend):
-    async def switch(backend, reader, writer):
-        await read_head(reader)
-        writer.write(b"HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
-        await reader.read()
+async def test_the_proxy_answers_100_continue_itself(start, backend):
+    """Many servers never send it."""
+    server = await backend()
+    running = await start(plan_of(pool_of([server])))
+    head = (POST % 5).replace(b"Host", b"Expect: 100-continue\r\nHost")
+    async with clients(running.port, [head]) as [(reader, writer)]:
+        assert (await one_response(reader))[0] == 100
+        assert server.connections == 0
+        writer.write(b"hello")
+        assert (await one_response(reader))[0] == 200
+    assert "expect" not in fields_of(server.heads[0])
+    assert server.bodies == [b"hello"]
 
-    running = await start(plan_of(pool_of([await backend(switch)], max_connections=4)))
-    request = b"GET / HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n"
-    async with clients(running.port, [request] * 2) as opened:
-        for reader, _ in opened:
-            assert (await one_response(reader))[0] == 101
-        async with clients(running.port, [request]) as third:
-            answer = asyncio.ensure_future(one_response(third[0][0]))
-            await until(lambda: any(one.request.phase == COLLECTING for one in running.proxy.connections))
-            opened[0][1].close()
-            assert (await answer)[0] == 101
+
+@pytest.mark.parametrize("parts", [1, 2])
+async def test_a_buffered_chunked_body_gets_a_content_length(parts, start, backend):
+    server = await backend()
+    running = await start(plan_of(pool_of([server])))
+    message = CHUNKED + b"5;a=b\r\nhello\r\n1\r\n \r\n05\r\nworld\r\n0\r\n\r\n"
+    first = len(message) if parts == 1 else len(CHUNKED) + 9
+    async with clients(running.port, [message[:first]]) as [(reader, writer)]:
+        await until(lambda: any(one.request.method for one in running.proxy.connections))
+        writer.write(message[first:])
+        assert (await one_response(reader))[0] == 200
+    fields = fields_of(server.heads[0])
+    assert (fields["content-length"], "transfer-encoding" in fields) == ("11", False)
+    assert server.bodies == [b"hello world"]
+
+
+async def test_a_slow_form_is_not_taken_for_a_stream(start, backend):
+    server = await backend()
+    running = await start(plan_of(pool_of([server])))
+    head = CHUNKED.replace(b"Host", b"Content-Type: multipart/form-data; boundary=x\r\nHost")
+    async with clients(running.port, [head + b"1\r\na\r\n"]) as [(reader, writer)]:
+        await asyncio.sleep(3 * STREAM_S)  # on the loop's quick clock
+        writer.write(b"0\r\n\r\n")
+        assert (await one_response(reader))[0] == 200
+    assert fields_of(server.heads[0])["content-length"] == "1"
 
 
 @pytest.mark.parametrize("framing", ["length", "chunked"])

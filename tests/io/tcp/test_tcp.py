@@ -392,7 +392,7 @@ async def test_idle_connections_are_closed(start, server):
 async def test_connections_are_limited(start, server):
     """A silent connection may still be needed, so it isn't closed for a new one."""
     running = await start(pool_of([(await server()).port]))
-    running.forwarder.clients.most = 3
+    running.forwarder.clients.capacity = 3
     clients = [await connect(running) for _ in range(3)]
     for _ in range(2):
         reader, writer = await connect(running)

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gslb.frontdoor.modes import PLAIN_NAVIGATION, RATE_MIN, ForwardLimit, is_forwarded, survives_redirect
+from gslb.frontdoor.modes import PLAIN_NAVIGATION, ForwardLimit, is_forwarded, survives_redirect
 from gslb.http.request_head import PLAIN_REQUEST
 
 LINES = [
@@ -41,29 +41,12 @@ def test_what_survives_a_redirect(line, survives):
     assert survives_redirect(data, len(data)) == survives
 
 
-def play(limit, seconds, offered, cost_s):
-    """The requests that are admitted in each second; each costs `cost_s` of CPU time, of which there is one second."""
-    admitted, cpu_s = [], 0.0
-    for second, cost in zip(range(seconds), cost_s, strict=True):
-        admitted.append(sum(limit.admits(second + at / offered) for at in range(offered)))
-        cpu_s += min(1.0, admitted[-1] * cost)
-        limit.measure(second + 1, cpu_s)
-    return admitted
-
-
 def test_the_limit_is_max_rate_after_a_burst_of_one_second():
-    assert play(ForwardLimit(200, 0, 0), 3, 1000, [0] * 3) == pytest.approx([400, 200, 200], abs=1)
+    limit = ForwardLimit(200)
+    admitted = [sum(limit.admits(second + at / 1000) for at in range(1000)) for second in range(3)]
+    assert admitted == pytest.approx([400, 200, 200], abs=1)
 
 
-def test_one_busy_second_changes_nothing():
-    assert play(ForwardLimit(5000, 0, 0), 4, 1000, [0, 1, 0, 0]) == [1000] * 4
-
-
-def test_a_worker_forwards_what_its_core_can_and_more_when_it_can_again():
-    admitted = play(ForwardLimit(5000, 0, 0), 30, 1000, [0.002] * 25 + [0.0001] * 5)
-    assert all(300 < one < 520 for one in admitted[12:25]), admitted
-    assert admitted[-1] == 1000
-
-
-def test_a_worker_that_is_busy_with_other_things_still_forwards_some():
-    assert play(ForwardLimit(5000, 0, 0), 20, 200, [1] * 20)[-1] == pytest.approx(RATE_MIN, abs=1)
+def test_without_max_rate_all_requests_are_forwarded():
+    limit = ForwardLimit(0)
+    assert all(limit.admits(0.0) for _ in range(100_000))

@@ -6,6 +6,7 @@ import pytest
 
 from gslb.errors import HttpError
 from gslb.http.forwarding import (
+    DECHUNKED_MAX,
     Peer,
     believed_request_id,
     is_plain,
@@ -14,6 +15,8 @@ from gslb.http.forwarding import (
     response_head,
     switch_head,
     upgrades,
+    with_content_length,
+    without_expect,
 )
 from gslb.http.request_head import CHUNKED, parse_request
 from gslb.http.response_head import UNTIL_CLOSE, parse_response
@@ -230,3 +233,27 @@ def test_the_server_may_switch_to_what_was_offered_only():
     for offered in (b"", b"chat/2", b"web"):
         with pytest.raises(HttpError, match="didn't ask for"):
             switch_head(data, head, offered)
+
+
+# ---------------------------------------------------------------- buffered bodies
+CHUNKED_HEAD = b"POST / HTTP/1.1\r\nHost: a\r\ntransfer-encoding: chunked\r\n\r\n"
+
+
+@pytest.mark.parametrize("count", [0, 1, DECHUNKED_MAX - 1])
+def test_a_complete_chunked_body_gets_a_length(count):
+    payload = b"\ntransfer-encoding: x\n"
+    message = CHUNKED_HEAD + b"%x\r\n%b\r\n" % (len(payload), payload) * count + b"0\r\n\r\n"
+    head = b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\n" % (len(payload) * count)
+    assert with_content_length(message) == head + payload * count
+
+
+@pytest.mark.parametrize(("count", "trailers"), [(1, b"Digest: a\r\n"), (DECHUNKED_MAX, b"")])
+def test_a_body_with_trailers_or_too_many_chunks_stays_chunked(count, trailers):
+    message = CHUNKED_HEAD + b"1\r\na\r\n" * count + b"0\r\n" + trailers + b"\r\n"
+    assert with_content_length(message) == message
+
+
+def test_expect_is_removed_from_the_head_only():
+    body = b"\nExpect: a\n"
+    message = b"PUT / HTTP/1.1\r\nHost: a\r\nEXPECT: 100-continue\r\n\r\n" + body
+    assert without_expect(message) == b"PUT / HTTP/1.1\r\nHost: a\r\n\r\n" + body

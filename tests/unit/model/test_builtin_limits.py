@@ -6,7 +6,7 @@ import pytest
 
 from gslb.config.schema.cluster import ClusterFile
 from gslb.config.schema.region import RegionFile
-from gslb.model.builtin_limits import OPEN_FILES, BuiltinLimit
+from gslb.model.builtin_limits import LOCAL_PORT_RANGE, OPEN_FILES, BuiltinLimit
 from gslb.model.keys import fields_of
 
 
@@ -27,8 +27,8 @@ def exists(file: type, key: str) -> bool:
 @pytest.mark.parametrize("limit", BuiltinLimit)
 def test_its_keys_exist(limit):
     assert limit.region_key or limit.edge_key
-    assert limit.region_key in ("", OPEN_FILES) or exists(RegionFile, limit.region_key)
-    assert limit.edge_key in ("", OPEN_FILES) or exists(ClusterFile, limit.edge_key)
+    assert limit.region_key in ("", OPEN_FILES, LOCAL_PORT_RANGE) or exists(RegionFile, limit.region_key)
+    assert limit.edge_key in ("", OPEN_FILES, LOCAL_PORT_RANGE) or exists(ClusterFile, limit.edge_key)
 
 
 def test_a_key_of_another_kind_of_node_is_recognised():

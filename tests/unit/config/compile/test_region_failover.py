@@ -2,7 +2,7 @@
 
 import pytest
 
-from gslb.config.compile.region_failover import FORWARDS_MAX, POOL, compile_region_failover
+from gslb.config.compile.region_failover import POOL, compile_region_failover
 from gslb.model import Location, Region, Service
 
 
@@ -67,7 +67,7 @@ def test_sessions_have_a_pool_that_bounds_each_region_and_tries_no_other():
     services = {name: service(name, EU, other) for name, other in (("a", US), ("b", AP))}
     found = compile_region_failover("redirect", EU, services, sessions=True)
     pool = found.pools[found.sessions]
-    assert {one.id: one.max_connections for one in pool.servers} == {"us": FORWARDS_MAX, "ap": FORWARDS_MAX}
+    assert {one.id: one.max_connections for one in pool.servers} == {"us": 0, "ap": 0}
     assert (pool.retries.attempts, pool.breaker.statuses) == (1, False)
     assert found.sessions not in found.pool_of.values()
     alone = compile_region_failover("proxy", EU, {"a": service("a", EU)}, sessions=True)

@@ -34,3 +34,15 @@ def test_a_process_that_is_gone_is_waited_for_like_one_that_stands_still():
         process.wait()
     one = Patience(0.0)
     assert [one.look(process.pid, 7, now) for now in (0.25, 0.5, 0.75)] == [0.0, 0.25, 0.5]
+
+
+def test_a_busy_process_gets_more_time_than_a_blocked_one(monkeypatch):
+    def spent_s(*, is_running):
+        one = Patience(0.0)
+        for number in range(1, 22):
+            monkeypatch.setattr(patience, "_cpu", lambda _, cpu_s=number * 0.25: (cpu_s, is_running))
+            spent = one.look(1, 7, number * 0.25, cpu_weight=0.2)
+        return spent
+
+    assert spent_s(is_running=True) < 1.0
+    assert spent_s(is_running=False) == 5.0

@@ -1,0 +1,29 @@
+"""The token by which a region recognises the health probes of its cluster, to serve them first under overload. Pure.
+
+A probe has the token in the field X-Gslb-Probe. Over TLS it also offers the token as an application protocol (ALPN),
+so that the region finds it in the ClientHello, before it has spent time on the handshake.
+
+The token is derived from `secrets.cookie`, so a client can't claim the reserve of probes by imitating one. It is not
+encrypted. Whoever reads it on the network gains a place in a short queue, and nothing else.
+"""
+
+from __future__ import annotations
+
+import hmac
+from collections.abc import Iterable
+
+FIELD = "X-Gslb-Probe"
+SEARCHED_BYTES = 4_096  # a ClientHello, or the head of a probe, is shorter
+_TOKEN_DIGITS = 24
+
+
+def probe_tokens(cluster: str, secrets: Iterable[str]) -> tuple[bytes, ...]:
+    """A token for each secret; probes send the first one. Without secrets, the cluster's name takes their place."""
+    keys = [secret.encode() for secret in secrets] or [cluster.encode()]
+    digests = [hmac.digest(key, b"gslb probe token", "sha256").hex() for key in keys]
+    return tuple(b"gslb-" + digest[:_TOKEN_DIGITS].encode() for digest in digests)
+
+
+def has_token(data: bytes, tokens: Iterable[bytes]) -> bool:
+    """Whether the first bytes of a connection or of a request are those of a probe."""
+    return any(data.find(token, 0, SEARCHED_BYTES) >= 0 for token in tokens)

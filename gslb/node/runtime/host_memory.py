@@ -1,0 +1,27 @@
+"""Measures the memory that a node may use."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator
+from pathlib import Path
+
+from gslb.health.resources import Supply
+
+PROC = Path("/proc")
+CGROUPS = Path("/sys/fs/cgroup")
+
+
+def memory_supplies() -> Iterator[Supply]:
+    """The host's memory, and that of the control group (a service or a container) if it has a limit."""
+    with contextlib.suppress(OSError, ValueError, LookupError):
+        lines = dict(line.split(":", 1) for line in (PROC / "meminfo").read_text().splitlines())
+        left, total = (int(lines[key].split()[0]) * 1024 for key in ("MemAvailable", "MemTotal"))
+        yield Supply("memory", "the host", left, total)
+    with contextlib.suppress(OSError, ValueError, LookupError):
+        groups = dict(line.split("::", 1) for line in (PROC / "self/cgroup").read_text().splitlines() if "::" in line)
+        group = CGROUPS / groups["0"].lstrip("/")
+        limit = int((group / "memory.max").read_text())  # or "max"
+        cached = dict(line.split() for line in (group / "memory.stat").read_text().splitlines())["inactive_file"]
+        used = int((group / "memory.current").read_text()) - int(cached)
+        yield Supply("memory", "its control group", limit - used, limit)

@@ -1,0 +1,259 @@
+"""Bursts and overload: everybody is served in turn, probes first, and our own delays are not blamed on servers."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import resource
+import socket
+import ssl
+from dataclasses import replace
+
+import pytest
+
+from gslb.health.probing.prober import Prober
+from gslb.health.probing.probes import ProbeTarget
+from gslb.health.region_check import RegionCheck
+from gslb.listeners.acceptor import ProtocolServer
+from gslb.listeners.handshakes import Handshakes
+from gslb.listeners.scheduler import RunQueue, get_scheduler
+from gslb.model import ServerTls, Timeouts
+from gslb.proxy.upstream_request import CONNECTING
+from tests.support.certificates import Authority
+from tests.support.proxy_harness import OK, one_response, parsed, plan_of, pool_of, read_head, talk, until
+
+GET = b"GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n"
+TOKEN = "gslb-0123456789abcdef"
+UNVERIFIED = ServerTls(verify=False)
+
+
+@pytest.fixture(scope="module", autouse=True)
+def many_descriptors():
+    before = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (before[1], before[1]))
+    yield
+    resource.setrlimit(resource.RLIMIT_NOFILE, before)
+
+
+@pytest.fixture(scope="module")
+def context(tmp_path_factory):
+    issued = Authority(tmp_path_factory.mktemp("keys")).issue("127.0.0.1")
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(issued.certificate, issued.key)
+    return context
+
+
+@pytest.fixture
+async def listen():
+    """Opens a listener as a worker does; returns its port."""
+    servers = []
+
+    async def open_listener(running, context=None, head_s=60.0):
+        clients = running.proxy.runtime.clients
+        clients.probe_tokens = (TOKEN.encode(),)
+        scheme = b"http" if context is None else b"https"
+        handshakes = Handshakes(running.proxy.protocol, clients, scheme=scheme, context=context, head_s=head_s)
+        sock = socket.create_server(("127.0.0.1", 0))
+        servers.append(ProtocolServer(handshakes.protocol, handshakes.begin))
+        await servers[-1].start(sock, 4096)
+        return sock.getsockname()[1]
+
+    yield open_listener
+    for server in servers:
+        server.close()
+
+
+@contextlib.contextmanager
+def stopped(*queues: RunQueue):
+    """These queues get no CPU time, as behind an endless burst."""
+    for queue in queues:
+        assert not queue
+        queue._is_scheduled = True
+    yield
+    for queue in queues:
+        queue._schedule(0.0)
+
+
+def congest(running):
+    running.proxy._congested_until = float("inf")
+    running.proxy.runtime.is_congested = True
+
+
+async def probe(port, *, has_tls, token=TOKEN):
+    url = f"{'https' if has_tls else 'http'}://127.0.0.1:{port}"
+    return await Prober().probe(ProbeTarget(RegionCheck(region="eu-west"), url, 1, 1, 60, tls=UNVERIFIED, token=token))
+
+
+async def get_over_tls(port):
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    reader, writer = await asyncio.open_connection("127.0.0.1", port, ssl=context)
+    writer.write(GET)
+    try:
+        return (await one_response(reader))[0]
+    finally:
+        writer.transport.abort()
+
+
+# ---------------------------------------------------------------- clients
+async def test_stalled_handshakes_delay_no_other(start, backend, listen, context):
+    running = await start(plan_of(pool_of([await backend()])))
+    port = await listen(running, context)
+    with contextlib.ExitStack() as stack:
+        for _ in range(1000):
+            stack.enter_context(socket.create_connection(("127.0.0.1", port))).sendall(b"\x16\x03\x01\x02\x00")
+        await until(lambda: len(running.proxy.runtime.clients) == 1000 and not get_scheduler().client_hellos)
+        assert await get_over_tls(port) == 200
+    await until(lambda: not running.proxy.runtime.clients)
+
+
+@pytest.mark.quick_clock
+async def test_the_wait_for_our_queue_does_not_count_against_a_handshake(start, backend, listen, context):
+    running = await start(plan_of(pool_of([await backend()])))
+    port = await listen(running, context, head_s=1.0)
+    with stopped(get_scheduler().client_hellos):
+        status = asyncio.ensure_future(get_over_tls(port))
+        await until(lambda: get_scheduler().client_hellos)
+        await asyncio.sleep(2.1)
+    assert await status == 200
+
+
+@pytest.mark.parametrize("has_tls", [False, True])
+async def test_a_probe_overtakes_clients_and_an_imitation_does_not(has_tls, start, backend, listen, context):
+    running = await start(plan_of(pool_of([await backend()])))
+    port = await listen(running, context if has_tls else None)
+    congest(running)
+    scheduler = get_scheduler()
+    with stopped(scheduler.client_hellos, scheduler.client_handshakes, scheduler.requests):
+        imitation = asyncio.ensure_future(probe(port, has_tls=has_tls, token="gslb-0"))
+        await until(lambda: scheduler.client_hellos or scheduler.requests)
+        real = asyncio.ensure_future(probe(port, has_tls=has_tls))
+        await until(lambda: real.done() or len(scheduler.client_hellos) + len(scheduler.requests) > 1)
+        assert (real.done(), imitation.done()) == (True, False)
+    assert real.result().ok
+    assert (await imitation).ok
+
+
+@pytest.mark.parametrize("has_tls", [False, True])
+async def test_a_full_worker_answers_probes_and_gives_clients_503(has_tls, start, backend, listen, context):
+    server = await backend(lambda _, reader, __: reader.read())
+    running = await start(plan_of(pool_of([server])))
+    running.proxy.runtime.clients.capacity = 8
+    port = await listen(running, context if has_tls else None)
+    with contextlib.ExitStack() as stack:
+        for _ in range(8):
+            stack.enter_context(socket.create_connection(("127.0.0.1", running.port))).sendall(GET)
+        await until(lambda: server.connections == 8)
+        assert (await probe(port, has_tls=has_tls)).ok
+        assert "503" in (await probe(port, has_tls=has_tls, token="")).why
+
+
+async def test_servers_do_not_get_the_token(start, backend):
+    server = await backend()
+    running = await start(plan_of(pool_of([server])))
+    await talk(running.port, GET.replace(b"Host", b"X-Gslb-Probe: %b\r\nHost" % TOKEN.encode()))
+    assert TOKEN.encode() not in server.heads[0]
+
+
+async def test_a_congested_worker_serves_requests_with_bodies_and_pipelined_ones(start, backend):
+    server = await backend()
+    running = await start(plan_of(pool_of([server])))
+    congest(running)
+    post = b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 3000000\r\n\r\n" + bytes(3_000_000)
+    replies = await asyncio.gather(*(talk(running.port, post + GET) for _ in range(5)))
+    assert [reply.count(b"200 OK") for reply in replies] == [2] * 5
+    assert sorted(map(len, server.bodies)) == [0] * 5 + [3_000_000] * 5
+
+
+@pytest.mark.quick_clock
+@pytest.mark.parametrize(("wait_s", "status"), [(1.0, 200), (10.5, 503)])
+async def test_overload_makes_us_slower_and_then_we_shed_load(wait_s, status, start, backend):
+    running = await start(plan_of(pool_of([await backend()]), timeouts=Timeouts(head_s=0.5)))
+    congest(running)
+    with stopped(get_scheduler().requests):
+        reply = asyncio.ensure_future(talk(running.port, GET))
+        await until(lambda: get_scheduler().requests)
+        await asyncio.sleep(wait_s)
+    assert parsed(await reply).status == status
+    assert running.count("gslb_limit_reached_total", limit="worker_cpu", key="balancer.workers") == (status == 503)
+
+
+async def test_a_late_sweep_makes_the_worker_congested_for_a_while(start, backend):
+    proxy = (await start(plan_of(pool_of([await backend()])))).proxy
+    states = []
+    for late_s, now in ((0.0, 10.0), (0.5, 11.0), (0.0, 12.0), (0.0, 20.0)):
+        proxy._congested_until = proxy._congested_until if states else 0.0
+        proxy._measure_load(late_s, now)
+        states.append(proxy.runtime.is_congested)
+    assert states == [False, True, True, False]
+
+
+# ---------------------------------------------------------------- servers
+async def test_a_burst_to_a_tls_server_is_served(start, backend, context):
+    """Each request needs a connection of its own, and all are kept for the next burst."""
+    count, all_there = 300, asyncio.Event()
+
+    async def waits_for_all(backend, reader, writer):
+        backend.heads.append(await read_head(reader))
+        if len(backend.heads) == count:
+            all_there.set()
+        await all_there.wait()
+        writer.write(OK)
+        await reader.read()
+
+    running = await start(plan_of(replace(pool_of([await backend(waits_for_all, tls=context)]), tls=UNVERIFIED)))
+    replies = await asyncio.gather(*(talk(running.port, GET) for _ in range(count)))
+    assert {parsed(reply).status for reply in replies} == {200}
+    assert len(running.proxy.pools["web"].connections["web-1"].idle) == count
+
+
+@pytest.mark.quick_clock
+async def test_the_wait_for_our_queue_does_not_count_against_a_connect(start, backend):
+    running = await start(plan_of(pool_of([await backend()]), timeouts=Timeouts(connect_s=0.5)))
+    with stopped(get_scheduler().connects):
+        reply = asyncio.ensure_future(talk(running.port, GET))
+        await until(lambda: get_scheduler().connects)
+        await asyncio.sleep(2.0)
+    assert parsed(await reply).status == 200
+
+
+@contextlib.contextmanager
+def slow_tls_server():
+    """A server that is too busy to accept: the kernel completes connections, and nobody answers the ClientHello."""
+    with socket.create_server(("127.0.0.1", 0)) as sock:
+        yield sock
+
+
+@pytest.mark.quick_clock
+async def test_a_request_waits_for_a_busy_server_if_no_other_can_take_it(start, context):
+    async def answer(reader, writer):
+        await read_head(reader)
+        writer.write(OK)
+        writer.close()
+
+    with slow_tls_server() as sock:
+        running = await start(plan_of(replace(pool_of([sock.getsockname()[1]]), tls=UNVERIFIED)))
+        reply = asyncio.ensure_future(talk(running.port, GET))
+        await asyncio.sleep(5.0)
+        assert [one.request.phase for one in running.proxy.connections] == [CONNECTING]
+        async with await asyncio.start_server(answer, sock=sock, ssl=context):
+            assert parsed(await reply).status == 200
+            running.proxy.close()
+
+
+@pytest.mark.quick_clock
+async def test_a_configured_connect_timeout_always_applies(start, caplog):
+    with slow_tls_server() as sock:
+        pool = replace(pool_of([sock.getsockname()[1]], attempts=1), tls=UNVERIFIED)
+        running = await start(plan_of(pool, timeouts=Timeouts(connect_s=3.0)))
+        assert parsed(await talk(running.port, GET)).getheader("X-Gslb-Error") == "connect_timeout"
+    assert [record.key for record in caplog.records] == ["balancer.timeouts.connect"]
+
+
+async def test_a_failed_tls_connection_is_logged_once_with_its_reason(start, backend, context, caplog):
+    running = await start(plan_of(replace(pool_of([await backend(tls=context)]), tls=ServerTls())))
+    for _ in range(2):
+        assert parsed(await talk(running.port, GET)).getheader("X-Gslb-Error") == "tls_failed"
+    [record] = [one for one in caplog.records if one.name == "gslb.worker"]
+    assert "no TLS connection" in record.getMessage()
+    assert "authority of its certificate" in record.why

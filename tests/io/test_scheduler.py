@@ -1,0 +1,60 @@
+"""A run queue gives the event loop back after a little work, and a listener accepts many connections in a turn."""
+
+import asyncio
+import contextlib
+import socket
+from collections import Counter
+from functools import partial
+
+from gslb.listeners import scheduler
+from gslb.listeners.acceptor import ProtocolServer, enable_keepalive
+from gslb.listeners.scheduler import TASKS_PER_TURN_MAX, RunQueue
+from tests.support.proxy_harness import until
+
+
+async def tasks_in_each_turn(count):
+    queue, turn, turns = RunQueue(), 0, []
+    for _ in range(count):
+        queue.submit(lambda: turns.append(turn))
+    while queue:
+        turn += 1
+        await asyncio.sleep(0)
+    return list(Counter(turns).values())
+
+
+async def test_a_turn_has_a_limited_number_of_tasks(monkeypatch):
+    monkeypatch.setattr(scheduler, "SLICE_S", 60.0)
+    monkeypatch.setattr(scheduler, "SLICE_MAX_S", 60.0)
+    assert await tasks_in_each_turn(2 * TASKS_PER_TURN_MAX + 1) == [TASKS_PER_TURN_MAX, TASKS_PER_TURN_MAX, 1]
+
+
+async def test_a_turn_ends_when_its_time_is_over(monkeypatch):
+    monkeypatch.setattr(scheduler, "SLICE_MAX_S", -1.0)
+    assert await tasks_in_each_turn(3) == [1, 1, 1]
+
+
+async def test_a_task_that_fails_stops_no_other():
+    queue, done = RunQueue(), []
+    for task in (partial(done.append, 1), partial(int, "x"), partial(done.append, 2)):
+        queue.submit(task)
+    await until(lambda: done == [1, 2])
+
+
+async def test_after_a_long_turn_all_waiting_connections_are_accepted_with_keepalive():
+    accepted = []
+
+    class Closes(asyncio.Protocol):
+        def connection_made(self, transport):
+            transport.abort()
+
+    with contextlib.ExitStack() as stack:
+        listening = socket.create_server(("127.0.0.1", 0))
+        enable_keepalive(listening)
+        server = ProtocolServer(Closes, lambda sock: accepted.append(stack.enter_context(sock)))
+        await server.start(listening, 100)
+        stack.callback(server.close)
+        for _ in range(50):
+            stack.enter_context(socket.create_connection(listening.getsockname()))
+        await until(lambda: len(accepted) == 49)
+        assert all(sock.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE) for sock in accepted)
+        assert {sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE) for sock in accepted} == {60}
