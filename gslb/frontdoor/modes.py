@@ -1,7 +1,8 @@
 """Which requests the front door redirects, and how many of the others a worker forwards. Core.
 
 A redirect is the cheapest answer, but not every request survives it: browsers refuse it for a preflight and for a
-WebSocket, and send `Origin: null` after it; clients keep `Authorization` and cookies from another host.
+WebSocket, and send `Origin: null` after it; clients keep `Authorization` and cookies from another host; the signature
+of a presigned URL covers its host.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ import re
 
 from gslb.balancing.limits.token_bucket import TokenBucket
 from gslb.http.request_head import REQUEST_SPECIAL, ordinary_field, plain_request
+from gslb.http.signed_urls import UNSIGNED_QUERY, is_presigned
 from gslb.model import FrontDoorMode
 
 SAFE = frozenset({b"GET", b"HEAD"})
@@ -25,7 +27,7 @@ _OTHER, _ = ordinary_field(REQUEST_SPECIAL, b"acefhkopstux")
 _, _CAREFUL = ordinary_field(REQUEST_SPECIAL, b"cefhkptux")
 _REST = rb"[!#$%&'*+\-.^_`|~0-9A-Za-z]*+:[^\x00-\x08\x0a-\x1f\x7f]*+\r\n"
 PLAIN_NAVIGATION = re.compile(plain_request(
-    rb"GET|HEAD",
+    rb"GET|HEAD", UNSIGNED_QUERY,
     rb"[Aa](?!(?i:uthorization:))" + _REST, rb"[Ss](?!(?i:ec-fetch-mode:)(?! navigate\r))" + _REST, _OTHER,
     rb"[Oo](?!(?i:rigin:))" + _REST, _CAREFUL,
 )).fullmatch  # fmt: skip
@@ -35,12 +37,12 @@ def is_forwarded(mode: FrontDoorMode, method: bytes, data: bytes, end: int) -> b
     """Whether a request for a service with this mode is forwarded. Its valid head is `data[:end]`."""
     if mode != "auto":
         return mode == "proxy"
-    return method not in SAFE or _is_no_navigation(data, 0, end) is not None
+    return method not in SAFE or _is_no_navigation(data, 0, end) is not None or is_presigned(data)
 
 
 def survives_redirect(data: bytes, end: int) -> bool:
     """Whether a request is the same at the region if its client follows a redirect. Its valid head is `data[:end]`."""
-    return _breaks(data, 0, end) is None
+    return _breaks(data, 0, end) is None and not is_presigned(data)
 
 
 class ForwardLimit:

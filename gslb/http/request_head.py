@@ -30,7 +30,8 @@ FIELDS = FIELD + b"{0," + str(FIELDS_MAX).encode() + b"}"
 # Visible ASCII without "#" (no fragments); "%" must begin a valid escape other than %00.
 _STRICT_TARGET = rb"[\x21\x22\x24\x26-\x7e]*+(?:%(?!00)[0-9A-Fa-f]{2}[\x21\x22\x24\x26-\x7e]*+)*"
 # The same for the path. Many clients send queries with a bare "%" or with raw UTF-8; nginx forwards them, too.
-_TARGET = _STRICT_TARGET.replace(rb"\x26-\x7e", rb"\x26-\x3e\x40-\x7e") + rb"(?:\?[^\x00-\x20#\x7f]*+)?"
+_PATH = _STRICT_TARGET.replace(rb"\x26-\x7e", rb"\x26-\x3e\x40-\x7e")
+_TARGET = _PATH + rb"(?:\?[^\x00-\x20#\x7f]*+)?"
 
 
 def names(*each: bytes) -> bytes:
@@ -141,10 +142,10 @@ class RequestHead(NamedTuple):
 _REQUEST_SPECIAL_LINE = re.compile(rb"\n(" + REQUEST_SPECIAL + rb"):[ \t]*+([^\r]*+)")
 
 
-def plain_request(methods: bytes, *lines: bytes) -> bytes:
-    """An expression like PLAIN_REQUEST, for these methods, and only with these lines beside Host and KEEP_ALIVE."""
+def plain_request(methods: bytes, query: bytes, *lines: bytes) -> bytes:
+    """An expression like PLAIN_REQUEST, but only for these methods, queries, and lines beside Host and KEEP_ALIVE."""
     line = rb"(?:" + b"|".join((*lines, KEEP_ALIVE)) + rb")"
-    first = rb"(?:" + methods + rb")" + _AFTER_METHOD + rb"\r\n"
+    first = rb"(?:" + methods + rb") (/" + _PATH + rb"(?:" + query + rb")?) HTTP/1\.1\r\n"
     return first + line + rb"{0,31}?" + _HOST_LINE + line + rb"{0,96}\r\n"
 
 

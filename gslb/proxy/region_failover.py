@@ -21,6 +21,7 @@ from gslb.http.forwarding import Peer, client_scheme, uses_tls
 from gslb.http.own_responses import ERRORS
 from gslb.http.request import host_name
 from gslb.http.request_head import RequestHead, request_specials
+from gslb.http.signed_urls import is_presigned
 from gslb.model import Decision, Region, RegionFailoverRule, Server, State, Status, World, below, closest
 from gslb.proxy.pool import ProxyPool
 from gslb.proxy.rules import RoutedRequest
@@ -167,7 +168,7 @@ class RegionFailover:
             return None
         pool, server, region = found
         may_redirect = named and hop is None and not grpc.is_call(request)  # an edge forwards what a redirect breaks
-        if self._rule.mode == "redirect" and may_redirect and self._world is not None:
+        if self._rule.mode == "redirect" and may_redirect and not is_presigned(request) and self._world is not None:
             self._count("redirected")
             url = self._rule.services[service].url_of(region)
             return _redirect(region, url.replace("*", self._world.plan.below(host_name(host)), 1), request)

@@ -350,6 +350,15 @@ async def test_a_drain_finishes_an_upload(cluster):
     await until(lambda: cluster.door.active == 0)
 
 
+async def test_a_presigned_url_reaches_the_server_with_its_host_also_beyond_the_limit(cluster):
+    await cluster.run(door={"max_rate": 1})
+    runtime, start = cluster.door.proxy.runtime, now_s()
+    runtime.clock, runtime.now = lambda: start, start  # time stands still: there is no second token
+    target = "/key?X-Amz-SignedHeaders=host&X-Amz-Signature=aeeed9bb"
+    assert [await cluster.who(method, target=target) for method in ("GET", "GET", "PUT")] == ["eu"] * 3
+    assert cluster.servers["eu"].heads[0].startswith(f"GET {target} HTTP/1.1\r\nHost: {WWW}\r\n".encode())
+
+
 async def test_beyond_the_limit_it_redirects_what_survives_that(cluster):
     await cluster.run(door={"mode": "proxy", "max_rate": 1})
     runtime, start = cluster.door.proxy.runtime, now_s()

@@ -329,6 +329,12 @@ async def test_mode_redirect(two, request_, status):
     assert here.count("gslb_stragglers_total", result="redirected") == 1
 
 
+async def test_a_presigned_url_is_forwarded_instead_of_redirected(two):
+    here, _, _, _ = await two(DRAINING, mode="redirect")
+    presigned = GET.replace(b" HTTP/1.1", b"?X-Amz-Signature=aeeed9bb HTTP/1.1", 1)
+    assert parsed(await talk(here.port, presigned)).whole == b"us-east!"
+
+
 async def test_a_client_that_was_redirected_is_not_redirected_again(two):
     """Its Host is the region's name: another redirect could start a loop."""
     here, _, _, _ = await two(DRAINING, mode="redirect")

@@ -14,8 +14,8 @@ LINES = [
 ]  # fmt: skip
 
 
-def head(*lines, method="GET"):
-    return "\r\n".join((f"{method} /a HTTP/1.1", *lines, "", "")).encode()
+def head(*lines, method="GET", target="/a"):
+    return "\r\n".join((f"{method} {target} HTTP/1.1", *lines, "", "")).encode()
 
 
 @given(st.sampled_from(["GET", "HEAD", "POST", "GETS"]), *[st.lists(st.sampled_from(LINES), max_size=3)] * 2)
@@ -39,6 +39,33 @@ def test_the_hot_path_takes_exactly_the_plain_requests_that_auto_redirects(metho
 def test_what_survives_a_redirect(line, survives):
     data = head("Host: a", line)
     assert survives_redirect(data, len(data)) == survives
+
+
+PRESIGNED = {
+    "S3 SigV4": "/k?X-Amz-Algorithm=AWS4-HMAC-SHA256&X-Amz-SignedHeaders=host&X-Amz-Signature=aeeed9bb",
+    "S3 SigV2": "/k?AWSAccessKeyId=AKIA&Signature=NpgCjnDz%2BM%3D&Expires=1175139620",
+    "GCS V4": "/k?X-Goog-Algorithm=GOOG4-RSA-SHA256&X-Goog-SignedHeaders=host&x-goog-signature=247a2aa4",
+    "CloudFront": "/k?Policy=eyJT__&Signature=nitfHRCr~&Key-Pair-Id=K2JCJMDEHXQW5F",
+    "Azure SAS": "/c/k?sp=r&sv=2022-11-02&sr=b&sig=Z%2FRHIX5X",
+    "first parameter": "/k?sig=a",
+}
+UNSIGNED = ["/signature=a", "/a&sig=b", "/a?q=signature", "/a?signatures=1&design=2&xsig=3", "/sig?=", "/a?", "/a?=="]
+
+
+@pytest.mark.parametrize("target", [*PRESIGNED.values(), *UNSIGNED])
+def test_a_presigned_url_is_never_redirected(target):
+    data = head("Host: a", "Referer: /k?Signature=a", target=target)
+    is_signed = target in PRESIGNED.values()
+    assert is_forwarded("auto", b"GET", data, len(data)) == is_signed
+    assert survives_redirect(data, len(data)) != is_signed
+    assert bool(PLAIN_NAVIGATION(data)) != is_signed
+
+
+@given(st.lists(st.sampled_from(["?", "&", "=", "sig", "Signature", "signature", "a", "%", "#", "é"]), max_size=7))
+def test_the_hot_path_and_the_parser_agree_about_every_query(parts):
+    data = head("Host: a", target="/" + "".join(parts))
+    is_redirected = PLAIN_REQUEST(data) is not None and not is_forwarded("auto", b"GET", data, len(data))
+    assert bool(PLAIN_NAVIGATION(data)) == is_redirected
 
 
 def test_the_limit_is_max_rate_after_a_burst_of_one_second():
