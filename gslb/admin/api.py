@@ -1,12 +1,14 @@
 """The admin API of a node: errors as JSON, and the paths about the whole node. Parts add their own paths.
 
-operators.py decides who may send which request.
+operators.py decides who may send which request. A request counts against a limit only after it is complete and allowed,
+and each identity has its own limits, so that nobody can lock out another operator, or monitoring.
 """
 
 from __future__ import annotations
 
 import asyncio
 import time
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -15,6 +17,7 @@ from typing import Annotated, Any, Protocol
 from urllib.parse import quote, unquote
 
 from aiohttp import hdrs, web
+from aiohttp.http import HttpProcessingError
 from multidict import istr
 
 from gslb import __version__
@@ -22,6 +25,7 @@ from gslb.admin import openapi, static_page, unix_socket
 from gslb.admin.handlers import IDENTITY, STILL_ALLOWED, Handler, Operations, author, is_dry_run, respond
 from gslb.admin.operators import (
     COOKIE,
+    METRICS,
     OPEN_PATHS,
     READER,
     SESSION,
@@ -42,10 +46,12 @@ from gslb.http.request import host_name
 from gslb.model import AdminAccess, Scope
 from gslb.model.keys import doc
 
-REQUESTS_MAX = 64  # requests at the same time; more are answered 503
-UNBOUNDED = OPEN_PATHS | {STREAM}  # these don't count: they cost little, or have a limit of their own
+REQUESTS_MAX = 64  # requests of one identity at the same time; more are answered 503
+UNBOUNDED = OPEN_PATHS | {METRICS, STREAM}  # these don't count: they never wait, or have a limit of their own
+EXPENSIVE = frozenset({"/drain-cost", "/clients"})  # like dry runs, they may take a second, and run one at a time
 RELOADS_MAX = 32  # of REQUESTS_MAX, so that a long reload doesn't block other requests
 BODY_MAX_BYTES = 4096
+BODY_MAX_S = 15.0
 OPENAPI = "/openapi.json"
 PATH_MAX_CHARACTERS = 256  # in a message
 SIGNED_IN_S = 30 * 86_400
@@ -126,21 +132,22 @@ class AdminApi:
         self._permission = unix_socket.permission(socket_path) if socket_path else "this node has no Unix socket"
         self._sample: asyncio.Future[dict[str, Any]] | None = None
         self._reloading = 0
-        self._serving = 0
+        self._serving = Counter[Identity]()  # everybody without a token is one identity
+        self._expensive: defaultdict[Identity, asyncio.Lock] = defaultdict(asyncio.Lock)
 
     # ------------------------------------------------------------ permissions
     @web.middleware
     async def guard(self, request: web.Request, handler: Handler) -> web.StreamResponse:
-        """Checks the number of requests and the permission, and turns errors into JSON."""
-        counts = _route(request) not in UNBOUNDED
-        if counts and self._serving >= REQUESTS_MAX:
-            return _error(503, f"{REQUESTS_MAX} requests are being served", headers={hdrs.RETRY_AFTER: "1"})
-        self._serving += counts
+        """Checks the permission, reads the body, and turns errors into JSON."""
         try:
-            if (refusal := self._refusal(request)) is not None:
+            refusal = self._refusal(request)
+            if refusal is None and request.body_exists:
+                await _read_body(request)
+                refusal = self._refusal(request)  # the token may have been revoked meanwhile
+            if refusal is not None:
                 return refusal
             request[STILL_ALLOWED] = lambda: self._refusal(request) is None
-            return await handler(request)
+            return await self._serve(request, handler)
         except web.HTTPException as error:
             if error.status < 400:
                 raise
@@ -155,8 +162,22 @@ class AdminApi:
             return _error(503, str(error), headers={hdrs.RETRY_AFTER: "1"})
         except GslbError as error:
             return _error(400, str(error))
+
+    async def _serve(self, request: web.Request, handler: Handler) -> web.StreamResponse:
+        """Answers a complete request that is allowed, within the limits of its sender."""
+        who, route = request[IDENTITY], _route(request)
+        if route in UNBOUNDED:
+            return await handler(request)
+        if self._serving[who] >= REQUESTS_MAX:
+            return _error(503, f"{REQUESTS_MAX} requests are being served", headers={hdrs.RETRY_AFTER: "1"})
+        self._serving[who] += 1
+        try:
+            if route in EXPENSIVE or is_dry_run(request):
+                async with self._expensive[who]:  # so that others wait for one of them at most
+                    return await handler(request)
+            return await handler(request)
         finally:
-            self._serving -= counts
+            self._serving[who] -= 1
 
     def _refusal(self, request: web.Request) -> web.Response | None:
         """The response that refuses a request; None if it is allowed. Notes who sent it."""
@@ -283,6 +304,19 @@ class AdminApi:
     async def _restart(self, query: NodeOrderQuery) -> web.Response:
         """Responds before the restart; after it, `incarnation` in `/status` is greater."""
         return respond(self._node.restart(query.author[:AUTHOR_MAX]), 202)
+
+
+async def _read_body(request: web.Request) -> None:
+    """Reads the body, which the request then keeps. Raises HTTPException."""
+    if request.headers.get(hdrs.CONTENT_ENCODING, "identity").lower() != "identity":
+        raise web.HTTPUnsupportedMediaType(reason="the body must not be compressed")
+    try:
+        async with asyncio.timeout(BODY_MAX_S):
+            await request.read()
+    except TimeoutError:
+        raise web.HTTPRequestTimeout(reason=f"the body was not complete after {BODY_MAX_S:g} s") from None
+    except (OSError, web.RequestPayloadError, HttpProcessingError):
+        raise web.HTTPBadRequest(reason="the body is malformed or incomplete") from None
 
 
 def _route(request: web.Request) -> str:

@@ -1,7 +1,8 @@
 """Serves the admin API on one listening socket, with few connections at a time.
 
-Control needs its file descriptors to probe, and decides failover. So when there are too many connections, the one that
-has been idle for longest is closed: however many somebody holds, the next one is served.
+Control needs its file descriptors to probe, and decides failover. So when there are too many idle connections, the
+client that has the most loses its oldest one: however many somebody holds, the next one is served. A connection is idle
+until the whole body of its request has arrived.
 
 With TLS, clients on this host may still use HTTP: `gslb` commands and health checks need no certificate. So the first
 byte of a connection tells which protocol it has.
@@ -11,16 +12,19 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import logging
 import socket
 import ssl
 import time
+from collections import Counter
 from collections.abc import Callable
 
 from aiohttp import web
+from aiohttp.http import HttpProcessingError
 
 from gslb.admin.handlers import Handler
 from gslb.balancing.own_address import is_loopback
-from gslb.http.client_address import NOBODY, parse_address
+from gslb.http.client_address import NOBODY, client_of, parse_address
 from gslb.listeners.acceptor import ListeningSocket
 from gslb.listeners.client_connections import ClientConnections
 from gslb.listeners.handshakes import Handshakes
@@ -38,6 +42,15 @@ HTTPS_ONLY = (
 )
 
 
+def _is_our_fault(record: logging.LogRecord) -> bool:
+    """False for malformed requests: aiohttp would log a traceback for each, and anybody can send them."""
+    return not (record.exc_info and isinstance(record.exc_info[1], HttpProcessingError | web.RequestPayloadError))
+
+
+log = logging.getLogger("gslb.admin.http")
+log.addFilter(_is_our_fault)
+
+
 class AdminServer:
     """`app` on the listening socket `sock`, which it closes at the end."""
 
@@ -46,11 +59,15 @@ class AdminServer:
     ) -> None:
         """`tls` returns the context for new connections; None for HTTP."""
         app.middlewares.insert(0, self._track)
-        self._runner = web.AppRunner(app, access_log=None, keepalive_timeout=IDLE_MAX_S, shutdown_timeout=SHUTDOWN_S)
+        self._runner = web.AppRunner(
+            app, access_log=None, logger=log, keepalive_timeout=IDLE_MAX_S, shutdown_timeout=SHUTDOWN_S,
+            auto_decompress=False,  # the parser would do it before anybody is authenticated
+        )  # fmt: skip
         self._sock, self._tls = sock, tls
         self._listener: ListeningSocket | None = None
         self._opening = ClientConnections(CONNECTIONS_MAX)
-        self._serving: set[asyncio.BaseProtocol] = set()
+        self._requests: dict[web.RequestHandler, web.Request] = {}
+        self._clients: dict[web.RequestHandler, bytes] = {}
         self._idle_since: dict[web.RequestHandler, float] = {}  # also of those that are being served
 
     async def start(self) -> None:
@@ -99,32 +116,38 @@ class AdminServer:
         scheme = b"http" if context is None else b"https"
         Handshakes(self._serve, self._opening, scheme=scheme, context=context, head_s=IDLE_MAX_S).begin(sock, source)
 
-    def _serve(self, *_: object) -> web.RequestHandler:
+    def _serve(self, _scheme: bytes, source: str) -> web.RequestHandler:
         """The protocol of a new connection. Makes room for it."""
         server, now = self._runner.server, asyncio.get_running_loop().time()
         assert server is not None
         alive = set(server.connections)
-        known = {one: at for one, at in self._idle_since.items() if one in alive or now - at < GRACE_S}
-        idle = [one for one in known if one not in self._serving]  # streams have a bound of their own
-        excess = len(idle) + 1 - CONNECTIONS_MAX
-        if excess > 0:
-            old = [one for one in idle if now - known[one] >= GRACE_S]
-            for longest in sorted(old, key=known.__getitem__)[:excess]:
-                if longest.transport is not None:
-                    longest.transport.abort()
+        self._idle_since = {one: at for one, at in self._idle_since.items() if one in alive or now - at < GRACE_S}
+        self._clients = {one: self._clients[one] for one in self._idle_since}
+        self._make_room(now)
         new = server()
-        self._idle_since = {**known, new: now}
+        self._idle_since[new] = now
+        self._clients[new] = client_of(parse_address(source) or NOBODY)
         return new
+
+    def _make_room(self, now: float) -> None:
+        """Closes the idle connections that are too many. Requests that are served have limits of their own."""
+        since, clients = self._idle_since, self._clients
+        idle = [one for one in since if one not in self._requests or not self._requests[one].content.is_eof()]
+        held = Counter(clients[one] for one in idle)
+        idle.sort(key=lambda one: (-held[clients[one]], since[one]))
+        for connection in idle[: max(0, len(idle) + 1 - CONNECTIONS_MAX)]:
+            if now - since[connection] >= GRACE_S and connection.transport is not None:
+                connection.transport.abort()
 
     @web.middleware
     async def _track(self, request: web.Request, handler: Handler) -> web.StreamResponse:
         """Knows which connections have a request."""
         connection = request.protocol
-        self._serving.add(connection)
+        self._requests[connection] = request
         try:
             return await handler(request)
         finally:
-            self._serving.discard(connection)
+            del self._requests[connection]
             if connection in self._idle_since:
                 self._idle_since[connection] = asyncio.get_running_loop().time()
 

@@ -5,6 +5,7 @@ An attack is sent once a second, or again and again at 1 MB/s. A new way to occu
 
 from __future__ import annotations
 
+import gzip
 import struct
 from dataclasses import dataclass
 from typing import Literal
@@ -67,6 +68,11 @@ _FIELDS = b"".join(b"X-%d: %b\r\n" % (number, b"a" * 200) for number in range(12
 _COOKIES = b"Cookie: " + b"; ".join(b"gslb=%d" % number for number in range(3_000)) + b"\r\n"
 _CHUNKED = b"POST / HTTP/1.1\r\n" + _HOST + b"Transfer-Encoding: chunked\r\n\r\n"
 _FORWARDED = b"Forwarded: " + b"for=1," * 5_000 + b"\r\nX-Forwarded-For: " + b"1," * 500 + b"\r\n"
+
+# ---------------------------------------------------------------- the admin API
+_SIGN_IN = b"POST /v1/session HTTP/1.1\r\nHost: 127.0.0.1\r\n"  # everybody may send this
+_ZEROS = gzip.compress(bytes(8 << 20))
+_COMPRESSED = _SIGN_IN + b"Content-Encoding: gzip\r\nContent-Length: %d\r\n\r\n%b" % (len(_ZEROS), _ZEROS)
 
 # ---------------------------------------------------------------- HTTP/2
 _WHOLE, _HEAD_ENDS = 5, 4  # flags
@@ -185,8 +191,11 @@ ATTACKS: dict[str, Attack] = {
              + b",".join(b'"r%d":"down"' % number for number in range(900)) + b"}}}"),
     ),
     "store: hints": Attack("store", "redis", "redis", b"", _HINT * 20),
-    # an account on the host of a node
+    # an account on the host of a node, or a client that reaches the admin address
     "admin: idle connections": Attack("account", "idle", "9470", b"GET /"),
+    "admin: bodies that never come": Attack("client", "idle", "9470", _SIGN_IN + b"Content-Length: 100\r\n\r\n"),
+    "admin: compressed bodies": Attack("client", "tcp", "9470", b"", _COMPRESSED),
+    "admin: malformed requests": Attack("client", "tcp", "9470", b"GET / HTTP/1.1\r\nno colon\r\n\r\n"),
     "admin: requests": Attack("account", "tcp", "9470", b"", b"GET /status HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n"),
 }
 # One of each class, for CI.
@@ -194,5 +203,5 @@ SHORT = (
     "DNS: an unsigned update", "DNS: a large unsigned update", "front door: separators in Connection",
     "front door: pipelined requests", "region: separators in Connection", "region: chunks of one byte",
     "region: idle connections", "server: chunks of one byte", "region's probe: nested JSON", "store: nested JSON",
-    "admin: idle connections",
+    "admin: bodies that never come",
 )  # fmt: skip

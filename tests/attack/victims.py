@@ -17,8 +17,10 @@ from collections.abc import Callable
 ADDRESS = "127.0.0.10"
 TIMEOUT_S = 3.0
 PAUSE_S = 0.02
+SCRAPE_PAUSE_S = 0.2  # the metrics take milliseconds of the process that decides failover
 _QUESTION = struct.pack("!6H", 7, 0, 1, 0, 0, 0) + b"\x03www\x07example\x03com\0" + struct.pack("!2H", 1, 1)
 _REQUEST = b"GET / HTTP/1.1\r\nHost: www.example.com\r\nConnection: close\r\n\r\n"
+_METRICS = b"GET /metrics HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n\r\n"
 
 
 def query(port: int) -> bool:
@@ -37,18 +39,23 @@ def query_tcp(port: int) -> bool:
         return len(sock.recv(4_096)) > 2
 
 
-def request(port: int) -> bool:
+def request(port: int, message: bytes = _REQUEST) -> bool:
     """An HTTP request; also a redirect is a good answer."""
     with socket.create_connection(("127.0.0.1", port), TIMEOUT_S, source_address=(ADDRESS, 0)) as sock:
-        sock.sendall(_REQUEST)
+        sock.sendall(message)
         return sock.recv(4_096)[9:10] in (b"2", b"3")
+
+
+def scrape(port: int) -> bool:
+    """A request for the metrics, at the admin address."""
+    return request(port, _METRICS)
 
 
 class Client:
     """Exchanges one after another."""
 
-    def __init__(self, exchange: Callable[[int], bool], port: int) -> None:
-        self._exchange, self._port = exchange, port
+    def __init__(self, exchange: Callable[[int], bool], port: int, pause_s: float = PAUSE_S) -> None:
+        self._exchange, self._port, self._pause_s = exchange, port, pause_s
         self._waits: list[float] = []
         self._failed = 0
         threading.Thread(target=self._run, daemon=True).start()
@@ -62,7 +69,7 @@ class Client:
                 failed = True
             self._failed += failed
             self._waits.append(time.monotonic() - started)
-            time.sleep(PAUSE_S)
+            time.sleep(self._pause_s)
 
     def period(self) -> tuple[float, int, int]:
         """The longest wait in ms, exchanges and failures since the last call."""
@@ -77,6 +84,7 @@ def main() -> None:
     clients = {
         "DNS": Client(query, ports["5300"]), "DNS over TCP": Client(query_tcp, ports["5300"]),
         "front door": Client(request, ports["8080"]), "region": Client(request, ports["8101"]),
+        "metrics": Client(scrape, ports["9470"], SCRAPE_PAUSE_S),
     }  # fmt: skip
     for _ in sys.stdin:
         print(json.dumps({name: client.period() for name, client in clients.items()}), flush=True)

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import gzip
 import itertools
 import json
 import os
@@ -9,6 +10,8 @@ import pwd
 import re
 import socket
 import subprocess
+import zlib
+from types import SimpleNamespace
 
 import aiohttp
 import pytest
@@ -20,11 +23,14 @@ from yarl import URL
 from gslb import __version__
 from gslb.admin import api as admin
 from gslb.admin import operators, unix_socket
+from gslb.admin import server as admin_server
 from gslb.admin.api import FilesPreview, make_app
 from gslb.admin.server import AdminServer
 from gslb.errors import ConfigError, GslbError, Problem
 from gslb.model import AdminAccess, Operator
+from gslb.node.cluster import page_feed
 from gslb.node.runtime.sockets import open_unix
+from tests.support.proxy_harness import until
 from tests.support.sandbox import patience
 
 TOKEN = {"Authorization": "Bearer sesame"}
@@ -468,3 +474,116 @@ async def test_another_sites_page_is_refused(api, headers):
 )  # fmt: skip
 def test_who_is_on_this_host(remote, here):
     assert admin.is_loopback(remote or "") is here
+
+
+# ---------------------------------------------------------------- what a client without a token can hold
+async def test_pages_without_a_token_leave_room_for_those_of_operators(monkeypatch):
+    monkeypatch.setattr(page_feed, "STREAMS_MAX", 1)
+    monkeypatch.setattr(admin_server, "SHUTDOWN_S", 0.01)
+
+    async def view():
+        return {}
+
+    app = make_app(Node(), "sesame", [page_feed.PageFeed(SimpleNamespace(view=view)).add_routes])
+    sock = socket.create_server(("127.0.0.1", 0))
+    url = f"http://127.0.0.1:{sock.getsockname()[1]}/v1/stream"
+    async with serving(app, sock), aiohttp.ClientSession() as client:
+        pages = [await client.get(url, headers=headers) for headers in ({}, {}, TOKEN)]
+        assert [one.status for one in pages] == [200, 503, 200]
+        for page in pages:
+            page.close()
+
+
+@contextlib.asynccontextmanager
+async def begun(api, head, length):
+    """A request whose head the node has read, and whose body it waits for."""
+    reader, writer = await asyncio.open_connection("127.0.0.1", api.port)
+    with contextlib.closing(writer):
+        writer.write(b"%b\r\nHost: 127.0.0.1\r\nContent-Length: %d\r\nExpect: 100-continue\r\n\r\n" % (head, length))
+        assert await reader.readuntil(b"\r\n\r\n") == b"HTTP/1.1 100 Continue\r\n\r\n"
+        yield reader, writer
+
+
+async def metrics_status(api):
+    async with api.client.get(f"http://127.0.0.1:{api.port}/metrics") as response:
+        return response.status
+
+
+async def test_requests_that_never_send_their_body_lock_nobody_out(guarded, caplog):
+    async with contextlib.AsyncExitStack() as stack:
+        for _ in range(2 * admin.REQUESTS_MAX):
+            await stack.enter_async_context(begun(guarded, b"POST /v1/session HTTP/1.1", 100))
+        assert await metrics_status(guarded) == 200
+        assert (await said(guarded, "/status"))[0] == 200
+        assert (await said(guarded, "/reload", method="POST", headers=TOKEN))[0] == 200
+    assert await metrics_status(guarded) == 200
+    assert not [one for one in caplog.records if one.exc_info]
+
+
+@pytest.mark.quick_clock
+async def test_a_body_that_does_not_come_gets_408(api, monkeypatch):
+    monkeypatch.setattr(admin, "BODY_MAX_S", 0.1)
+    async with begun(api, b"POST /v1/session HTTP/1.1", 100) as (reader, _):
+        assert (await reader.readline()).startswith(b"HTTP/1.1 408 ")
+
+
+@pytest.mark.parametrize("headers", [{}, {"Authorization": "Bearer bob's"}], ids=["no token", "a reader's token"])
+async def test_slow_requests_of_others_lock_out_neither_operators_nor_metrics(guarded, monkeypatch, headers):
+    monkeypatch.setattr(admin, "REQUESTS_MAX", 1)
+    guarded.node.gate = asyncio.Event()
+    slow = asyncio.create_task(said(guarded, "/answers", headers=headers))
+    await until(lambda: guarded.node.samples)
+    assert (await said(guarded, "/status", headers=headers))[0] == 503
+    assert (await said(guarded, "/status", headers=TOKEN))[0] == 200
+    assert await metrics_status(guarded) == 200
+    guarded.node.gate.set()
+    assert (await slow)[0] == 200
+
+
+async def test_an_operator_waits_for_one_dry_run_of_others_at_most(guarded, monkeypatch):
+    running, gate = [], asyncio.Event()
+
+    async def try_reload(*, accept):
+        running.append(accept)
+        await gate.wait()
+        return FilesPreview(allowed=True)
+
+    monkeypatch.setattr(guarded.node, "try_reload", try_reload)
+    asked = [asyncio.create_task(said(guarded, "/reload?dry_run=yes", method="POST")) for _ in range(10)]
+    await until(lambda: running)
+    asked.append(asyncio.create_task(said(guarded, "/reload?dry_run=yes&accept=yes", method="POST", headers=TOKEN)))
+    await until(lambda: True in running)
+    assert running == [False, True]
+    gate.set()
+    assert [status for status, _ in await asyncio.gather(*asked)] == [200] * 11
+
+
+@pytest.mark.parametrize("revoked", [True, False])
+async def test_a_token_must_still_be_valid_when_the_body_is_complete(serve, revoked):
+    known = {"ada": Operator(operators.fingerprint("ada's"), "operate")}
+    api = await serve("sesame", access=lambda: AdminAccess(dict(known)))
+    async with begun(api, b"POST /v1/reload HTTP/1.1\r\nAuthorization: Bearer ada's", 2) as (reader, writer):
+        if revoked:
+            known.clear()
+        writer.write(b"{}")
+        assert (await reader.readline()).startswith(b"HTTP/1.1 401 " if revoked else b"HTTP/1.1 200 ")
+    assert api.node.reloads == (0 if revoked else 1)
+
+
+async def test_no_body_is_decompressed(guarded, monkeypatch):
+    decompressors = []
+    monkeypatch.setattr(zlib, "decompressobj", lambda *_, **__: decompressors.append(1))
+    body, fields = gzip.compress(b'{"token": "sesame"}'), {"Content-Encoding": "gzip"}
+    assert (await said(guarded, "/session", method="POST", data=body, headers=fields))[0] == 415
+    assert (await said(guarded, "/nothing", method="POST", data=body, headers=fields))[0] == 401
+    assert not decompressors
+
+
+async def test_malformed_requests_do_not_fill_the_log(api, caplog):
+    chunked = b"POST /v1/session HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n"
+    for data in (b"GET / HTTP/1.1\r\nno colon\r\n\r\n", chunked + b"zz\r\n"):
+        reader, writer = await asyncio.open_connection("127.0.0.1", api.port)
+        writer.write(data)
+        assert (await reader.read())[9:12] == b"400"
+        writer.close()
+    assert not caplog.records

@@ -15,6 +15,7 @@ from tests.support.certificates import Authority
 
 HALF = b"GET / HTTP/1.1\r\nHost: x\r\n"
 WHOLE = HALF + b"\r\n"
+NO_BODY = b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\n"
 
 
 @pytest.fixture
@@ -28,12 +29,12 @@ async def served():
         return web.Response(text="slow")
 
     async def quick(request):
-        del request
+        await request.read()
         return web.Response(text="quick")
 
     app = web.Application()
     app.router.add_get("/slow", slow)
-    app.router.add_get("/", quick)
+    app.router.add_route("*", "/", quick)
     sock = socket.create_server(("127.0.0.1", 0), backlog=512)
     server = AdminServer(app, sock)
     await server.start()
@@ -82,7 +83,7 @@ async def left(held):
     return (await asyncio.wait([asyncio.create_task(read(reader)) for reader, _ in held], timeout=0.3))[1]
 
 
-@pytest.mark.parametrize("data", [b"", HALF, WHOLE], ids=["silent", "half a head", "keep-alive"])
+@pytest.mark.parametrize("data", [b"", HALF, NO_BODY, WHOLE], ids=["silent", "half a head", "no body", "keep-alive"])
 async def test_who_holds_many_connections_keeps_nobody_out(served, data):
     address, _ = served
     held = [await connected(address, data) for _ in range(3 * admin.CONNECTIONS_MAX)]
@@ -90,6 +91,19 @@ async def test_who_holds_many_connections_keeps_nobody_out(served, data):
     assert len(await left(held)) <= admin.CONNECTIONS_MAX
     for _, writer in held:
         writer.close()
+
+
+async def test_who_holds_the_most_connections_loses_them_first(served):
+    """The request of a distant operator takes longer than an attacker needs for many connections."""
+    address, _ = served
+    reader, writer = await connected(address, HALF, local_addr=("127.0.0.2", 0))
+    held = [await connected(address) for _ in range(3 * admin.CONNECTIONS_MAX)]
+    await left(held)
+    assert await answered(address)
+    writer.write(b"\r\n")
+    assert (await asyncio.wait_for(reader.readline(), 60)) == b"HTTP/1.1 200 OK\r\n"
+    for _, one in [*held, (reader, writer)]:
+        one.close()
 
 
 async def test_a_request_that_is_served_is_not_closed_for_a_new_one(served):

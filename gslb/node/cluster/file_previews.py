@@ -11,7 +11,7 @@ from gslb.config.compile.plan import needs_restart
 from gslb.config.files.accepted import Withdrawal
 from gslb.config.files.texts import PackedTexts
 from gslb.config.schema.config import Config
-from gslb.errors import ChangeRefused, ConfigError, GeoError, Problem
+from gslb.errors import ConfigError, GeoError, Problem
 from gslb.node.plans.plan_comparison import compare_files
 from gslb.node.plans.plans import Plans
 from gslb.node.registry.server_trial import ServerTrial
@@ -41,8 +41,6 @@ class FilePreviews:
         return await self._preview(before, accept=True)
 
     async def _preview(self, kept: PackedTexts | None, *, accept: bool) -> FilesPreview:
-        if self._one.locked():
-            raise ChangeRefused("another dry run is under way: try again", 503)
         async with self._one:
             try:
                 config, texts = await self._plans.read(kept)

@@ -8,16 +8,17 @@ from __future__ import annotations
 import asyncio
 import json
 import time
+from collections import Counter
 from typing import Any
 
 from aiohttp import hdrs, web
 
-from gslb.admin.handlers import STILL_ALLOWED, Operations
-from gslb.admin.operators import STREAM
+from gslb.admin.handlers import IDENTITY, STILL_ALLOWED, Operations
+from gslb.admin.operators import STREAM, Identity
 from gslb.node.cluster.cluster_monitor import ClusterMonitor
 from gslb.node.runtime.part import Part
 
-STREAMS_MAX = 200
+STREAMS_MAX = 200  # of one identity; everybody without a token is one
 EVENT_STREAM = "text/event-stream"
 TICK_S = 1.0
 SILENT_MAX_S = 10.0  # a page takes its node for lost if it hears nothing for longer
@@ -32,7 +33,7 @@ class PageFeed(Part):
         self._made_at, self._event = 0.0, b""
         self._last: dict[str, Any] = {}  # without its time
         self._making = asyncio.Lock()
-        self._streams = 0
+        self._streams = Counter[Identity]()
 
     def add_routes(self, api: Operations) -> None:
         text = "The answer of `/cluster` again after each change, as server-sent events"
@@ -50,10 +51,11 @@ class PageFeed(Part):
             return self._event
 
     async def _stream(self, request: web.Request) -> web.StreamResponse:
-        if self._streams >= STREAMS_MAX:
+        who = request[IDENTITY]
+        if self._streams[who] >= STREAMS_MAX:
             raise web.HTTPServiceUnavailable(reason=f"{STREAMS_MAX} pages are open")
         response = web.StreamResponse(headers={hdrs.CONTENT_TYPE: EVENT_STREAM})
-        self._streams += 1
+        self._streams[who] += 1
         try:
             await response.prepare(request)
             sent, sent_at = b"", 0.0
@@ -67,5 +69,5 @@ class PageFeed(Part):
         except (ConnectionError, TimeoutError):
             pass
         finally:
-            self._streams -= 1
+            self._streams[who] -= 1
         return response
