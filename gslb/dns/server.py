@@ -1,9 +1,12 @@
 """DNS servers over UDP and TCP, which pass each query to `Responder.respond`.
 
-UDP: each wake-up of the event loop reads packets up to a bound; nothing is logged for single packets. In a flood,
-clients without a cached answer are told to use TCP. TCP (RFC 7766): queries are answered in their order, also pipelined
-ones, a few in each turn of the event loop. The number of connections, of a client and of all, their idle time and their
-buffers have bounds. Both work on plain asyncio and on uvloop.
+UDP: each wake-up of the event loop reads packets up to a bound; nothing is logged for single packets. A burst is
+answered in full. In a flood that lasts, clients without a cached answer are told to use TCP.
+
+TCP (RFC 7766): queries are answered in their order, also pipelined ones, and clients take turns. A client may have any
+number of connections until descriptors or memory run out: see `TcpConnections`.
+
+Both work on plain asyncio and on uvloop.
 """
 
 from __future__ import annotations
@@ -11,43 +14,51 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import errno
+import itertools
 import logging
 import math
 import random
 import socket
 import struct
 import time
-from collections.abc import Callable
+from collections import OrderedDict, deque
+from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Protocol, cast
 
+from gslb.dns.connection_set import ConnectionSet
 from gslb.dns.edns import IDLE_TIMEOUT_S
 from gslb.dns.query_lines import QueryLines
 from gslb.dns.responder import Responder
 from gslb.dns.steered_answers import NotPreparedError
 from gslb.http.client_address import NOBODY, client_of, parse_address
+from gslb.limit_log import LimitLog
+from gslb.model import BuiltinLimit
 from gslb.requestlogs.request_log import RequestLog
 from gslb.tasks import keep_running
 
 BATCH_MAX = 32  # packets for each wake-up, so that other sockets are served, too
 QUEUE_BYTES_MAX = 1 << 18  # waiting packets, 300 or more: a worker answers them in 20 ms if no answer is cached
+BURST_MAX = 4096  # packets that are answered in full although more than that waits; then it is a flood
+CALM_S = 1.0  # after this time without such a queue, the next one is a new burst
 UNPREPARED_MAX = 4  # new answers in a batch, if more queries wait: after a change, not all clients have to use TCP
 # of a UDP query; a longer one is cut, and gets FORMERR. With every option that we know, a query has 350 at most. For up
 # to 479 bytes the memory comes from Python's own allocator, which makes recvfrom 20 % faster
 PACKET_BYTES_MAX = 479
 UPDATE_BYTES_MAX = 512  # a dynamic update over UDP; clients send longer ones over TCP
-CONNECTIONS_MAX = 1024  # connections of each TcpServer; one more closes the one that was idle for longest
-CLIENT_CONNECTIONS_MAX = CONNECTIONS_MAX // 4  # of an IPv4 address or IPv6 /64; a new one closes its longest idle one
+CONNECTIONS_MAX = 65_536  # of one worker, even if there are more descriptors: each takes 2 KB, and at most 12 KB ...
+BUFFERING_MAX = 1024  # ... except these, whose clients send faster than they are answered or read: 120 KB at most
+ACTIVE_S = 1.0  # a connection without a query or an answer for this time is idle
 MESSAGE_BYTES_MAX = 4096  # a query over TCP; a longer one closes its connection
 QUERIES_PER_TURN_MAX = 16  # queries of one connection before others are served: a millisecond or two
+CONNECTIONS_PER_TURN_MAX = 4  # then UDP has its turn
 QUERY_BYTES_PER_TURN = 1 << 12  # the same limit in bytes: long queries may take 100 µs for each KiB
 ANSWER_BYTES_PER_TURN = 1 << 14  # the same limit for answers; the last one may be longer
 RECEIVE_BUFFER_BYTES = 1 << 14  # the kernel's buffer for each connection
-WRITE_BYTES_MAX = 1 << 16  # no more queries are read from a client with more unsent bytes
+WRITE_BYTES_MAX = 1 << 12  # no more queries are read from a client with more unsent bytes, beyond the kernel's buffer
 SWEEP_INTERVAL_S = 1.0
-BACKLOG = 1024
-LOG_INTERVAL_S = 60.0  # time between two log lines about floods
-_SO_MEMINFO, _MEMINFO = 55, struct.Struct("=9I")  # linux/sock_diag.h: the first value is what waits to be read
+BACKLOG = 4096
+_SO_MEMINFO, _MEMINFO = 55, struct.Struct("=9I")  # linux/sock_diag.h: first the bytes that wait, then the buffer's size
 
 # errors of a single client, or of full buffers: the socket still works
 _TEMPORARY = frozenset({
@@ -95,7 +106,9 @@ class UdpServer:
         self.respond: Respond = responder.respond  # or with the query log, see `logged`
         self.relay: Relay = lambda *_: None
         self._packet_bytes = PACKET_BYTES_MAX
-        self._flooded, self._logged_at = False, -math.inf
+        self.limit_log = LimitLog(at_edge=True)
+        self._flooded = False
+        self._behind_at, self._burst = -math.inf, 0  # when the queue was last long, and the packets since it began
         self._loop: asyncio.AbstractEventLoop | None = None
 
     def start(self, loop: asyncio.AbstractEventLoop) -> None:
@@ -150,18 +163,27 @@ class UdpServer:
             self._responder.settle("udp", received)
         if self._flooded:
             self._responder.allow_unprepared(math.inf)
-        self._flooded = received == BATCH_MAX and self._falls_behind()
-        if self._flooded and now - self._logged_at > LOG_INTERVAL_S:
-            self._logged_at = now
-            log.warning("more queries come over UDP than can be answered: those without a cached answer are told to "
-                        "use TCP", extra={"last_from": peer[0]})  # fmt: skip
+        self._flooded = received == BATCH_MAX and self._is_flood(now)
+        if self._flooded:
+            self.limit_log.reached(BuiltinLimit.DNS_UDP_QUEUE, client=peer[0])
 
-    def _falls_behind(self) -> bool:
+    def _is_flood(self, now: float) -> bool:
+        """Whether the queue has been long for more than a burst, or may overflow. Called after each full batch.
+
+        A query over TCP costs both sides much more than the answer that is saved, so a burst is not sent there.
+        """
         try:
-            waiting_bytes, *_ = _MEMINFO.unpack(self._sock.getsockopt(socket.SOL_SOCKET, _SO_MEMINFO, _MEMINFO.size))
+            memory = self._sock.getsockopt(socket.SOL_SOCKET, _SO_MEMINFO, _MEMINFO.size)
         except OSError:  # it is closed
             return False
-        return bool(waiting_bytes > QUEUE_BYTES_MAX)
+        waiting_bytes, buffer_bytes, *_ = _MEMINFO.unpack(memory)
+        if waiting_bytes <= QUEUE_BYTES_MAX:
+            return False
+        if now - self._behind_at > CALM_S:
+            self._burst = 0
+        self._behind_at = now
+        self._burst += BATCH_MAX
+        return bool(self._burst > BURST_MAX or 2 * waiting_bytes > buffer_bytes)
 
     def _send_later(self, peer: tuple[str, int], answer: bytes, *, more: bool = False) -> bool | None:
         """Sends an answer of control; a client that misses it asks again."""
@@ -170,28 +192,118 @@ class UdpServer:
         return more
 
 
+class TcpConnections:
+    """The TCP connections of one worker, at all its addresses: whose turn it is, and which one is closed.
+
+    If there is no room for a new connection, an idle one is closed: the oldest of the client that has the most. Only if
+    none is idle, the same happens to an active one.
+    """
+
+    def __init__(self, descriptors: int, limit_log: LimitLog) -> None:
+        """`descriptors`: for how many connections there are any."""
+        self._most = min(descriptors, CONNECTIONS_MAX)
+        self._limit = BuiltinLimit.OPEN_FILES if descriptors < CONNECTIONS_MAX else BuiltinLimit.DNS_TCP_MEMORY
+        self._limit_log = limit_log
+        self._active = ConnectionSet[_Connection]()
+        self._idle = ConnectionSet[_Connection]()
+        self._buffering = ConnectionSet[_Connection]()  # these are active or idle, too
+        self._ready: OrderedDict[bytes, deque[_Connection]] = OrderedDict()  # by client: those that wait for a turn
+        self._sweep_timer: asyncio.TimerHandle | None = None
+        self._loop: asyncio.AbstractEventLoop
+
+    def __len__(self) -> int:
+        return len(self._active) + len(self._idle)
+
+    def __iter__(self) -> Iterator[_Connection]:
+        return itertools.chain(self._active, self._idle)
+
+    def add(self, connection: _Connection) -> None:
+        """Takes a new connection, and makes room for it."""
+        if len(self) >= self._most:
+            self._evict(self._idle or self._active, self._limit)
+        if self._sweep_timer is None:
+            self._loop = asyncio.get_running_loop()
+            self._sweep_timer = self._loop.call_later(SWEEP_INTERVAL_S, self._sweep)
+        self.used(connection)
+
+    def remove(self, connection: _Connection) -> None:
+        for group in (self._active, self._idle, self._buffering):
+            group.discard(connection)
+
+    def used(self, connection: _Connection) -> None:
+        """Notes that `connection` is new, or has made progress."""
+        self._idle.discard(connection)
+        self._active.add(connection, self._loop.time())
+
+    def set_buffering(self, connection: _Connection, *, is_buffering: bool) -> None:
+        """Notes whether `connection` holds more than one query, or answers that its client doesn't read."""
+        if not is_buffering:
+            self._buffering.discard(connection)
+            return
+        self._buffering.add(connection, self._loop.time())
+        if len(self._buffering) > BUFFERING_MAX:
+            self._evict(self._buffering, BuiltinLimit.DNS_TCP_MEMORY)
+
+    def schedule(self, connection: _Connection) -> None:
+        """Calls `connection.work` when it is its turn."""
+        if not self._ready:
+            self._loop.call_soon(self._take_turns)
+        self._ready.setdefault(connection.client, deque()).append(connection)
+
+    def _take_turns(self) -> None:
+        """Serves one connection of each client in turn, so that many connections get a client no more time."""
+        turns = []
+        while self._ready and len(turns) < CONNECTIONS_PER_TURN_MAX:
+            client, queue = self._ready.popitem(last=False)
+            turns.append(queue.popleft())
+            if queue:
+                self._ready[client] = queue
+        if self._ready:
+            self._loop.call_soon(self._take_turns)
+        for connection in turns:
+            connection.work()
+
+    def _evict(self, group: ConnectionSet[_Connection], limit: BuiltinLimit) -> None:
+        connection = group.next_to_close()
+        self._limit_log.reached(limit, client=connection.source)
+        connection.abort()
+
+    def _sweep(self) -> None:
+        """Finds the idle connections, and closes those that have timed out; one timer for all of them."""
+        self._sweep_timer = self._loop.call_later(SWEEP_INTERVAL_S, self._sweep) if len(self) else None
+        now = self._loop.time()
+        for connection, since in self._active.added_before(now - min(ACTIVE_S, IDLE_TIMEOUT_S)):
+            if connection.waits:
+                self.used(connection)
+            else:
+                self._active.discard(connection)
+                self._idle.add(connection, since)
+        for connection, _ in self._idle.added_before(now - IDLE_TIMEOUT_S):
+            if connection.waits:
+                self.used(connection)
+            else:
+                connection.abort()
+
+
 class TcpServer:
     """Answers the connections of one listening, non-blocking TCP socket."""
 
-    def __init__(self, sock: socket.socket, responder: Responder, now: Callable[[], float]) -> None:
-        """`now` is the clock of the Status."""
-        self.responder, self.now = responder, now
+    def __init__(
+        self, sock: socket.socket, responder: Responder, now: Callable[[], float], connections: TcpConnections
+    ) -> None:
+        """`now` is the clock of the Status. `connections` are shared by all servers of the worker."""
+        self.responder, self.now, self.connections = responder, now, connections
         self.respond: Respond = responder.respond  # see UdpServer
         self.relay: Relay = lambda *_: None
-        self.connections_max = CONNECTIONS_MAX  # fewer if there are few descriptors
-        # the least recently used first: a connection with a new query moves to the end
-        self.connections: dict[_Connection, float] = {}
         self.loop: asyncio.AbstractEventLoop | None = None
         self._sock = sock
         self._opening: asyncio.Task[None] | None = None
         self._server: asyncio.Server | None = None
-        self._sweep_timer: asyncio.TimerHandle | None = None
 
     def start(self, loop: asyncio.AbstractEventLoop) -> None:
         self.loop = loop
         self._sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, RECEIVE_BUFFER_BYTES)
         self._opening = keep_running("DNS over TCP", self._open)
-        self._sweep_timer = loop.call_later(SWEEP_INTERVAL_S, self._sweep)
 
     async def _open(self) -> None:
         assert self.loop is not None
@@ -202,33 +314,8 @@ class TcpServer:
         if self._opening is not None:
             self._opening.add_done_callback(self._close_server)
             self._opening = None
-        for connection in list(self.connections):
+        for connection in [one for one in self.connections if one.server is self]:
             connection.close()
-
-    def used(self, connection: _Connection) -> None:
-        """Notes that `connection` is new, or has sent a query."""
-        assert self.loop is not None
-        if self.connections.pop(connection, None) is None:
-            own = [one for one in self.connections if one.client == connection.client]
-            if len(own) >= CLIENT_CONNECTIONS_MAX:
-                own[0].abort()
-            elif len(self.connections) >= self.connections_max:
-                next(iter(self.connections)).abort()
-        self.connections[connection] = self.loop.time()
-
-    def _sweep(self) -> None:
-        """Closes idle connections; one timer for all of them."""
-        assert self.loop is not None
-        if self._opening is not None or self.connections:
-            self._sweep_timer = self.loop.call_later(SWEEP_INTERVAL_S, self._sweep)
-        oldest = self.loop.time() - IDLE_TIMEOUT_S
-        for connection, since in list(self.connections.items()):
-            if since > oldest:
-                break
-            if connection.waits:
-                self.used(connection)
-            else:
-                connection.abort()
 
     def _close_server(self, _: asyncio.Task[None]) -> None:
         if self._server is not None:
@@ -239,70 +326,90 @@ class _Connection(asyncio.Protocol):
     """One client over TCP: two bytes of length before each message (RFC 1035 §4.2.2)."""
 
     __slots__ = (
-        "_at", "_blocked", "_ended", "_pending", "_relayed", "_server", "_source", "_streams", "_transport", "client",
+        "_at", "_blocked", "_ended", "_pending", "_relayed", "_scheduled", "_streams", "_transport", "client", "server",
+        "source",
     )  # fmt: skip
 
     def __init__(self, server: TcpServer) -> None:
-        self._server = server
+        self.server = server
         self._pending, self._at = b"", 0  # what was received, and where the next query begins
-        self._blocked = self._ended = self._streams = False
+        self._blocked = self._ended = self._scheduled = self._streams = False
         self._relayed = 0  # packets that control has not answered yet
 
     @property
     def waits(self) -> bool:
-        """Whether a secondary waits for its turn, or for the next message of its transfer."""
-        return self._streams and not self._blocked
+        """Whether the client waits for us: for its turn, or for the next message of its zone transfer."""
+        return (self._scheduled or self._streams) and not self._blocked
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast("asyncio.Transport", transport)  # uvloop's are not of that class
         peer = transport.get_extra_info("peername")
-        self._source = peer[0] if peer else ""
-        self.client = client_of(parse_address(self._source) or NOBODY)
+        self.source = peer[0] if peer else ""
+        self.client = client_of(parse_address(self.source) or NOBODY)
         self._transport.set_write_buffer_limits(WRITE_BYTES_MAX)
-        self._server.responder.counters.connected(1)
-        self._server.used(self)
+        self.server.responder.counters.connected(1)
+        self.server.connections.add(self)
         if not peer:  # the client closed before it was accepted
             self._transport.abort()
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._pending = b""
         self._ended = True
-        self._server.connections.pop(self, None)
-        self._server.responder.counters.connected(-1)
+        self.server.connections.remove(self)
+        self.server.responder.counters.connected(-1)
 
     def data_received(self, data: bytes) -> None:
         self._pending += data
-        self._work()
+        self._schedule()
 
     def eof_received(self) -> bool:
         """A half-closed client still gets its answers (RFC 7766 §6.2.4)."""
         self._ended = True
-        self._work()
-        return True  # `_work` closes the connection when all queries are answered
+        self._schedule()
+        return True  # `work` closes the connection when all queries are answered
 
     def pause_writing(self) -> None:
         """The client reads too slowly: no more queries are read or answered."""
         self._blocked = True
-        self._transport.pause_reading()
+        self._report_buffers()
 
     def resume_writing(self) -> None:
         self._blocked = False
-        self._work()
+        self._schedule()
 
     def close(self) -> None:
         """Closes the connection when its answers are sent."""
+        self.work()  # a query that waits for its turn
         self._pending = b""
         self._transport.close()
 
     def abort(self) -> None:
-        self._server.connections.pop(self, None)
+        self.server.connections.remove(self)
         self._transport.abort()
 
-    def _work(self) -> None:
-        """Answers a few of the received queries; the others in the next turns of the event loop."""
+    def _schedule(self) -> None:
+        if not self._scheduled:
+            self._scheduled = True
+            self.server.connections.schedule(self)
+        self._report_buffers()
+
+    def _report_buffers(self) -> None:
+        """Stops reading while the buffers hold more than one query; that may close this connection."""
+        if self._transport.is_closing():
+            return
+        is_buffering = self._blocked or len(self._pending) > 2 + MESSAGE_BYTES_MAX
+        if is_buffering:
+            self._transport.pause_reading()
+        elif not self._ended:
+            self._transport.resume_reading()
+        self.server.connections.set_buffering(self, is_buffering=is_buffering)
+
+    def work(self) -> None:
+        """Answers a few of the received queries; the others in its next turns."""
+        self._scheduled = False
         if self._blocked or self._transport.is_closing():
             return
-        server, pending, at, queries, answer_bytes, more = self._server, self._pending, self._at, 0, 0, True
+        server, pending, at, queries, answer_bytes, more = self.server, self._pending, self._at, 0, 0, True
         respond, now = server.respond, server.now()
         out: list[bytes] = []
         enough = at + QUERY_BYTES_PER_TURN
@@ -315,13 +422,13 @@ class _Connection(asyncio.Protocol):
                 more = False
                 break
             queries += 1
-            answer = respond(pending[at + 2 : end], self._source, "tcp", now)
+            answer = respond(pending[at + 2 : end], self.source, "tcp", now)
             if answer:
                 out += (len(answer).to_bytes(2, "big"), answer)
                 answer_bytes += len(answer)
             elif answer is not None:
                 self._relayed += 1
-                server.relay(pending[at + 2 : end], self._source, self._answered)
+                server.relay(pending[at + 2 : end], self.source, self._answered)
             at = end
         if more:
             self._at = at
@@ -329,7 +436,7 @@ class _Connection(asyncio.Protocol):
             self._pending, self._at = pending[at:], 0
         if queries:
             server.responder.settle("tcp", queries)
-            server.used(self)
+            server.connections.used(self)
         if out:
             self._transport.write(b"".join(out))  # may call pause_writing
         self._go_on(more=more)
@@ -342,8 +449,8 @@ class _Connection(asyncio.Protocol):
         if self._transport.is_closing():
             return None
         if answer:
+            self.server.connections.used(self)
             self._transport.write(len(answer).to_bytes(2, "big") + answer)
-            self._server.used(self)
         if self._ended and not self._relayed and not self._pending:
             self._transport.close()
         return not self._blocked
@@ -353,10 +460,8 @@ class _Connection(asyncio.Protocol):
         if self._blocked or self._transport.is_closing():
             return
         if more:
-            self._transport.pause_reading()
-            assert self._server.loop is not None
-            self._server.loop.call_soon(self._work)
+            self._schedule()
         elif self._ended and not self._relayed:
             self._transport.close()
         else:
-            self._transport.resume_reading()
+            self._report_buffers()

@@ -87,6 +87,16 @@ class BuiltinLimit(Enum):
         "balancer.timeouts.total",
         "edge.frontdoor.timeouts.total",
     )
+    DNS_UDP_QUEUE = (
+        "more DNS queries come over UDP than can be answered: those without a cached answer are told to use TCP",
+        "",
+        "edge.workers",
+    )
+    DNS_TCP_MEMORY = (
+        "DNS connections take too much memory: the client with the most idle or stalled ones loses its oldest",
+        "",
+        "edge.workers",
+    )
 
     def __init__(self, effect: str, region_key: str, edge_key: str) -> None:
         self.effect = effect

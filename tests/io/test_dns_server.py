@@ -21,9 +21,10 @@ import uvloop
 
 from gslb.dns import server as server_module
 from gslb.dns.responder import Responder
-from gslb.dns.server import TcpServer, UdpServer
+from gslb.dns.server import TcpConnections, TcpServer, UdpServer
 from gslb.geo.locate import Locator
-from gslb.model import Location, Plan, Record, Region, Service, Status, World
+from gslb.limit_log import LimitLog
+from gslb.model import BuiltinLimit, Location, Plan, Record, Region, Service, Status, World
 from gslb.steering.policies.failover import Failover
 from tests.support.counters import local_counters
 from tests.support.sandbox import patience
@@ -44,7 +45,7 @@ DEADLINE_S = 60.0
 class Edge:
     """A UDP and a TCP server on one kernel-chosen port."""
 
-    def __init__(self, host: str = "127.0.0.1") -> None:
+    def __init__(self, host: str = "127.0.0.1", descriptors: int = 10_000) -> None:
         family = socket.AF_INET6 if ":" in host else socket.AF_INET
         self.tcp_sock = socket.create_server((host, 0), family=family)
         self.host, self.port = self.tcp_sock.getsockname()[:2]
@@ -56,7 +57,9 @@ class Edge:
         self.counters = local_counters(plan)
         self.responder = Responder(World(plan, Status()), Locator(None, plan.services), self.counters)
         self.udp = UdpServer(self.udp_sock, self.responder, time.monotonic)
-        self.tcp = TcpServer(self.tcp_sock, self.responder, time.monotonic)
+        self.udp.limit_log.configure(self.counters, at_edge=True)
+        connections = TcpConnections(descriptors, self.udp.limit_log)
+        self.tcp = TcpServer(self.tcp_sock, self.responder, time.monotonic, connections)
 
     async def __aenter__(self) -> Self:
         loop = asyncio.get_running_loop()
@@ -71,8 +74,16 @@ class Edge:
         await until(lambda: not self.tcp.connections)
         self.tcp_sock.close()
 
-    async def open(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-        return await asyncio.open_connection(self.host, self.port)
+    async def open(self, source: str = "127.0.0.1") -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        return await asyncio.open_connection(self.host, self.port, local_addr=(source, 0))
+
+    async def open_and_ask(self, source: str = "127.0.0.1") -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        client = await self.open(source)
+        assert await is_served(*client)
+        return client
+
+    def reached(self, limit: BuiltinLimit) -> int:
+        return self.counters.read("gslb_limit_reached_total", limit=limit.label, key=limit.edge_key)
 
 
 async def until(true) -> None:
@@ -101,6 +112,23 @@ async def read_answer(reader: asyncio.StreamReader) -> dns.message.Message:
     async with asyncio.timeout(DEADLINE_S):
         length = struct.unpack("!H", await reader.readexactly(2))[0]
         return dns.message.from_wire(await reader.readexactly(length))
+
+
+async def is_served(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> bool:
+    """Whether a query on this connection is answered."""
+    try:
+        writer.write(framed("www.example.com"))
+        return await read_id(reader) == 1
+    except (ConnectionError, asyncio.IncompleteReadError, RuntimeError):  # uvloop: the transport is closed
+        return False
+
+
+async def served_of(clients: list[tuple[asyncio.StreamReader, asyncio.StreamWriter]]) -> list[bool]:
+    """Which of these connections are still served. Closes all of them."""
+    found = await asyncio.gather(*(is_served(*client) for client in clients))
+    for _, writer in clients:
+        writer.close()
+    return found
 
 
 def on_both_loops(test):
@@ -184,6 +212,7 @@ async def test_a_burst_longer_than_a_batch_is_answered():
 @on_both_loops
 async def test_in_a_flood_prepared_answers_are_sent_and_other_clients_come_over_tcp(monkeypatch):
     monkeypatch.setattr(server_module, "QUEUE_BYTES_MAX", 1 << 14)
+    monkeypatch.setattr(server_module, "BURST_MAX", 0)
     async with Edge() as edge:
         await dns.asyncquery.udp(dns.message.make_query("www.example.com", "A"), edge.host, DEADLINE_S, edge.port)
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as client:
@@ -198,9 +227,37 @@ async def test_in_a_flood_prepared_answers_are_sent_and_other_clients_come_over_
         assert min(truncated) == 38  # it is seen after 32 packets; then 33, 34, 35 and 37 are the four of a batch
         assert max(truncated) < 199  # the end of the flood is seen, too
         assert all(one.answer or one.id % 4 for one in answers)
+        assert edge.reached(BuiltinLimit.DNS_UDP_QUEUE)
         query = dns.message.make_query("nx.example.com", "A")
         answer, _ = await dns.asyncquery.udp_with_fallback(query, edge.host, DEADLINE_S, edge.port)
         assert answer.rcode() == dns.rcode.NXDOMAIN
+
+
+@on_both_loops
+async def test_a_burst_is_not_sent_to_tcp_unless_it_follows_another_one(monkeypatch):
+    """Scaled to the smallest buffer that a kernel allows us: 416 KiB, of which these packets take a third."""
+    monkeypatch.setattr(server_module, "QUEUE_BYTES_MAX", 1 << 14)
+    monkeypatch.setattr(server_module, "BURST_MAX", 160)
+    now, loop = 0.0, asyncio.get_running_loop()
+    async with Edge() as edge:
+        edge.udp_sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 20)
+        monkeypatch.setattr(edge.udp, "_now", lambda: now)
+
+        async def is_truncated() -> bool:
+            with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as client:
+                client.connect((edge.host, edge.port))
+                client.setblocking(False)
+                for _ in range(160):
+                    client.send(query_wire("nx.example.com", "A"))
+                async with asyncio.timeout(DEADLINE_S):
+                    answers = [dns.message.from_wire(await loop.sock_recv(client, 4096)) for _ in range(160)]
+            return any(one.flags & dns.flags.TC for one in answers)
+
+        assert not await is_truncated()
+        assert not edge.reached(BuiltinLimit.DNS_UDP_QUEUE)
+        assert await is_truncated()
+        now += 2 * server_module.CALM_S
+        assert not await is_truncated()
 
 
 @on_both_loops
@@ -334,40 +391,65 @@ async def test_idle_connections_end_and_busy_ones_stay(monkeypatch):
 
 
 @on_both_loops
-async def test_beyond_the_bound_the_longest_idle_connection_makes_room(monkeypatch):
-    monkeypatch.setattr(server_module, "CONNECTIONS_MAX", 3)
-    async with Edge() as edge:
-        clients = []
-        for _ in range(5):
-            clients.append(await edge.open())
-            clients[-1][1].write(framed("www.example.com"))
-            await read_answer(clients[-1][0])
-        assert len(edge.tcp.connections) == 3
-        for reader, _ in clients[:2]:
-            with pytest.raises((ConnectionResetError, asyncio.IncompleteReadError)):
-                await reader.readexactly(1)
-        clients[-1][1].write(framed("www.example.com"))
-        assert await read_answer(clients[-1][0])
-        for _, writer in clients:
-            writer.close()
+async def test_one_resolver_may_use_all_the_room():
+    async with Edge(descriptors=400) as edge:
+        clients = [await edge.open() for _ in range(400)]
+        await until(lambda: edge.counters.read("gslb_dns_tcp_connections") == 400)
+        assert all(await served_of(clients))
+        assert not edge.reached(BuiltinLimit.OPEN_FILES)
 
 
 @on_both_loops
-async def test_a_client_with_too_many_connections_loses_its_own(monkeypatch):
-    monkeypatch.setattr(server_module, "CLIENT_CONNECTIONS_MAX", 2)
+async def test_without_room_the_client_with_the_most_connections_loses_its_own(monkeypatch):
+    monkeypatch.setattr(server_module, "SWEEP_INTERVAL_S", DEADLINE_S)
+    async with Edge(descriptors=3) as edge:
+        clients = [await edge.open_and_ask(f"127.0.0.{number}") for number in (2, 1, 1, 1, 3)]
+        assert await served_of(clients) == [True, False, False, True, True]
+        assert edge.reached(BuiltinLimit.OPEN_FILES) == 2
+
+
+@on_both_loops
+async def test_without_room_idle_connections_are_closed_before_active_ones(monkeypatch):
+    monkeypatch.setattr(server_module, "SWEEP_INTERVAL_S", DEADLINE_S)
+    monkeypatch.setattr(server_module, "IDLE_TIMEOUT_S", DEADLINE_S)
+    monkeypatch.setattr(server_module, "ACTIVE_S", -1.0)
+    async with Edge(descriptors=4) as edge:
+        idle = [await edge.open_and_ask(f"127.0.0.{number}") for number in (2, 3)]
+        edge.tcp.connections._sweep()
+        resolver = [await edge.open_and_ask() for _ in range(4)]
+        assert await served_of(idle + resolver) == [False] * 2 + [True] * 4
+
+
+@on_both_loops
+async def test_the_buffers_of_clients_that_do_not_read_are_bounded(monkeypatch):
+    monkeypatch.setattr(server_module, "BUFFERING_MAX", 2)
+    monkeypatch.setattr(server_module, "IDLE_TIMEOUT_S", DEADLINE_S)
     async with Edge() as edge:
-        other, other_writer = await asyncio.open_connection(edge.host, edge.port, local_addr=("127.0.0.2", 0))
-        await until(lambda: edge.tcp.connections)
-        clients = [await edge.open() for _ in range(4)]
-        for reader, _ in clients[:2]:
-            with contextlib.suppress(ConnectionResetError):
-                assert await asyncio.wait_for(reader.read(), DEADLINE_S) == b""
-        for reader, writer in (*clients[2:], (other, other_writer)):
-            writer.write(framed("www.example.com"))
-            assert await read_answer(reader)
-        assert len(edge.tcp.connections) == 3
-        for _, writer in (*clients, (other, other_writer)):
-            writer.close()
+        quiet = await edge.open_and_ask()
+        clients = [await edge.open(f"127.0.0.{number}") for number in (2, 1, 1, 1)]
+        for _, writer in clients:
+            writer.write(b"".join(framed("huge.example.com", "TXT", ident) for ident in range(200)))
+        await until(lambda: len(edge.tcp.connections) == 3)
+        assert edge.reached(BuiltinLimit.DNS_TCP_MEMORY) == 2
+        assert [await read_id(clients[0][0]) for _ in range(200)] == list(range(200))
+        assert await served_of([quiet]) == [True]
+        for _, writer in clients:
+            writer.transport.abort()
+
+
+@on_both_loops
+async def test_many_connections_get_a_client_no_more_turns():
+    async with Edge() as edge:
+        clients = [await edge.open_and_ask() for _ in range(50)]
+        other = await edge.open_and_ask("127.0.0.2")
+        sources = []
+        edge.tcp.respond = lambda *query: (sources.append(query[1]), edge.responder.respond(*query))[1]
+        for _, writer in clients:
+            writer.write(100 * framed("www.example.com"))
+        assert await served_of([other]) == [True]
+        assert sources.index("127.0.0.2") < 20 * server_module.QUERIES_PER_TURN_MAX
+        for _, writer in clients:
+            writer.transport.abort()
 
 
 @pytest.mark.parametrize("rubbish", [b"\xff\xff" + b"x" * 70_000, struct.pack("!H", 4097) + bytes(4097)])

@@ -15,11 +15,12 @@ import pytest
 
 from gslb.balancing.limits.token_bucket import TokenBucket
 from gslb.dns.responder import FOR_CONTROL, Responder
-from gslb.dns.server import PACKET_BYTES_MAX, QUERY_BYTES_PER_TURN, TcpServer, UdpServer
+from gslb.dns.server import PACKET_BYTES_MAX, QUERY_BYTES_PER_TURN, TcpConnections, TcpServer, UdpServer
 from gslb.dns.updates.message import parse_update
 from gslb.dns.wire import RCODES
 from gslb.geo.locate import Locator
 from gslb.metrics import UPDATE_RESULTS
+from gslb.limit_log import LimitLog
 from gslb.model import Plan, Status, UpdateKey, World
 from gslb.node.runtime.messages import DnsUpdate, DnsUpdateAnswer, LostUpdates
 from gslb.node.worker import update_relay
@@ -218,7 +219,7 @@ def tasks():
 async def test_a_tcp_client_that_has_closed_its_side_gets_the_answer(tasks):
     loop, sock = asyncio.get_running_loop(), socket.create_server(("127.0.0.1", 0))
     sock.setblocking(False)
-    port, server = sock.getsockname()[1], TcpServer(sock, AllForControl(), loop.time)
+    port, server = sock.getsockname()[1], TcpServer(sock, AllForControl(), loop.time, TcpConnections(9, LimitLog()))
     server.relay = lambda *packet: tasks.append(loop.create_task(answer_later(*packet)))
     server.start(loop)
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
@@ -234,7 +235,7 @@ async def test_other_clients_have_their_turn_between_the_queries_of_one():
     loop, sock = asyncio.get_running_loop(), socket.create_server(("127.0.0.1", 0))
     sock.setblocking(False)
     turn, turns, wire = 0, Counter(), bytes(1000)
-    port, server = sock.getsockname()[1], TcpServer(sock, AllForControl(), loop.time)
+    port, server = sock.getsockname()[1], TcpServer(sock, AllForControl(), loop.time, TcpConnections(9, LimitLog()))
     server.relay = lambda wire, source, reply: (turns.update([turn]), reply(wire))
     server.start(loop)
     _, writer = await asyncio.open_connection("127.0.0.1", port)

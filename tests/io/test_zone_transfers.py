@@ -20,9 +20,10 @@ import pytest
 
 from gslb.dns import server as server_module
 from gslb.dns.responder import Responder
-from gslb.dns.server import TcpServer, UdpServer
+from gslb.dns.server import TcpConnections, TcpServer, UdpServer
 from gslb.dns.wire import encode_name
 from gslb.geo.locate import Locator
+from gslb.limit_log import LimitLog
 from gslb.model import Location, Plan, Record, Region, Secondary, Service, Status, World, ZoneUpdates
 from gslb.node.worker import zone_transfers
 from gslb.node.worker.update_relay import UpdateRelay
@@ -67,8 +68,8 @@ class Edge:
         self.port = tcp.getsockname()[1]
         udp = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
         udp.bind(("127.0.0.1", self.port))
-        self.servers = []
-        for transport, server in (("tcp", TcpServer(tcp, self.responder, time.monotonic)),
+        self.servers, connections = [], TcpConnections(1000, LimitLog())
+        for transport, server in (("tcp", TcpServer(tcp, self.responder, time.monotonic, connections)),
                                   ("udp", UdpServer(udp, self.responder, time.monotonic))):  # fmt: skip
             server.relay = functools.partial(relay.forward, transport)
             server._sock.setblocking(False)

@@ -11,8 +11,9 @@ from functools import partial
 
 from gslb.dns.query_lines import QueryLines
 from gslb.dns.responder import Responder
-from gslb.dns.server import CONNECTIONS_MAX, TcpServer, UdpServer, logged
+from gslb.dns.server import TcpConnections, TcpServer, UdpServer, logged
 from gslb.geo.locate import Locator
+from gslb.limit_log import LimitLog
 from gslb.model import Plan, World
 from gslb.node.runtime.context import NodeContext
 from gslb.node.runtime.messages import DnsUpdateAnswer, Message, NewTables, RecentNetworks
@@ -40,7 +41,8 @@ class DnsPlane(DataPlane):
         self._servers: list[UdpServer | TcpServer] = []
         self._relay: UpdateRelay | None = None
         self._transfers = ZoneTransfers(context.unix_s)
-        self._connections_max = 0  # TCP connections for each address, by the free descriptors
+        self._limit_log = LimitLog(at_edge=True)
+        self._connections: TcpConnections  # from `_open` on
         self._query_log: RequestLog[QueryLines] | None = None
         self._reports = keep_running("the report of recent clients", self._report_networks)
 
@@ -59,6 +61,7 @@ class DnsPlane(DataPlane):
         self._transfers.world, self._transfers.zones = world, self._responder.zones
         if is_new:
             self._log(world.plan, counters)
+            self._limit_log.configure(counters, at_edge=True)
 
     def _log(self, plan: Plan, counters: Counters) -> None:
         """Starts, changes or ends the query log."""
@@ -79,7 +82,7 @@ class DnsPlane(DataPlane):
             responder, world.plan, self.send, self._context.unix_s, self._transfers.answer
         )
         sockets, index = self._context.sockets, self._index
-        self._connections_max = client_connections_max() // max(1, len(sockets.of_worker("dns_tcp", index)))
+        self._connections = TcpConnections(client_connections_max(), self._limit_log)
         for udp, tcp in zip(sockets.of_worker("dns_udp", index), sockets.of_worker("dns_tcp", index), strict=True):
             self._serve(responder, relay, udp, tcp)
 
@@ -92,11 +95,10 @@ class DnsPlane(DataPlane):
 
     def _serve(self, responder: Responder, relay: UpdateRelay, udp: socket.socket, tcp: socket.socket) -> None:
         """Answers DNS on one address."""
-        over_tcp = TcpServer(tcp, responder, time.monotonic)
-        over_tcp.connections_max = max(1, min(CONNECTIONS_MAX, self._connections_max))
-        pair: Sequence[tuple[str, UdpServer | TcpServer]] = (
-            ("udp", UdpServer(udp, responder, time.monotonic)), ("tcp", over_tcp)
-        )
+        over_udp = UdpServer(udp, responder, time.monotonic)
+        over_udp.limit_log = self._limit_log
+        over_tcp = TcpServer(tcp, responder, time.monotonic, self._connections)
+        pair: Sequence[tuple[str, UdpServer | TcpServer]] = (("udp", over_udp), ("tcp", over_tcp))
         for transport, server in pair:
             if self._servers:
                 server.respond = self._servers[0].respond  # with the query log
