@@ -23,7 +23,6 @@ from gslb.dns import server as server_module
 from gslb.dns.responder import Responder
 from gslb.dns.server import TcpConnections, TcpServer, UdpServer
 from gslb.geo.locate import Locator
-from gslb.limit_log import LimitLog
 from gslb.model import BuiltinLimit, Location, Plan, Record, Region, Service, Status, World
 from gslb.steering.policies.failover import Failover
 from tests.support.counters import local_counters

@@ -19,8 +19,8 @@ from gslb.dns.server import PACKET_BYTES_MAX, QUERY_BYTES_PER_TURN, TcpConnectio
 from gslb.dns.updates.message import parse_update
 from gslb.dns.wire import RCODES
 from gslb.geo.locate import Locator
-from gslb.metrics import UPDATE_RESULTS
 from gslb.limit_log import LimitLog
+from gslb.metrics import UPDATE_RESULTS
 from gslb.model import Plan, Status, UpdateKey, World
 from gslb.node.runtime.messages import DnsUpdate, DnsUpdateAnswer, LostUpdates
 from gslb.node.worker import update_relay
