@@ -252,7 +252,7 @@ class TcpConnections:
 
     def _take_turns(self) -> None:
         """Serves one connection of each client in turn, so that many connections get a client no more time."""
-        turns = []
+        turns: list[_Connection] = []
         while self._ready and len(turns) < CONNECTIONS_PER_TURN_MAX:
             client, queue = self._ready.popitem(last=False)
             turns.append(queue.popleft())
