@@ -51,7 +51,6 @@ BUFFERING_MAX = 1024  # ... except these, whose clients send faster than they ar
 ACTIVE_S = 1.0  # a connection without a query or an answer for this time is idle
 MESSAGE_BYTES_MAX = 4096  # a query over TCP; a longer one closes its connection
 QUERIES_PER_TURN_MAX = 16  # queries of one connection before others are served: a millisecond or two
-CONNECTIONS_PER_TURN_MAX = 4  # then UDP has its turn
 QUERY_BYTES_PER_TURN = 1 << 12  # the same limit in bytes: long queries may take 100 µs for each KiB
 ANSWER_BYTES_PER_TURN = 1 << 14  # the same limit for answers; the last one may be longer
 RECEIVE_BUFFER_BYTES = 1 << 14  # the kernel's buffer for each connection
@@ -208,6 +207,7 @@ class TcpConnections:
         self._idle = ConnectionSet[_Connection]()
         self._buffering = ConnectionSet[_Connection]()  # these are active or idle, too
         self._ready: OrderedDict[bytes, deque[_Connection]] = OrderedDict()  # by client: those that wait for a turn
+        self._has_turn = False  # the event loop will call `_take_turns`
         self._sweep_timer: asyncio.TimerHandle | None = None
         self._loop: asyncio.AbstractEventLoop
 
@@ -246,22 +246,28 @@ class TcpConnections:
 
     def schedule(self, connection: _Connection) -> None:
         """Calls `connection.work` when it is its turn."""
-        if not self._ready:
-            self._loop.call_soon(self._take_turns)
         self._ready.setdefault(connection.client, deque()).append(connection)
+        self._ask_for_turn()
+
+    def _ask_for_turn(self) -> None:
+        if not self._has_turn:
+            self._has_turn = True
+            self._loop.call_soon(self._take_turns)
 
     def _take_turns(self) -> None:
-        """Serves one connection of each client in turn, so that many connections get a client no more time."""
-        turns: list[_Connection] = []
-        while self._ready and len(turns) < CONNECTIONS_PER_TURN_MAX:
+        """Serves one connection of each client in turn, so that many connections get a client no more time.
+
+        After a few queries, UDP and new connections have their turn.
+        """
+        self._has_turn, queries = False, 0
+        while self._ready and queries < QUERIES_PER_TURN_MAX:
             client, queue = self._ready.popitem(last=False)
-            turns.append(queue.popleft())
+            connection = queue.popleft()
             if queue:
                 self._ready[client] = queue
-        if self._ready:
-            self._loop.call_soon(self._take_turns)
-        for connection in turns:
-            connection.work()
+            if self._ready:
+                self._ask_for_turn()
+            queries += max(1, connection.work())
 
     def _evict(self, group: ConnectionSet[_Connection], limit: BuiltinLimit) -> None:
         connection = group.next_to_close()
@@ -404,11 +410,11 @@ class _Connection(asyncio.Protocol):
             self._transport.resume_reading()
         self.server.connections.set_buffering(self, is_buffering=is_buffering)
 
-    def work(self) -> None:
-        """Answers a few of the received queries; the others in its next turns."""
+    def work(self) -> int:
+        """Answers a few of the received queries, the others in its next turns. Returns how many it counts as."""
         self._scheduled = False
         if self._blocked or self._transport.is_closing():
-            return
+            return 0
         server, pending, at, queries, answer_bytes, more = self.server, self._pending, self._at, 0, 0, True
         respond, now = server.respond, server.now()
         out: list[bytes] = []
@@ -440,6 +446,7 @@ class _Connection(asyncio.Protocol):
         if out:
             self._transport.write(b"".join(out))  # may call pause_writing
         self._go_on(more=more)
+        return QUERIES_PER_TURN_MAX if more else queries  # long ones use up a turn sooner
 
     def _answered(self, answer: bytes, *, more: bool = False) -> bool | None:
         """Sends an answer of control, or the next message of a zone transfer."""
