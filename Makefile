@@ -8,7 +8,7 @@ unexport PYTHONDONTWRITEBYTECODE  # without cached bytecode the tests need a fif
 
 # Both environment targets write to .venv.
 .NOTPARALLEL:
-.PHONY: help .venv demo check test lint guards image screenshots bench judge sessions clients drill-report soak attack fuzz fuzz-codec lock newest clean
+.PHONY: help .venv demo check test lint guards image screenshots bench judge sessions clients drill-report soak attack combinations fuzz fuzz-codec lock newest clean
 
 help:  ## list the targets
 	@grep -hE '^[a-z.-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## */\t/' | expand -t 10
@@ -91,6 +91,10 @@ drill-report: .venv/.runtime  ## run each drill RUNS times and print percentiles
 attack: .venv/.tools  ## attack a cluster from every position while it loses a region; ATTACK=--short tries one of each class
 	.ci/apt redis-server:redis-server
 	$(BIN)/python -m tests.attack $(ATTACK)
+
+combinations: .venv/.tools  ## start every pair of documented settings with real nodes; COMBINATIONS="--seed 1" mixes them anew
+	.ci/apt haproxy:haproxy curl:curl
+	$(BIN)/python -m tests.combinations $(COMBINATIONS)
 
 fuzz: .venv/.tools  ## look for inputs that take time, for MINUTES
 	$(BIN)/python -m tests.attack.fuzz --minutes $(MINUTES)

@@ -25,6 +25,7 @@ from gslb.config.schema.region import RegionFile
 from gslb.config.validate.config import check_all
 from gslb.config.validate.hosts import check_hosts
 from gslb.config.validate.keys import check_keys
+from gslb.config.validate.reachability import check_reachability
 from gslb.config.validate.urls import check_urls
 from gslb.errors import ConfigError, Problem
 from gslb.model.keys import Section
@@ -115,6 +116,7 @@ def load(
     if keys is not None and keys.now is not None:
         check_urls(main, regions)
         check_hosts(main, regions)
+        check_reachability(main, regions, keys)
     documents = [main.document, *(source.document for source in regions)]
     problems = [problem for document in documents for problem in document.problems]
     if problems or config is None:

@@ -16,7 +16,7 @@ import logging
 import os
 import ssl
 from collections.abc import Callable, Iterable, Mapping
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from functools import lru_cache, partial
 from typing import Generic, TypeVar
 
@@ -164,6 +164,30 @@ def tls_reason(error: ssl.SSLError) -> str:
 def try_pair(material: CertifiedKey) -> None:
     """Checks that OpenSSL accepts a certificate and its key. Raises TlsError."""
     load_pair(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), material)
+
+
+def verification_error(
+    material: CertifiedKey, authorities: bytes | None, name: str
+) -> ssl.SSLCertVerificationError | None:
+    """Why a client that asks for `name` refuses a certificate, by a handshake in memory. Raises TlsError, ssl.SSLError.
+
+    `authorities`: in PEM; None for those of this system.
+    """
+    server_context, trusting = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    load_pair(server_context, material)
+    if authorities is None:
+        trusting.load_default_certs()
+    _trust(trusting, authorities)
+    to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
+    client = trusting.wrap_bio(to_client, to_server, server_hostname=name)
+    server = server_context.wrap_bio(to_server, to_client, server_side=True)
+    try:
+        for side in (client, server, client):
+            with suppress(ssl.SSLWantReadError):
+                side.do_handshake()
+    except ssl.SSLCertVerificationError as error:
+        return error
+    return None
 
 
 def load_pair(context: ssl.SSLContext, material: CertifiedKey) -> None:

@@ -11,7 +11,7 @@ import pytest
 ROOT = Path(__file__).resolve().parents[2]
 TARGETS = {
     "help", ".venv", "demo", "check", "test", "lint", "guards", "image", "screenshots", "bench", "judge", "sessions",
-    "clients", "drill-report", "soak", "attack", "fuzz", "fuzz-codec", "lock", "newest", "clean",
+    "clients", "drill-report", "soak", "attack", "combinations", "fuzz", "fuzz-codec", "lock", "newest", "clean",
 }  # fmt: skip
 SCRIPTS = [".ci/run", ".ci/apt", ".ci/venv"]
 

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 from gslb.errors import TlsError
 from gslb.listeners.acceptor import ProtocolServer, enable_keepalive
 from gslb.listeners.handshakes import Handshakes, Serve, with_h2c
-from gslb.listeners.https_redirect import HttpsRedirect, hosts_of
+from gslb.listeners.https_redirect import HttpsRedirect, hop_secrets, hosts_of
 from gslb.listeners.proxy_protocol_acceptor import ProxyProtocolAcceptor
 from gslb.model import Listener, Plan
 from gslb.node.runtime.context import NodeContext
@@ -60,7 +60,9 @@ class Listeners:
         sockets = self._context.sockets.of_worker("http", self._index)
         for listener in self._context.listeners if sockets else ():
             if listener.redirect:
-                self._doors[listener.address] = HttpsRedirect(count, clock=time.monotonic)
+                self._doors[listener.address] = HttpsRedirect(
+                    count, serve, clock=time.monotonic, wall_clock=self._context.unix_s
+                )
                 self._doors[listener.address].clients = self.clients
         self.swap(plan)
         for listener, sock in zip(self._context.listeners, sockets, strict=True):
@@ -116,7 +118,7 @@ class Listeners:
             if address in self._acceptors and listener.proxy_networks:
                 self._acceptors[address].allow(listener.proxy_networks)
             if address in self._doors and listener.redirect:
-                self._doors[address].swap(listener.redirect, hosts)
+                self._doors[address].swap(listener.redirect, hosts, hop_secrets(plan))
 
     def log_to(self, log: RequestLog[AccessLines] | None) -> None:
         """Logs redirects to HTTPS there."""

@@ -157,7 +157,7 @@ async def test_a_refused_connection_ends_without_waiting_for_its_client(start, b
     """Over TLS a client sees the end only when the connection is closed. The whole time to linger is never needed."""
     running = await start(plan_of(pool_of([await backend()])))
     monkeypatch.setattr("gslb.listeners.http_server.LINGER_S", 600.0)
-    redirect = HttpsRedirect(lambda status: None, clock=asyncio.get_running_loop().time)
+    redirect = HttpsRedirect(lambda status: None, running.proxy.protocol, clock=asyncio.get_running_loop().time)
     bad, unknown = GET.replace(b"/x", b"/x#y"), GET.replace(b"www", b"other")
     for served, head in ((running.proxy, bad), (redirect, bad), (redirect, unknown)):
         reader, writer = await dial(served)

@@ -20,7 +20,7 @@ def authority(tmp_path):
 
 def with_tls(pair: str, more: str = "") -> dict:
     tls = f"{{certificates:\n        [{pair}]{more}}}"
-    listen = f'listen:\n    - address: "127.0.0.1:8101"\n      tls: {tls}'
+    listen = f'listen:\n    - address: "127.0.0.1:8443"\n      tls: {tls}'  # not that of the url
     return {**FILES, "west.yaml": changed("west.yaml", SHORT, listen)}
 
 

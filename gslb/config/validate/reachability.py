@@ -1,0 +1,207 @@
+"""Checks that probes and forwarded requests can be served where they arrive. For config/load.py.
+
+Each setting here is valid alone. Together they take a region, a service or a pool down. Only `gslb check` and `plan`
+report them, and nodes start nevertheless, because a proxy that the files don't mention may be before a listener.
+`tests/combinations/` looks for more of them with real nodes.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import ssl
+from collections.abc import Sequence
+from urllib.parse import urlsplit
+
+from gslb.balancing.own_address import is_loopback
+from gslb.config.compile.plan import merged
+from gslb.config.files.source import KeyChecks, Source
+from gslb.config.files.yaml_reader import Document
+from gslb.config.schema.cluster import ClusterFile
+from gslb.config.schema.plugins import Place
+from gslb.config.schema.region import BalancerSection, RegionFile
+from gslb.config.schema.services import ServiceSection
+from gslb.config.validate.urls import has_front_door
+from gslb.config.validate.zones import written
+from gslb.errors import TlsError
+from gslb.health.check import Handshake
+from gslb.model import UNIX, KeyPair, Listener, ListenTls, Service, host_of
+from gslb.tls.contexts import SniTable, verification_error
+from gslb.units import host_port
+
+Conflict = tuple[str, str]  # what is wrong with a listener, and the remedy
+
+_BEHIND_A_PROXY = "If a proxy is before this listener, name it in trusted_proxies"
+_WRONG_DATE = frozenset({9, 10})  # OpenSSL's X509_V_ERR_…; keys.py reports these
+_WRONG_NAME = frozenset({62, 64})  # host name, IP address
+
+
+def check_reachability(main: Source[ClusterFile], regions: Sequence[Source[RegionFile]], keys: KeyChecks) -> None:
+    """Reports URLs that lead to a listener which can't serve our own nodes, and checks that can never succeed."""
+    cluster = main.model
+    for source in regions:
+        region = source.model
+        if cluster is None or region is None or region.balancer is None:
+            continue
+        _check_pools(source.document, region.balancer)
+        has_keys = keys.files and keys.node in {None, region.region}
+        if conflict := _url_conflict(region, region.url, cluster.probe.ca, has_keys=has_keys):
+            source.document.add_at(("url",), f"edges would see this region down: {conflict[0]}", conflict[1])
+        for name, service in cluster.services.items():
+            if region.region in service.regions:
+                _check_service(main.document, cluster, name, region, has_keys=has_keys)
+
+
+# ---------------------------------------------------------------- URLs and listeners
+def _url_conflict(
+    region: RegionFile, url: str, ca: str | None, *, has_keys: bool, by_nodes: bool = True
+) -> Conflict | None:
+    """Why a URL of the region can't be used. `by_nodes`: our nodes send requests to it, and not only clients."""
+    listener = _listener_at(region, url)
+    if listener is None:
+        return None
+    conflict = _protocol_conflict(listener, url)
+    if conflict is None and by_nodes:
+        conflict = _node_conflict(listener)
+    if conflict is None and by_nodes and has_keys and listener.tls is not None:
+        conflict = _trust_conflict(listener.tls, urlsplit(url).hostname or "", ca)
+    return _at(listener, url, conflict)
+
+
+def _at(listener: Listener, url: str, conflict: Conflict | None) -> Conflict | None:
+    """The conflict as a whole sentence."""
+    return conflict and (f"{url} leads to the listener {listener.address}, {conflict[0]}", conflict[1])
+
+
+def _listener_at(region: RegionFile, url: str) -> Listener | None:
+    """The listener to which a URL leads directly; None if there is none, or if a proxy may be before it."""
+    assert region.balancer is not None
+    parts = urlsplit(url)
+    host, port = parts.hostname or "", parts.port or {"http": 80, "https": 443}[parts.scheme]
+    addresses = (host,) if _is_address(host) else region.addresses
+    listeners = {one.address: one for one in region.balancer.listen if not one.address.startswith(UNIX)}
+    for address in addresses:
+        if (exact := listeners.get(host_port(address, port))) is not None:
+            return exact
+    for address in addresses:
+        found = listeners.get(host_port("::" if ":" in address else "0.0.0.0", port))
+        has_proxy = region.balancer.trusted_proxies or (found is not None and found.proxy_networks)
+        if found is not None and (is_loopback(address) or not has_proxy):
+            return found
+    return None
+
+
+def _is_address(host: str) -> bool:
+    try:
+        ipaddress.ip_address(host)
+    except ValueError:
+        return False
+    return True
+
+
+def _protocol_conflict(listener: Listener, url: str) -> Conflict | None:
+    """Why no client can use this URL at this listener."""
+    if listener.proxy_networks:
+        return "which expects a PROXY header", "write the URL of the proxy before it, or of another listener"
+    if listener.pool:
+        return None  # the servers speak the protocol
+    if url.startswith("https:") and listener.tls is None:
+        return "which has no tls", f"write http://, or the port of a listener with tls. {_BEHIND_A_PROXY}"
+    if url.startswith("http:") and listener.tls is not None:
+        return "which has tls", "write https://, or the port of a listener without tls"
+    return None
+
+
+def _node_conflict(listener: Listener) -> Conflict | None:
+    """Why probes and forwarded requests are not served at a listener that clients can use."""
+    if listener.redirect:
+        return "which redirects to HTTPS", "write https://, with the port of the listener that has tls"
+    if listener.pool:
+        return "which forwards TCP connections to servers", "write the port of a listener for HTTP"
+    if listener.tls is not None and listener.tls.client_ca:
+        remedy = (
+            "nodes have none: give the region's url a listener without client_ca. Send clients to this one by the "
+            "`urls` of their service, with frontdoor: {mode: redirect}"
+        )
+        return "which wants a client certificate", remedy
+    return None
+
+
+def _trust_conflict(tls: ListenTls, name: str, ca: str | None) -> Conflict | None:
+    """Why nodes don't accept the certificate that a listener presents for `name`."""
+    from gslb.tls.loader import read_authorities, read_pair  # noqa: PLC0415 - see keys.py
+
+    try:
+        pairs = SniTable[KeyPair]((read_pair(pair).facts.names, pair) for pair in tls.pairs)
+        pair = (None if _is_address(name) else pairs.find(name)) or tls.pairs[0]  # clients send no SNI for an address
+        error = verification_error(read_pair(pair), read_authorities(ca) if ca else None, host_of(name))
+    except (TlsError, ssl.SSLError):  # keys.py reports files that can't be used
+        return None
+    if error is None or error.verify_code in _WRONG_DATE:
+        return None
+    if error.verify_code in _WRONG_NAME:
+        return f"whose certificate is not for {name}", "add this name to it; for an address, the first one counts"
+    remedy = "name its authority in probe.ca in gslb.yaml, and put intermediate certificates into its file"
+    return f"whose certificate nodes can't verify ({error.verify_message})", remedy
+
+
+# ---------------------------------------------------------------- services
+def _check_service(document: Document, cluster: ClusterFile, name: str, region: RegionFile, *, has_keys: bool) -> None:
+    """Reports a service's own URL in a region, and its check there."""
+    service = cluster.services[name]
+    path: Place = ("services", written(document, "services", name))
+    url = service.urls.get(region.region, region.url)
+    if url != region.url and has_front_door(cluster):
+        by_nodes = _is_forwarded(cluster, service)
+        if conflict := _url_conflict(region, url, cluster.probe.ca, has_keys=has_keys, by_nodes=by_nodes):
+            document.add_at((*path, "urls", region.region), f"the front door can't use it: {conflict[0]}", conflict[1])
+    if service.check is not None and (conflict := _check_conflict(cluster, name, region, has_keys=has_keys)):
+        document.add_at((*path, "check"), f"it would always fail in {region.region}: {conflict[0]}", conflict[1])
+
+
+def _is_forwarded(cluster: ClusterFile, service: ServiceSection) -> bool:
+    """Whether some front door forwards requests of the service."""
+    edges = [merged(cluster.edge, one) for one in cluster.edges.values()] or [cluster.edge]
+    return any((service.frontdoor.mode or edge.frontdoor.mode) != "redirect" for edge in edges if edge.frontdoor.listen)
+
+
+def _check_conflict(cluster: ClusterFile, name: str, region: RegionFile, *, has_keys: bool) -> Conflict | None:
+    """Why the check of a service can't succeed in a region. It goes where health/services/probes.py says."""
+    service = cluster.services[name]
+    rule = service.check
+    assert rule is not None
+    own = service.urls.get(region.region, "")
+    place, asked = urlsplit(own or region.url), urlsplit(rule.url or own or region.url)
+    url = f"{asked.scheme}://{host_port(place.hostname or '', asked.port or (443 if asked.scheme == 'https' else 80))}"
+    listener = _listener_at(region, url)
+    if listener is None or listener.pool or rule.check.name not in {"http", "grpc", "tls"}:
+        return None
+    is_handshake = isinstance(rule.check.request(), Handshake)
+    conflict = None
+    if is_handshake and listener.tls is None:
+        conflict = "which has no tls", "give the check a `url` with https, or choose the type http"
+    elif rule.check.name == "grpc" and not listener.http2:
+        conflict = "which has no HTTP/2", "write http2: true there"
+    elif not is_handshake and (own or rule.url):  # else the region's url is reported
+        conflict = _protocol_conflict(listener, url) or _node_conflict(listener)
+        conflict = conflict and (conflict[0], "give the check the `url` of another listener")
+    if conflict is None and listener.tls is not None and has_keys and asked.scheme == "https":
+        public_name = Service(name, (), (), aliases=service.aliases).public_name
+        server_name = getattr(rule.check, "server_name", "") or (asked.hostname if rule.url or own else public_name)
+        conflict = _trust_conflict(listener.tls, server_name or "", rule.ca or cluster.probe.ca)
+    return _at(listener, url, conflict)
+
+
+# ---------------------------------------------------------------- pools
+def _check_pools(document: Document, balancer: BalancerSection) -> None:
+    """Reports checks of the type `tls` that no server of the pool can pass."""
+    passed_through = {one.pool for one in balancer.listen}  # their clients may speak TLS with the servers
+    for name, pool in balancer.pools.items():
+        if pool.health is None or not isinstance(pool.health.check.request(), Handshake):
+            continue
+        path: Place = ("balancer", "pools", name, "health")
+        if pool.tls is None and name not in passed_through:
+            message = "all servers would be down: the check wants a TLS handshake, but the pool speaks HTTP without it"
+            document.add_at(path, message, "write tls: {} in the pool, or choose the type http or tcp")
+        elif pool.tls is not None and not pool.tls.verify:
+            message = "all servers would be down: the check wants a trusted certificate, but the pool verifies none"
+            document.add_at(path, message, "remove verify: false, or choose the type http or tcp")
