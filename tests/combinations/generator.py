@@ -15,7 +15,7 @@ from pathlib import Path
 from gslb.config.files.source import KeyChecks
 from gslb.config.load import load
 from gslb.errors import ConfigError, Problem
-from tests.combinations.settings import SETTINGS, Combination, Files, completed
+from tests.combinations.settings import REMEDIES, SETTINGS, Combination, Files, completed
 
 Pair = frozenset[tuple[str, str]]
 
@@ -43,14 +43,15 @@ def all_pairs() -> list[Pair]:
 
 
 def generate(is_accepted: Callable[[Combination], bool], seed: int) -> Iterator[dict[str, str]]:
-    """Accepted combinations. Each pair is in one of them, or is refused beside the other settings' first values."""
+    """Accepted combinations. Each pair is in one of them, or is refused with each of REMEDIES."""
     chance = random.Random(seed)
     pairs = all_pairs()
     missing = set(pairs)
     for pair in pairs:
-        if pair not in missing or not is_accepted(dict(pair)):
+        candidates = ({**remedy, **dict(sorted(pair))} for remedy in REMEDIES)
+        combination = next(filter(is_accepted, candidates), None) if pair in missing else None
+        if combination is None:
             continue
-        combination = dict(sorted(pair))
         others = [name for name in SETTINGS if name not in combination]
         for name in chance.sample(others, len(others)):
             values = chance.sample(SETTINGS[name], len(SETTINGS[name]))

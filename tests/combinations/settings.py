@@ -28,6 +28,8 @@ ROUTES: dict[str, list[dict[str, Any]]] = {
     "redirect for other hosts": [{"match": {"host": WWW}, "pool": "web"}, {"redirect": {"host": WWW}}],
     "403 for /.well-known": [{"match": {"path": "/.well-known/*"}, "respond": {"status": 403}}, {"pool": "web"}],
     "rewritten": [{"pool": "web", "host": "app.internal", "rewrite": {"normalize": True}, "compression": {}}],
+    "mirrored": [{"pool": "web", "mirror": {"pool": "other"}}],
+    "split": [{"pools": {"web": 1, "other": 1}, "by": "client_ip"}],
     "batch with a breaker": [{"pool": "web", "priority": "batch", "breaker": {}}],
 }
 LIMITS: dict[str, dict[str, Any]] = {
@@ -43,6 +45,15 @@ STICKY: dict[str, dict[str, Any] | None] = {
     "cookie": {},
     "cookie for the domain": {"domain": "example.com"},
     "address": {"by": "client_ip"},
+}
+POOL_OPTIONS: dict[str, dict[str, Any]] = {
+    "none": {},
+    "warm connections": {"connections": {"warm": 2}},
+    "no idle connections": {"connections": {"idle": 0}},
+    "queue": {"queue": {}, "retries": {"attempts": 3, "on": ["connect", "reset", "timeout", 503], "per_try": "30s"}},
+    "breaker, outliers": {"breaker": {}, "outliers": {}, "panic_threshold": "50%"},
+    "slow_start": {"slow_start": {}, "algorithm": "least_connections"},
+    "maglev": {"algorithm": "maglev"},
 }
 SETTINGS: dict[str, tuple[str, ...]] = {
     "listener": (
@@ -65,10 +76,16 @@ SETTINGS: dict[str, tuple[str, ...]] = {
     "strict_targets, via": ("no", "yes"),
     "sticky": tuple(STICKY),
     "pool": ("http", "tls", "tls unverified", "http2", "tls, http2", "proxy_protocol", "tls, proxy_protocol"),
+    "pool options": tuple(POOL_OPTIONS),
+    "trusted_proxies": ("no", "yes"),
     "health": ("tcp", "none", "http", "tls", "grpc"),
     "buffer": ("yes", "no"),
     "workers": ("0", "1"),
 }  # fmt: skip
+# A pair that is refused beside the first values of all other settings may be accepted beside these.
+REMEDIES: tuple[Combination, ...] = (
+    {}, {"url of": "service", "frontdoor.mode": "redirect"}, {"listener": "tls, http2"}, {"pool": "tls"},
+)  # fmt: skip
 # At these listeners, a URL leads to a proxy or to a server. No file says what those speak, so `gslb check` can't know
 # that they don't speak this.
 UNKNOWABLE: dict[str, dict[str, set[str]]] = {
@@ -213,6 +230,10 @@ class Files:
             "routes": ROUTES[chosen["routes"]],
             "pools": {"web": self._pool(address)},
         }
+        if chosen["routes"] in {"mirrored", "split"}:
+            balancer["pools"]["other"] = self._pool(address)
+        if chosen["trusted_proxies"] == "yes":
+            balancer["trusted_proxies"] = ["127.0.0.0/8"]
         if any("tcp" in one for one in listeners):
             balancer["pools"]["raw"] = {"servers": [{"host": address, "port": ports["server"]}], "health": "none"}
             balancer["routes"] = balancer["routes"] or [{"pool": "web"}]
@@ -231,6 +252,7 @@ class Files:
             "health": "none" if chosen["health"] == "none" else {"type": chosen["health"], "timeout": "5s"},
             "buffer": chosen["buffer"] == "yes",
             "http2": "http2" in kind,
+            **POOL_OPTIONS[chosen["pool options"]],
         }
         if "tls" in kind:
             verified = {"ca": str(self.site.authority.file), "server_name": WWW}

@@ -6,6 +6,7 @@ import contextlib
 import shutil
 import subprocess
 from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -143,6 +144,8 @@ class Trial:
     def _use(self) -> None:
         files, chosen = self._files, self._files.chosen
         self._expect("the states at the edge", lambda: self._not_up(EDGE), [])
+        for name, address in REGIONS.items():  # a server gets requests before its check has failed
+            self._expect(f"the servers of {name}", partial(self._server_states, address), {"up"})
         region, door = files.region_listeners("eu"), files.door_listeners()
         direct = [one for one in region if "tcp" not in one]
         if chosen["certificate"] == "regions only":  # then `check` wants a listener without TLS
@@ -182,3 +185,6 @@ class Trial:
         status = get(f"{self._admin(address)}/status").json()
         states = {name: status["regions"][name] for name in REGIONS if REGIONS[name] != address} | status["services"]
         return [f"{name}: {one['why']}" for name, one in states.items() if one["state"] != "up"]
+
+    def _server_states(self, address: str) -> set[str]:
+        return {one["state"] for one in get(f"{self._admin(address)}/v1/servers").json()["servers"]}

@@ -24,7 +24,7 @@ from gslb.config.validate.urls import has_front_door
 from gslb.config.validate.zones import written
 from gslb.errors import TlsError
 from gslb.health.check import Handshake
-from gslb.model import UNIX, KeyPair, Listener, ListenTls, Service, host_of
+from gslb.model import UNIX, Listener, ListenTls, Service, host_of
 from gslb.tls.contexts import SniTable, verification_error
 from gslb.units import host_port
 
@@ -32,7 +32,6 @@ Conflict = tuple[str, str]  # what is wrong with a listener, and the remedy
 
 _BEHIND_A_PROXY = "If a proxy is before this listener, name it in trusted_proxies"
 _WRONG_DATE = frozenset({9, 10})  # OpenSSL's X509_V_ERR_…; keys.py reports these
-_WRONG_NAME = frozenset({62, 64})  # host name, IP address
 
 
 def check_reachability(main: Source[ClusterFile], regions: Sequence[Source[RegionFile]], keys: KeyChecks) -> None:
@@ -62,8 +61,8 @@ def _url_conflict(
     conflict = _protocol_conflict(listener, url)
     if conflict is None and by_nodes:
         conflict = _node_conflict(listener)
-    if conflict is None and by_nodes and has_keys and listener.tls is not None:
-        conflict = _trust_conflict(listener.tls, urlsplit(url).hostname or "", ca)
+    if conflict is None and has_keys and listener.tls is not None:
+        conflict = _certificate_conflict(listener.tls, urlsplit(url).hostname or "", ca, by_nodes=by_nodes)
     return _at(listener, url, conflict)
 
 
@@ -99,11 +98,13 @@ def _is_address(host: str) -> bool:
 
 
 def _protocol_conflict(listener: Listener, url: str) -> Conflict | None:
-    """Why no client can use this URL at this listener."""
+    """Why this listener doesn't serve the clients of this URL."""
     if listener.proxy_networks:
         return "which expects a PROXY header", "write the URL of the proxy before it, or of another listener"
     if listener.pool:
         return None  # the servers speak the protocol
+    if listener.redirect:  # clients would then come by a host and a port that no route or certificate is checked for
+        return "which redirects to HTTPS", "write https://, with the port of the listener that has tls"
     if url.startswith("https:") and listener.tls is None:
         return "which has no tls", f"write http://, or the port of a listener with tls. {_BEHIND_A_PROXY}"
     if url.startswith("http:") and listener.tls is not None:
@@ -113,8 +114,6 @@ def _protocol_conflict(listener: Listener, url: str) -> Conflict | None:
 
 def _node_conflict(listener: Listener) -> Conflict | None:
     """Why probes and forwarded requests are not served at a listener that clients can use."""
-    if listener.redirect:
-        return "which redirects to HTTPS", "write https://, with the port of the listener that has tls"
     if listener.pool:
         return "which forwards TCP connections to servers", "write the port of a listener for HTTP"
     if listener.tls is not None and listener.tls.client_ca:
@@ -126,20 +125,21 @@ def _node_conflict(listener: Listener) -> Conflict | None:
     return None
 
 
-def _trust_conflict(tls: ListenTls, name: str, ca: str | None) -> Conflict | None:
-    """Why nodes don't accept the certificate that a listener presents for `name`."""
+def _certificate_conflict(tls: ListenTls, name: str, ca: str | None, *, by_nodes: bool = True) -> Conflict | None:
+    """Why the certificate that a listener presents for `name` is refused. Of clients, no authorities are known."""
     from gslb.tls.loader import read_authorities, read_pair  # noqa: PLC0415 - see keys.py
 
+    name = host_of(name)
     try:
-        pairs = SniTable[KeyPair]((read_pair(pair).facts.names, pair) for pair in tls.pairs)
-        pair = (None if _is_address(name) else pairs.find(name)) or tls.pairs[0]  # clients send no SNI for an address
-        error = verification_error(read_pair(pair), read_authorities(ca) if ca else None, host_of(name))
+        pairs = tls.pairs[:1] if _is_address(name) else tls.pairs  # for an address, clients send no name (SNI)
+        presented = SniTable((one.facts.names, one) for one in map(read_pair, pairs)).own(name)
+        if presented is None:
+            return f"whose certificate is not for {name}", "add this name to it; for an address, the first one counts"
+        error = verification_error(presented, read_authorities(ca) if ca else None, name) if by_nodes else None
     except (TlsError, ssl.SSLError):  # keys.py reports files that can't be used
         return None
     if error is None or error.verify_code in _WRONG_DATE:
         return None
-    if error.verify_code in _WRONG_NAME:
-        return f"whose certificate is not for {name}", "add this name to it; for an address, the first one counts"
     remedy = "name its authority in probe.ca in gslb.yaml, and put intermediate certificates into its file"
     return f"whose certificate nodes can't verify ({error.verify_message})", remedy
 
@@ -187,7 +187,7 @@ def _check_conflict(cluster: ClusterFile, name: str, region: RegionFile, *, has_
     if conflict is None and listener.tls is not None and has_keys and asked.scheme == "https":
         public_name = Service(name, (), (), aliases=service.aliases).public_name
         server_name = getattr(rule.check, "server_name", "") or (asked.hostname if rule.url or own else public_name)
-        conflict = _trust_conflict(listener.tls, server_name or "", rule.ca or cluster.probe.ca)
+        conflict = _certificate_conflict(listener.tls, server_name or "", rule.ca or cluster.probe.ca)
     return _at(listener, url, conflict)
 
 

@@ -24,6 +24,8 @@ REFUSED = [
     ({"listener": "tls", "probe.ca": "no"}, "url", "nodes can't verify"),
     ({"listener": "tls", "certificate": "one for each", "url host": "address"}, "url", "is not for 127.0.0."),
     ({"listener": "client_ca", **OF_SERVICE}, "urls", "wants a client certificate"),
+    ({"listener": "redirect_to_https", **ONLY_REDIRECTED}, "urls", "which redirects to HTTPS"),
+    ({"listener": "tls", "certificate": "one for each", "url host": "address", **ONLY_REDIRECTED}, "urls", "not for"),
     ({"url scheme": "wrong", **ONLY_REDIRECTED}, "urls", "which has no tls"),
     ({"listener": "client_ca", "service check": "http", **ONLY_REDIRECTED}, "check", "wants a client certificate"),
     ({"listener": "tls", "probe.ca": "no", "service check": "tls", **ONLY_REDIRECTED}, "check", "nodes can't verify"),
@@ -35,7 +37,7 @@ REFUSED = [
 ACCEPTED = [
     {"listener": "tls 1.3 beside redirect_to_https", "certificate": "one for each", "service check": "tls"},
     {"listener": "client_ca", "service check": "tcp", **ONLY_REDIRECTED},
-    {"listener": "redirect_to_https", **ONLY_REDIRECTED},
+    {"listener": "tls", "probe.ca": "no", **ONLY_REDIRECTED},
     {"listener": "proxy_protocol, tls behind a proxy"},
     {"listener": "h2c", "service check": "grpc", "health": "tls", "pool": "tls"},
 ]
