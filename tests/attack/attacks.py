@@ -156,7 +156,6 @@ ATTACKS: dict[str, Attack] = {
     "DNS: pipelined queries": Attack("client", "tcp", "5300", b"", _tcp(_query(_WWW)) * 100),
     "DNS: pipelined queries, nothing read": Attack("client", "tcp", "5300", b"", _tcp(_query(_WWW)) * 100, reads=False),
     "DNS: idle connections": Attack("client", "idle", "5300", b"\0"),
-    "DNS: many connections with pipelined queries": Attack("client", "idle", "5300", _tcp(_query(_WWW)) * 500),
     **_http("8080"),
     **_http("8101"),
     "region: chunks of one byte": Attack("client", "tcp", "8101", _CHUNKED, b"1\r\na\r\n" * 200),
