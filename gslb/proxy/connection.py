@@ -422,10 +422,10 @@ class Connection(HttpConnection):
             return
         if phase == PARTIAL:
             self.report_timeout(BuiltinLimit.HEAD_TIMEOUT)
-        if phase in (IDLE, PARTIAL):
-            super().expire()
         elif phase != TUNNEL and self._extend_for_slow_reader():
             return
+        if phase in (IDLE, PARTIAL):
+            super().expire()
         elif self.waits_for_client():
             left_s = runtime.balancer.timeouts.idle_s - request.idle_s
             if left_s > 0:  # it was the deadline of a try, which doesn't limit the client

@@ -16,6 +16,7 @@ from gslb.balancing.limits.load_shedding import CRITICAL, PRIORITIES, LoadShedde
 from gslb.balancing.limits.quota import REQUESTS_MAX, QuotaGrant, QuotaRequest, QuotaSpender
 from gslb.balancing.limits.rate import LimitKey, LocalRateLimiter, meter_of
 from gslb.http.own_responses import RETRY_AFTER_S
+from gslb.http.probe_token import has_token
 from gslb.http.request import Request
 from gslb.metrics import LIMITED
 from gslb.model import Balancer, ConcurrencyLimit, Limits, RateLimit, Route
@@ -71,8 +72,8 @@ class RouteLimits:
     """The limits for the requests of one route."""
 
     __slots__ = (
-        "_check_overload", "_concurrency", "_count_refusal", "_flush_soon", "_header", "_id", "_rank", "_rates",
-        "_shedder",
+        "_check_overload", "_concurrency", "_count_refusal", "_flush_soon", "_header", "_id", "_limiter", "_rank",
+        "_rates", "_shedder",
     )  # fmt: skip
 
     def __init__(self, route: Route, names: Sequence[str], limiter: Limiter, *, check_overload: bool = True) -> None:
@@ -82,6 +83,7 @@ class RouteLimits:
         self._concurrency = tuple(limiter.concurrency[name] for name in names if name in limiter.concurrency)
         self._id = blake2b(repr(route).encode(), digest_size=8).hexdigest().encode()  # the same on every node
         self._rank = PRIORITIES[route.priority]
+        self._limiter = limiter
         self._shedder = limiter.shedder
         shedding = limiter.shedder.shedding
         self._header = shedding.header.lower().encode() if shedding is not None and shedding.header else b""
@@ -97,6 +99,8 @@ class RouteLimits:
         shedder, rank = self._shedder, self._rank
         if self._header:
             rank = rank_of(rank, request.header(self._header), trusted)
+        if shedder.shedding is not None and has_token(request.head, self._limiter.probe_tokens):
+            rank = CRITICAL  # else overload would take a healthy service down
         if rank != CRITICAL and self._check_overload and shedder.refuses(rank):
             return self._refuse(SHEDDING, Refusal(503, "overloaded", _BUSY))
         for rate in self._rates:
@@ -135,6 +139,7 @@ class Limiter:
         self.rates: dict[str, RateLimiter] = {}
         self.concurrency: dict[str, ConcurrencyLimiter] = {}
         self.shedder = LoadShedder(None)
+        self.probe_tokens: Sequence[bytes] = ()  # see Plan
         self._limits = Limits()
         self._spenders: dict[str, QuotaSpender] = {}
         self._flushing = False

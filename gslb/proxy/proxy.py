@@ -182,6 +182,7 @@ class Proxy:
             pool.record_outcomes(self.reporter)
         recorders = {name: pool.recorder for name, pool in pools.items() if pool.recorder is not None}
         self.reporter.configure(recorders, breakers, status.breakers)
+        self.limiter.probe_tokens = plan.probe_tokens
         self.limiter.configure(balancer, counters)
         self._rules.configure(balancer, self.pools, breakers)
         self._tick()

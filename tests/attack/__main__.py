@@ -24,7 +24,7 @@ from typing import Any
 from gslb.cli.options import exit_on_signals
 from gslb.demo.clients import NoAnswer, ask
 from gslb.demo.cluster import Cluster
-from tests.attack.attacks import ATTACKS, HOSTILE_PATH, SHORT
+from tests.attack.attacks import ATTACKS, HOSTILE_PATH, LIMITED_PATH, LIMITED_SLOTS, SHORT
 from tests.support.dynamic_updates import take_updates
 from tests.support.redis_server import RedisServer
 from tests.support.sandbox import Sandbox, free_port, until
@@ -39,9 +39,11 @@ MUMBAI, LOST = "103.21.124.0/24", "127.0.0.3"
 POOL = """\
   pools:
     hostile: {servers: [{host: 127.0.0.1, port: PORT}], retries: {attempts: 1}}
+    limited: {servers: [{host: 127.0.0.1, port: LIMITED, max_connections: SLOTS}]}
 """
 ROUTES = f"""\
     - {{match: {{path: {HOSTILE_PATH.decode()}}}, pool: hostile}}
+    - {{match: {{path: {LIMITED_PATH.decode()}*}}, pool: limited}}
     - {{match: {{}}, pool: web}}
 """
 FAR = """region: ap-south
@@ -106,20 +108,33 @@ class Target:
 
 
 @contextmanager
+def limited_server() -> Iterator[int]:
+    """The server of the pool with few slots; gives its port."""
+    port = free_port()
+    with subprocess.Popen([sys.executable, "-m", "tests.attack.server", str(port)]) as process:
+        try:
+            yield port
+        finally:
+            process.kill()
+
+
+@contextmanager
 def target() -> Iterator[Target]:
     """An edge that takes dynamic updates, a region, two more that the attacker or this program plays, and a Redis."""
-    with tempfile.TemporaryDirectory() as folder, RedisServer() as redis:
+    with tempfile.TemporaryDirectory() as folder, RedisServer() as redis, limited_server() as limited_port:
         box = Sandbox(Path(folder))
         take_updates(box)
         box.edit("gslb.yaml", "workers: 1", "workers: 2")
         box.edit("gslb.yaml", "interval: 1s, fast_interval: 300ms", "interval: 300ms, fast_interval: 100ms")
         box.ports["9009"], address = free_port(), f'"127.0.0.1:{box.ports["8101"]}"'
         box.edit("eu-west.yaml", f"[{address}]", f"[{{address: {address}, http2: true}}]")
-        box.edit("eu-west.yaml", "  pools:\n", POOL.replace("PORT", str(box.ports["9009"])))
+        pools = POOL.replace("PORT", str(box.ports["9009"])).replace("SLOTS", str(LIMITED_SLOTS))
+        box.edit("eu-west.yaml", "  pools:\n", pools.replace("LIMITED", str(limited_port)))
         box.edit("eu-west.yaml", "    - {match: {}, pool: web}\n", ROUTES)
         (box.config / "ap-south.yaml").write_text(FAR.replace("PORT", str(free_port())))
         cluster = box.cluster(redis.url)
         cluster.members["eu-west-backends"].command.remove(f"127.0.0.1:{box.ports['9009']}")  # the attacker's
+        cluster.members["eu-west-backends"].command.remove(f"127.0.0.1:{limited_port}")
         found = None
         try:
             cluster.start("eu-west-backends", "eu-west", "ap-south", "edge-1")
@@ -140,6 +155,7 @@ def attacked(cluster: Target, name: str, rate: int, usual: Measured) -> tuple[bo
     """Whether the others noticed no attack, and what they noticed."""
     attacker = subprocess.Popen([sys.executable, "-m", "tests.attack.attacker", name, str(rate), cluster.ports])
     try:
+        time.sleep(ATTACKS[name].takes_s)
         found = cluster.measure()
     finally:
         attacker.kill()

@@ -13,11 +13,12 @@ import sys
 import threading
 import time
 
+from gslb.node.worker.client_limits import raise_descriptor_limit
 from tests.attack.attacks import ATTACKS, CHANGING, HOSTILE_PATH, Attack
 
 ADDRESS = "127.0.0.66"
-IDLE = 1_100  # connections that stay open
 CONNECTIONS_PER_S = 200
+LIFETIME_MIN_S = 5.0  # of a connection that stays open
 PIECE_BYTES = 65_536
 
 
@@ -84,7 +85,8 @@ def datagrams(attack: Attack, port: int, rate: int) -> None:
 
 
 def idle(attack: Attack, port: int) -> None:
-    """Keeps IDLE connections open, as far as it is allowed."""
+    """Keeps connections open, as far as it is allowed, and replaces one after another."""
+    raise_descriptor_limit()
     kept: list[socket.socket] = []
     while True:
         try:
@@ -92,9 +94,9 @@ def idle(attack: Attack, port: int) -> None:
             kept[-1].sendall(attack.start)
         except OSError:
             time.sleep(1 / CONNECTIONS_PER_S)
-        if len(kept) > IDLE:
+        if len(kept) >= attack.connections:
+            time.sleep(max(1 / CONNECTIONS_PER_S, LIFETIME_MIN_S / attack.connections))
             kept.pop(0).close()
-            time.sleep(1 / CONNECTIONS_PER_S)
 
 
 def serve(attack: Attack, port: int, region: int, rate: int) -> None:

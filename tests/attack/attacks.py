@@ -17,6 +17,8 @@ from tests.support.http2_client import frame
 Position = Literal["client", "server", "region", "store", "account"]
 CHANGING = b"########"
 HOSTILE_PATH = b"/hostile"  # requests for it go to the attacker's server
+LIMITED_PATH = b"/limited"  # requests for it go to a pool with LIMITED_SLOTS slots; below it, responses are large
+LIMITED_SLOTS = 60
 
 _HOST = b"Host: www.example.com\r\n"
 _GET = b"GET / HTTP/1.1\r\n" + _HOST
@@ -29,7 +31,8 @@ class Attack:
     `over`: a datagram; a connection; many connections that stay open; a server's response; commands for Redis.
     `port`: the sample's port that is attacked, or the one at which the attacker's server listens. `start` is sent once
     on each connection, then `repeat` until it is closed. `reads`: whether the attacker reads the answers. In datagrams,
-    CHANGING is another text each time.
+    CHANGING is another text each time. `connections`: how many stay open. `takes_s`: the time until the attack is at
+    its worst, or until the node knows that its requests are stalled; what others notice counts only after that.
     """
 
     position: Position
@@ -38,6 +41,8 @@ class Attack:
     start: bytes = b""
     repeat: bytes = b""
     reads: bool = True
+    connections: int = 1_100
+    takes_s: float = 0.0
 
 
 # ---------------------------------------------------------------- DNS messages
@@ -67,6 +72,7 @@ _TABS = b"Accept-Encoding: " + b"\t" * 30_000 + b"x\r\n"
 _FIELDS = b"".join(b"X-%d: %b\r\n" % (number, b"a" * 200) for number in range(120))
 _COOKIES = b"Cookie: " + b"; ".join(b"gslb=%d" % number for number in range(3_000)) + b"\r\n"
 _CHUNKED = b"POST / HTTP/1.1\r\n" + _HOST + b"Transfer-Encoding: chunked\r\n\r\n"
+_GRPC_CALL = b"POST / HTTP/1.1\r\n" + _HOST + b"Content-Type: application/grpc\r\nContent-Length: 10\r\n\r\na"
 _FORWARDED = b"Forwarded: " + b"for=1," * 5_000 + b"\r\nX-Forwarded-For: " + b"1," * 500 + b"\r\n"
 
 # ---------------------------------------------------------------- the admin API
@@ -109,6 +115,13 @@ def _http2() -> dict[str, Attack]:
         "unknown frames": (_H2, frame(99)),
     }  # fmt: skip
     return {f"HTTP/2: {name}": Attack("client", "tcp", "8101", *sent) for name, sent in pairs.items()}
+
+
+def _closed_windows() -> bytes:
+    """A connection that asks for a large response for each slot, and lets none of them be sent."""
+    path = LIMITED_PATH + b"/large"
+    no_window = frame(SETTINGS, 0, struct.pack("!HI", 4, 0))  # SETTINGS_INITIAL_WINDOW_SIZE
+    return PREFACE + no_window + _streams(LIMITED_SLOTS, _GET_BLOCK.replace(b"\x84", b"\x04%c%b" % (len(path), path)))
 
 
 def _redis(*words: bytes) -> bytes:
@@ -164,6 +177,11 @@ ATTACKS: dict[str, Attack] = {
     ),
     **_http2(),
     "HTTP/2: idle connections": Attack("client", "idle", "8101", _UPLOAD),
+    "HTTP/2: windows of 0 fill a pool": Attack("client", "idle", "8101", _closed_windows(), connections=1, takes_s=4.0),
+    "region: streamed uploads fill a pool": Attack(
+        "client", "idle", "8101", _CHUNKED.replace(b"/", LIMITED_PATH, 1), connections=200, takes_s=4.0
+    ),
+    "front door: unfinished gRPC calls": Attack("client", "idle", "8080", _GRPC_CALL, connections=5_000, takes_s=8.0),
     # a server behind the balancer
     "server: separators in Connection": Attack(
         "server", "response", "9009", b"HTTP/1.1 200 OK\r\n" + _SEPARATORS + b"Content-Length: 0\r\n\r\n"

@@ -14,6 +14,8 @@ import threading
 import time
 from collections.abc import Callable
 
+from tests.attack.attacks import LIMITED_PATH
+
 ADDRESS = "127.0.0.10"
 TIMEOUT_S = 3.0
 PAUSE_S = 0.02
@@ -44,6 +46,16 @@ def request(port: int, message: bytes = _REQUEST) -> bool:
     with socket.create_connection(("127.0.0.1", port), TIMEOUT_S, source_address=(ADDRESS, 0)) as sock:
         sock.sendall(message)
         return sock.recv(4_096)[9:10] in (b"2", b"3")
+
+
+def forwarded(port: int) -> bool:
+    """A request that the front door forwards."""
+    return request(port, _REQUEST.replace(b"Host", b"Authorization: Bearer a\r\nHost"))
+
+
+def limited(port: int) -> bool:
+    """A request to the pool with few slots."""
+    return request(port, _REQUEST.replace(b"/", LIMITED_PATH, 1))
 
 
 def scrape(port: int) -> bool:
@@ -84,6 +96,7 @@ def main() -> None:
     clients = {
         "DNS": Client(query, ports["5300"]), "DNS over TCP": Client(query_tcp, ports["5300"]),
         "front door": Client(request, ports["8080"]), "region": Client(request, ports["8101"]),
+        "forwarding": Client(forwarded, ports["8080"]), "limited pool": Client(limited, ports["8101"]),
         "metrics": Client(scrape, ports["9470"], SCRAPE_PAUSE_S),
     }  # fmt: skip
     for _ in sys.stdin:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import resource
 import socket
 import ssl
@@ -17,13 +18,14 @@ from gslb.health.region_check import RegionCheck
 from gslb.listeners.acceptor import ProtocolServer
 from gslb.listeners.handshakes import Handshakes
 from gslb.listeners.scheduler import RunQueue, get_scheduler
-from gslb.model import ServerTls, Timeouts
+from gslb.model import Limits, Route, ServerTls, Shedding, Timeouts
 from gslb.proxy.upstream_request import CONNECTING
 from tests.support.certificates import Authority
 from tests.support.proxy_harness import OK, one_response, parsed, plan_of, pool_of, read_head, talk, until
 
 GET = b"GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n"
 TOKEN = "gslb-0123456789abcdef"
+CHECK = GET.replace(b"Host", b"X-Gslb-Probe: %b\r\nHost" % TOKEN.encode())
 UNVERIFIED = ServerTls(verify=False)
 
 
@@ -148,10 +150,21 @@ async def test_a_full_worker_answers_probes_and_gives_clients_503(has_tls, start
         assert "503" in (await probe(port, has_tls=has_tls, token="")).why
 
 
+async def test_load_shedding_lets_the_check_of_a_service_through(start, backend):
+    routes = (Route("web", priority="batch"),)
+    plan = plan_of(pool_of([await backend()]), routes=routes, limits=Limits(shedding=Shedding()))
+    running = await start(replace(plan, probe_tokens=(TOKEN.encode(),)))
+    running.proxy.limiter.shedder.lag_s = math.inf
+    running.proxy.limiter.tick = lambda *_: None
+    running.proxy._choose_inspection()
+    assert parsed(await talk(running.port, GET)).status == 503
+    assert parsed(await talk(running.port, CHECK)).status == 200
+
+
 async def test_servers_do_not_get_the_token(start, backend):
     server = await backend()
     running = await start(plan_of(pool_of([server])))
-    await talk(running.port, GET.replace(b"Host", b"X-Gslb-Probe: %b\r\nHost" % TOKEN.encode()))
+    await talk(running.port, CHECK)
     assert TOKEN.encode() not in server.heads[0]
 
 
