@@ -2,7 +2,7 @@
 
 `ChunkedBody` takes what arrives and returns what to forward: slices of it, without chunk extensions and forbidden
 trailers. It refuses everything that a laxer parser could split differently. Of servers it takes lines that end with LF,
-and whatever follows a chunk's size, as other balancers do; but what it returns is always valid.
+and any extension after a chunk's size, as other balancers do; but what it returns is always valid.
 """
 
 from __future__ import annotations
@@ -13,10 +13,11 @@ from enum import Enum, auto
 
 from gslb.errors import HttpError
 from gslb.http.compression import Coder
-from gslb.http.request_head import FIELD, FIELDS_MAX, TOKEN
+from gslb.http.request_head import FIELD, TOKEN, names
 
 SIZE_LINE_BYTES_MAX = 1_024  # a chunk's size with its extensions
-TRAILER_BYTES_MAX = 8_192
+TRAILER_BYTES_MAX = 65_536  # gRPC sends the details of an error there
+TRAILER_FIELDS_MAX = 1_024
 SIZE_DIGITS_MAX = 15
 STEPS_MAX = 512  # steps of one call, each for one large chunk or many small ones: about 1 ms
 PIECE_STEPS = 3  # steps that each piece costs, since it is written separately
@@ -27,7 +28,7 @@ _EXTENSIONS = rb"(?:[ \t]*+;[ \t]*+" + TOKEN + rb"(?:[ \t]*+=[ \t]*+(?:" + TOKEN
 _SIZE_LINE = re.compile(rb"([0-9A-Fa-f]{1," + str(SIZE_DIGITS_MAX).encode() + rb"})(" + _EXTENSIONS + rb")\r\n").match
 _PLAIN_SIZE_LINE = re.compile(rb"([0-9A-Fa-f]{1," + str(SIZE_DIGITS_MAX).encode() + rb"})\r\n").match
 _LAX_SIZE_LINE = re.compile(
-    rb"([0-9A-Fa-f]{1," + str(SIZE_DIGITS_MAX).encode() + rb"})((?:[ \t;][^\x00\r\n]*+)?\r?\n)"
+    rb"([0-9A-Fa-f]{1," + str(SIZE_DIGITS_MAX).encode() + rb"})([ \t]*+(?:;[^\x00\r\n]*+)?\r?\n)"
 ).match
 _SIZE_START = re.compile(rb"[0-9A-Fa-f]{1," + str(SIZE_DIGITS_MAX).encode() + rb"}(?![0-9A-Fa-f])").match
 
@@ -48,15 +49,20 @@ def _small_chunks() -> bytes:
 
 # A client can send 170,000 chunks in a MiB: each costs 0.05 µs here, and 3 µs in the loop of `ChunkedBody.feed`.
 _SMALL_CHUNKS = re.compile(b"(?:" + _small_chunks() + b"){1,2000}", re.DOTALL).match
-_TRAILERS_END = re.compile(rb"(?:(?!\r?\n)[^\n]*+\n)*\r?\n").match
-_TRAILERS = re.compile(rb"(?:" + FIELD + rb"){0," + str(FIELDS_MAX).encode() + rb"}\r\n").fullmatch
-# Fields that frame, route, authenticate or control: no trailer may carry them (RFC 9110 §6.5.1).
-_NO_TRAILER = re.compile(
-    rb"(?i:(?:transfer|content)[-_](?:encoding|length|type|range)|host|connection|keep[-_]alive|upgrade|te|trailer|expect"
-    rb"|proxy[-_][a-z_-]+|authorization|www[-_]authenticate|authentication[-_]info|set[-_]cookie2?|cookie|max[-_]forwards"
-    rb"|cache[-_]control|age|expires|date|location|retry[-_]after|vary|warning|range|if[-_][a-z_-]+|pragma"
-    rb"|x[-_]forwarded[-_][a-z_-]+|forwarded|x[-_]real[-_]ip|x[-_]request[-_]id|via)"
-).fullmatch
+_NO_TRAILERS = re.compile(rb"\r?\n").match
+_TRAILERS_END = re.compile(rb"\n\r?\n").search
+_TRAILERS = re.compile(rb"(?:" + FIELD + rb"){0," + str(TRAILER_FIELDS_MAX).encode() + rb"}\r\n").fullmatch
+# No trailer may carry these (RFC 9110 §6.5.1): a recipient that merges trailers into the head would trust them.
+_FRAMING = names(
+    b"transfer-encoding", b"content-length", b"content-encoding", b"content-range", b"content-type", b"trailer", b"te",
+    b"connection", b"proxy-connection", b"keep-alive", b"upgrade", b"expect",
+)  # fmt: skip
+_ROUTING = names(b"host", b"forwarded", b"x-real-ip", b"x-gslb-hop") + rb"|x[-_]forwarded[-_].*"
+_AUTHENTICATION = names(
+    b"authorization", b"www-authenticate", b"authentication-info", b"cookie", b"set-cookie", b"set-cookie2",
+    b"proxy-authorization", b"proxy-authenticate", b"proxy-authentication-info",
+)  # fmt: skip
+_IS_FORBIDDEN = re.compile(b"|".join((_FRAMING, _ROUTING, _AUTHENTICATION)), re.IGNORECASE).fullmatch
 
 
 class _Part(Enum):
@@ -134,7 +140,7 @@ class ChunkedBody:
                 else:
                     at, start = self._end_chunk(data, at, start, pieces)
             elif self._part is _Part.TRAILERS:
-                at = start = self._end_with_trailers(data, at, pieces)
+                at = start = self._end_with_trailers(data, at, held, pieces)
             else:
                 if not self._payload_only:
                     at, steps = _skip_chunks(data, at, steps)
@@ -197,9 +203,12 @@ class ChunkedBody:
             raise self._error("a chunk's size line is malformed or too long")
         self._pending = rest
 
-    def _end_with_trailers(self, data: bytes, at: int, pieces: list[bytes | memoryview]) -> int:
-        """Forwards the last chunk with the allowed trailers, once they are complete; returns the new position."""
-        last = _TRAILERS_END(data, at)
+    def _end_with_trailers(self, data: bytes, at: int, scanned: int, pieces: list[bytes | memoryview]) -> int:
+        """Forwards the last chunk with the allowed trailers, once they are complete; returns the new position.
+
+        `scanned`: an earlier call has not found their end in this many bytes of `data`.
+        """
+        last = _NO_TRAILERS(data, at) or _TRAILERS_END(data, max(at, scanned - 2))
         end = last.end() if last is not None else len(data)
         trailers = data[at:end]
         if len(trailers) > TRAILER_BYTES_MAX:
@@ -213,7 +222,7 @@ class ChunkedBody:
             trailers, self.is_clean = b"", False  # clients can do without (RFC 9110 §6.5.1)
         self.done = True
         lines = (line for line in trailers.split(b"\r\n") if line)
-        self.trailers = b"".join(line + b"\r\n" for line in lines if not _NO_TRAILER(line.partition(b":")[0]))
+        self.trailers = b"".join(line + b"\r\n" for line in lines if not _IS_FORBIDDEN(line.partition(b":")[0]))
         if not self._payload_only:
             pieces.append(b"0\r\n" + self.trailers + b"\r\n")
         return end

@@ -14,9 +14,8 @@ from dataclasses import dataclass
 from gslb.errors import HttpError
 from gslb.http.request_head import (
     CHUNKED,
-    FIELDS,
+    FIELD,
     FIELDS_MAX,
-    HEAD_BYTES_MAX,
     KEEP_ALIVE,
     TOKEN,
     Field,
@@ -28,6 +27,8 @@ from gslb.http.request_head import (
 )
 
 UNTIL_CLOSE = -2  # the length of a body that ends with the connection
+RESPONSE_HEAD_BYTES_MAX = 65_536  # by default nginx takes 4 KiB, HAProxy 16 KiB and Envoy 60 KiB
+RESPONSE_FIELDS_MAX = 1_024
 SHOWN_BYTES_MAX = 64  # bytes of invalid data that an error shows
 _REASON = rb"[\t\x20-\x7e\x80-\xff]*+"
 RESPONSE_SPECIAL = names(
@@ -39,7 +40,8 @@ _ORDINARY, _ORDINARY_CAREFUL = ordinary_field(RESPONSE_SPECIAL, b"cdkptu")
 # Matches most responses in one pass: final ones with a length and a Date, and no field to remove or to add. The groups
 # are the status, Content-Length, a colon for the Date, and "chunked"; either the second or the last one matches. A 401
 # is not among them: see `is_connection_challenge`; nor is a 5xx, so that only these cost time to count them;
-# nor a 421, after which the request may go to another region.
+# nor a 421, after which the request may go to another region. It doesn't check the head's size: the caller gives it
+# RESPONSE_HEAD_BYTES_MAX as the end.
 PLAIN_RESPONSE = re.compile(
     rb"HTTP/1\.1 ((?!204|304|401|421)[2-4][0-9]{2}) " + _REASON + rb"\r\n"
     rb"(?:" + b"|".join(
@@ -54,7 +56,7 @@ PLAIN_RESPONSE = re.compile(
     ) + b"){0," + str(FIELDS_MAX).encode() + rb"}\r\n(?(3)(?(2)|(?(4)|(?!)))|(?!))"
 ).match  # fmt: skip
 _ANY_RESPONSE = re.compile(
-    rb"HTTP/1\.([01]) ([1-9][0-9]{2})(?: (" + _REASON + rb"))?\r\n" + FIELDS + rb"\r\n"
+    rb"HTTP/1\.([01]) ([1-9][0-9]{2})(?: (" + _REASON + rb"))?\r\n" + FIELD + rb"{0,%d}\r\n" % RESPONSE_FIELDS_MAX
 ).fullmatch
 _RESPONSE_SPECIAL_LINE = re.compile(rb"\n(" + RESPONSE_SPECIAL + rb"):[ \t]*+([^\r]*+)")
 # Whether a head asks for NTLM or Kerberos (Negotiate, Nego2), which authenticate the connection and not the request.
@@ -109,22 +111,22 @@ def bad_response(rule: str, shown: bytes = b"") -> HttpError:
 def parse_response(data: bytes, scanned: int = 0) -> ResponseHead | None:
     """The response head at the start of `data`, or None while it is incomplete. Raises HttpError (502)."""
     end = data.find(b"\r\n\r\n", max(0, scanned - 3)) + 4
-    match = _ANY_RESPONSE(data, 0, end) if 4 <= end <= HEAD_BYTES_MAX else None
+    match = _ANY_RESPONSE(data, 0, end) if 4 <= end <= RESPONSE_HEAD_BYTES_MAX else None
     if match is not None:
         return _classify(data, match, is_clean=True)
     if not data.startswith(b"HTTP/"[: len(data)]):
         raise bad_response("the response does not begin with HTTP/", data)
     found = _HEAD_END(data, max(0, scanned - 2))
     end = found.end() if found is not None else len(data)
-    if end > HEAD_BYTES_MAX:
-        raise bad_response(f"the response head has more than {HEAD_BYTES_MAX} bytes")
+    if end > RESPONSE_HEAD_BYTES_MAX:
+        raise bad_response(f"the response head has more than {RESPONSE_HEAD_BYTES_MAX} bytes")
     return _reparse(_cleaned(data[:end]), data[end:]) if found is not None else None
 
 
 def _reparse(head: bytes, rest: bytes, *, is_clean: bool = False) -> ResponseHead:
     match = _ANY_RESPONSE(head)
     if match is None:
-        raise bad_response(f"the response has more than {FIELDS_MAX} header fields")
+        raise bad_response(f"the response has more than {RESPONSE_FIELDS_MAX} header fields")
     return _classify(head + rest, match, is_clean=is_clean)
 
 

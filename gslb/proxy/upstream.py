@@ -16,7 +16,14 @@ from gslb.balancing.selection.load_report import FIELD
 from gslb.errors import HttpError
 from gslb.http.chunked import ChunkedBody
 from gslb.http.request_head import CHUNKED
-from gslb.http.response_head import PLAIN_RESPONSE, UNTIL_CLOSE, ResponseHead, bad_response, parse_response
+from gslb.http.response_head import (
+    PLAIN_RESPONSE,
+    RESPONSE_HEAD_BYTES_MAX,
+    UNTIL_CLOSE,
+    ResponseHead,
+    bad_response,
+    parse_response,
+)
 from gslb.listeners.socket_reader import LONG_READ_BYTES, SocketReader
 from gslb.model import Connections, ServerTls
 
@@ -210,7 +217,7 @@ class Upstream(SocketReader, asyncio.Protocol):
         if self.head and data.startswith(self.head):  # the same head as the last one, which was plain
             end, length = len(self.head), self.length
         else:
-            match = PLAIN_RESPONSE(data)
+            match = PLAIN_RESPONSE(data, 0, RESPONSE_HEAD_BYTES_MAX)
             if match is None:
                 self._data_slow(data)
                 return

@@ -65,7 +65,7 @@ from gslb.http.proxy_protocol import V2_BODY_BYTES_MAX, ProxyHeader
 from gslb.http.region_hop import verify
 from gslb.http.request import Request
 from gslb.http.request_head import CHUNKED, HEAD_BYTES_MAX, PLAIN_REQUEST, parse_request
-from gslb.http.response_head import PLAIN_RESPONSE, parse_response
+from gslb.http.response_head import PLAIN_RESPONSE, RESPONSE_HEAD_BYTES_MAX, parse_response
 from gslb.http.websocket import frames_end
 from gslb.listeners.http2 import messages
 from gslb.listeners.http2.codec import Http2Codec
@@ -386,7 +386,7 @@ def read_events(data: bytes) -> None:
 
 READERS = {
     "request": Reader(read_request, HEAD_BYTES_MAX, heads(REQUESTS)),
-    "response": Reader(read_response, HEAD_BYTES_MAX, (*heads(RESPONSES), ODD_RESPONSE)),
+    "response": Reader(read_response, RESPONSE_HEAD_BYTES_MAX, (*heads(RESPONSES), ODD_RESPONSE)),
     "chunks": Reader(read_chunks, 65_536, (b"5;a=b\r\nhello\r\n1\r\nx\r\n0\r\nA: b\r\nC: d\r\n\r\n",)),
     "a server's chunks": Reader(partial(read_chunks, blame="server"), 65_536, (b"5 ;\nhello\n0\nA : b\n C\n\n",)),
     "WebSocket": Reader(read_frames, 65_536, (b"\x81\0\x81\5hello\x82\x7e\0\1a",)),

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from gslb.http import grpc
-from gslb.http.request_head import CHUNKED, HEAD_BYTES_MAX, parse_length
-from gslb.http.response_head import UNTIL_CLOSE, ResponseHead
+from gslb.http.request_head import CHUNKED, parse_length
+from gslb.http.response_head import RESPONSE_HEAD_BYTES_MAX, UNTIL_CLOSE, ResponseHead
 from gslb.listeners.http2.frames import INTERNAL_ERROR, NO_ERROR, PROTOCOL_ERROR, REFUSED_STREAM
 from gslb.listeners.http2.messages import CHUNKED_LINE, Fields, read_request, status_line, write_head, write_lines
 from gslb.listeners.http2.stream import StreamTransport
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from gslb.proxy.http2.connection import ServerConnection
     from gslb.proxy.upstream_request import UpstreamRequest
 
-HEADS_BYTES_MAX = 4 * HEAD_BYTES_MAX  # of interim responses that wait for a slow client
+HEADS_BYTES_MAX = 2 * RESPONSE_HEAD_BYTES_MAX  # of interim responses that wait for a slow client
 
 
 class StreamReset(Exception):

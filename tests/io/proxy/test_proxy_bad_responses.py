@@ -48,6 +48,20 @@ async def test_an_invalid_head_is_502(name, split, start, backend):
     assert len(server.heads) == 1  # and it is not tried again: the server may have acted
 
 
+@pytest.mark.parametrize(("size", "status"), [(40_000, 200), (65_536, 200), (65_537, 502)])
+@pytest.mark.parametrize("fields", [0, 500])
+@pytest.mark.parametrize("split", [False, True], ids=["at once", "in pieces"])
+async def test_the_limit_of_a_head_is_the_same_however_it_arrives(size, status, fields, split, start, backend):
+    begin = b"HTTP/1.1 200 OK\r\nDate: today\r\nContent-Length: 0\r\n" + b"Set-Cookie: a=\r\n" * fields + b"X-A: "
+    head = begin.ljust(size - 4, b"a") + b"\r\n\r\n"
+    server = await backend(scripted(*((head[:100], head[100:]) if split else (head,)), hang=True))
+    running = await start(plan_of(pool_of([server])))
+    reader, writer = await asyncio.open_connection("127.0.0.1", running.port, limit=2 * size)
+    writer.write(KEPT)
+    assert (await one_response(reader))[0] == status
+    writer.close()
+
+
 async def test_the_connection_to_the_client_outlives_a_bad_server(start, backend):
     server = await backend(scripted(b"nonsense\r\n\r\n"))
     running = await start(plan_of(pool_of([server])))

@@ -28,7 +28,7 @@ CHUNKS: Cases = {
     "trailer without colon": (post(CHUNKED, b"0\r\nnonsense\r\n\r\n"), 400, "bad_chunk", "9112 §7.1.2"),
     "trailer with LF": (post(CHUNKED, b"0\r\nX: 1\nY: 2\r\n\r\n"), 400, "bad_chunk", "9112 §7.1.2"),
     "trailer folded": (post(CHUNKED, b"0\r\nX: 1\r\n 2\r\n\r\n"), 400, "bad_chunk", "9112 §5.2"),
-    "trailer too large": (post(CHUNKED, b"0\r\nX: " + b"a" * 9_000 + b"\r\n\r\n"), 400, "bad_chunk", "9112 §7.1.2"),
+    "trailer too large": (post(CHUNKED, b"0\r\nX: " + b"a" * 70_000 + b"\r\n\r\n"), 400, "bad_chunk", "9112 §7.1.2"),
     "last chunk with LF": (post(CHUNKED, b"0\n\n"), 400, "bad_chunk", "9112 §7.1"),
     "chunk size of NUL": (post(CHUNKED, b"\x005\r\nhello\r\n0\r\n\r\n"), 400, "bad_chunk", "9112 §7.1"),
     "chunk size in quotes": (post(CHUNKED, b'"5"\r\nhello\r\n0\r\n\r\n'), 400, "bad_chunk", "9112 §7.1"),
@@ -69,7 +69,7 @@ CHUNKS: Cases = {
     "trailer with NUL": (post(CHUNKED, b"0\r\nX: a\x00\r\n\r\n"), 400, "bad_chunk", "9110 §5.5"),
     "trailer with bare CR": (post(CHUNKED, b"0\r\nX: a\rY: b\r\n\r\n"), 400, "bad_chunk", "9112 §2.2"),
     "trailer indented": (post(CHUNKED, b"0\r\n X: a\r\n\r\n"), 400, "bad_chunk", "9112 §5.2"),
-    "too many trailers": (post(CHUNKED, b"0\r\n" + b"X: a\r\n" * 200 + b"\r\n"), 400, "bad_chunk", "6585 §5"),
+    "too many trailers": (post(CHUNKED, b"0\r\n" + b"X: a\r\n" * 2_000 + b"\r\n"), 400, "bad_chunk", "6585 §5"),
     "a request in place of a chunk": (
         post(CHUNKED, b"GET / HTTP/1.1\r\nHost: a\r\n\r\n"), 400, "bad_chunk", "9112 §7.1",
     ),

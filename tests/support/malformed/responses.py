@@ -34,8 +34,8 @@ BAD_HEADS: dict[str, tuple[bytes, str]] = {
     "coding gzip": (reply(b"Transfer-Encoding: gzip\r\n", b"ok"), "9112 §6.1"),
     "coding gzip, chunked": (reply(b"Transfer-Encoding: gzip, chunked\r\n", b"0\r\n\r\n"), "9112 §6.1"),
     "switching unasked": (reply(b"Upgrade: websocket\r\n", line=b"HTTP/1.1 101 Switching Protocols"), "9110 §15.2.2"),
-    "head too large": (reply(b"X: " + b"a" * 60_000 + b"\r\n"), "6585 §5"),
-    "too many fields": (reply(b"X: a\r\n" * 200 + b"Content-Length: 2\r\n", b"ok"), "6585 §5"),
+    "head too large": (reply(b"X: " + b"a" * 70_000 + b"\r\n"), "6585 §5"),
+    "too many fields": (reply(b"X: a\r\n" * 2_000 + b"Content-Length: 2\r\n", b"ok"), "6585 §5"),
     "endless interim responses": (b"HTTP/1.1 103 Early Hints\r\n\r\n" * 50, "9110 §15.2"),
     "code negative": (b"HTTP/1.1 -20 OK\r\n\r\n", "9112 §4"),
     "code with letters": (b"HTTP/1.1 2OO OK\r\n\r\n", "9112 §4"),
@@ -83,6 +83,6 @@ TRUNCATED: dict[str, tuple[bytes, str]] = {
     ),
     "chunked, chunk too long": (reply(CHUNKED, b"5\r\nhello\r\n4\r\nhello\r\n0\r\n\r\n"), "9112 §7.1"),
     "chunked, trailers too large": (
-        reply(CHUNKED, b"5\r\nhello\r\n0\r\nX: " + b"a" * 9_000 + b"\r\n\r\n"), "9112 §7.1.2",
+        reply(CHUNKED, b"5\r\nhello\r\n0\r\nX: " + b"a" * 70_000 + b"\r\n\r\n"), "9112 §7.1.2",
     ),
 }  # fmt: skip

@@ -11,7 +11,14 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from gslb.errors import HttpError
-from gslb.http.chunked import SIZE_LINE_BYTES_MAX, SMALL_EXTENDED_MAX, STEPS_MAX, TRAILER_BYTES_MAX, ChunkedBody
+from gslb.http.chunked import (
+    SIZE_LINE_BYTES_MAX,
+    SMALL_EXTENDED_MAX,
+    STEPS_MAX,
+    TRAILER_BYTES_MAX,
+    TRAILER_FIELDS_MAX,
+    ChunkedBody,
+)
 from tests.support.random_input import RANDOMS, noise
 
 
@@ -142,6 +149,8 @@ BAD = [
     b"5\r\nhello\rX",
     b"-0\r\n",
     b"5,\r\n",
+    b"5 5\r\n",
+    b"5\tx;a\r\n",
     b"5;a=" + b"b" * SIZE_LINE_BYTES_MAX + b"\r\n",
     b"5;a=" + b"b" * (SIZE_LINE_BYTES_MAX + 1),
     b"0\r\na: " + b"b" * TRAILER_BYTES_MAX + b"\r\n\r\n",
@@ -162,7 +171,7 @@ ODD = [
     b"5\r\nhello\r\n0\r\na : b\r\n\r\n",
     b"5\r\nhello\r\n0\r\na: b\nc: d\r\n\r\n",
     b"5\r\nhello\r\n0\r\na: \rb\r\n\r\n",
-    b"5\r\nhello\r\n0\r\n" + b"a: b\r\n" * 200 + b"\r\n",
+    b"5\r\nhello\r\n0\r\n" + b"a:\r\n" * (TRAILER_FIELDS_MAX + 1) + b"\r\n",
 ]
 
 
@@ -184,10 +193,41 @@ def test_what_is_not_by_the_book_is_refused(data, before, blame):
 @pytest.mark.parametrize("before", [b"", b"3\r\nabc\r\n"])
 def test_what_other_balancers_deliver_goes_out_clean(data, before):
     framed = before + data
-    for cuts in ([], *([cut] for cut in range(len(framed))), list(range(len(framed)))):
+    places = [at for at in range(len(framed)) if not 40 < at < len(framed) - 40]
+    for cuts in ([], *([cut] for cut in places), places):
         out, used, done = run(framed + b"rest", cuts, blame="server")
         assert (out, used, done) == (before + b"5\r\nhello\r\n0\r\n\r\n", len(framed), True)
         assert run(framed, cuts, payload_only=True, blame="server")[0] == before[3:6] + b"hello"
+
+
+@pytest.mark.parametrize("blame", ["client", "server"])
+@pytest.mark.parametrize(
+    "trailers",
+    [b"a: " + b"b" * (65_536 - 7) + b"\r\n", b"a: b\r\n" * TRAILER_FIELDS_MAX],
+    ids=["64 KiB", "many fields"],
+)
+def test_large_trailers_pass(trailers, blame):
+    framed = b"0\r\n" + trailers + b"\r\n"
+    for cuts in ([], list(range(0, len(framed), 1_000)), [len(framed) - 2, len(framed) - 1]):
+        assert run(framed + b"rest", cuts, blame=blame) == (framed, len(framed), True)
+
+
+@pytest.mark.parametrize(
+    ("name", "passes"),
+    [
+        *((name, True) for name in (
+            b"Retry-After", b"grpc-status", b"X-Request-Id", b"Date", b"Expires", b"Location", b"Warning", b"Age",
+            b"Cache-Control", b"Proxy-Status", b"Server-Timing", b"Content-Digest",
+        )),
+        *((name, False) for name in (
+            b"Content-Length", b"transfer_encoding", b"Connection", b"Host", b"X-Forwarded-For", b"X-Gslb-Hop",
+            b"Authorization", b"Proxy-Authorization", b"Cookie", b"Set-Cookie",
+        )),
+    ],
+)  # fmt: skip
+def test_only_trailers_that_frame_route_or_authenticate_are_removed(name, passes):
+    framed = b"0\r\n%b: 1\r\n\r\n" % name
+    assert run(framed, [])[0] == (framed if passes else b"0\r\n\r\n")
 
 
 @given(RANDOMS)

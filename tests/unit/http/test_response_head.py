@@ -10,8 +10,8 @@ import pytest
 from hypothesis import given
 
 from gslb.errors import HttpError
-from gslb.http.request_head import CHUNKED, HEAD_BYTES_MAX
-from gslb.http.response_head import PLAIN_RESPONSE, UNTIL_CLOSE, parse_response
+from gslb.http.request_head import CHUNKED
+from gslb.http.response_head import PLAIN_RESPONSE, RESPONSE_HEAD_BYTES_MAX, UNTIL_CLOSE, parse_response
 from tests.support.random_input import RANDOMS, noise
 
 NGINX = (
@@ -109,8 +109,8 @@ def test_every_beginning_is_incomplete():
         head(b"Content-Length: 1", b"Content-Length: 2"),
         head(b"Content-Length: 1", b"Transfer-Encoding: gzip"),
         head(b"Transfer-Encoding: gzip"),
-        b"HTTP/1.1 200 OK\r\n" + b"A: b\r\n" * 10_000,
-        head(b"A: " + b"b" * HEAD_BYTES_MAX),
+        b"HTTP/1.1 200 OK\r\n" + b"A: b\r\n" * 11_000,
+        head(b"A: " + b"b" * RESPONSE_HEAD_BYTES_MAX),
     ],
 )
 def test_a_bad_head_is_the_servers_fault(data):
@@ -125,7 +125,7 @@ def test_a_bad_head_is_the_servers_fault(data):
         (head(b"Content-Length: 1", b"Content-Length: 2"), "Content-Length is not one number: b'1, 2'"),
         (head(b"Set Cookie: secret"), "a line without a valid field name: b'Set Cookie'"),
         (head(line=b"HTTP/1.1 OK"), "status line is malformed: b'HTTP/1.1 OK'"),
-        (head(*[b"A: b"] * 129), "more than 128 header fields"),
+        (head(*[b"A: b"] * 1_025), "more than 1024 header fields"),
         (head(b"A: \x00"), "NUL or a bare CR"),
     ],
 )
