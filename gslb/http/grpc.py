@@ -23,7 +23,7 @@ _UNIMPLEMENTED, _INTERNAL, _UNAVAILABLE = b"12", b"13", b"14"
 _OF_ERRORS = {400: _INTERNAL, 404: _UNIMPLEMENTED, 414: _INTERNAL, 431: _INTERNAL, 500: _INTERNAL}
 
 # The trailers of a response that can't be completed.
-BROKEN_OFF = ((b"grpc-status", _UNAVAILABLE), (b"grpc-message", b"gslb: the response was broken off"))
+BROKEN_OFF = b"grpc-status: %b\r\ngrpc-message: gslb: the response was broken off\r\n" % _UNAVAILABLE
 
 
 def is_type(content_type: bytes) -> bool:

@@ -38,6 +38,7 @@ class Reply:
     interim: list[int] = field(default_factory=list)
     trailers: dict[str, str] = field(default_factory=dict)
     ended: bool = False
+    ended_with_head: bool = False
     reset: int | None = None
 
 
@@ -94,6 +95,7 @@ class Http2Client:
         elif isinstance(event, ResponseReceived):
             headers = [(name.decode(), value.decode("latin-1")) for name, value in event.headers]
             reply.status, reply.fields = int(headers[0][1]), dict(headers[1:])
+            reply.ended_with_head = event.stream_ended is not None
         elif isinstance(event, DataReceived):
             reply.body += event.data
             if self._reads:

@@ -78,6 +78,7 @@ def serving(
     async def handle(_, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         h2 = H2Connection(H2Configuration(client_side=False, header_encoding="latin-1"))
         h2.local_settings = Settings(client=False, initial_values={SettingCodes.MAX_CONCURRENT_STREAMS: streams_max})
+        h2.decoder.max_header_list_size = 100_000
         h2.initiate_connection()
         writer.write(h2.data_to_send())
         known: dict[int, Call] = {}

@@ -43,12 +43,18 @@ CLIENT_WINDOW_BYTES = 32 * STREAM_WINDOW_BYTES
 SERVER_WINDOW_BYTES = 4 * STREAMS_MAX * STREAM_WINDOW_BYTES  # clients that read slowly never delay others
 STREAM_ERRORS_MAX = 100  # of `ClientFrames`, on one connection: a client can't have us reset its streams for it
 
+# A head or trailers beyond these end the whole connection. The limits of our parsers are lower, and end one stream.
+# The size includes 32 bytes for each field, and browsers send each cookie as a field of its own.
+HEADER_LIST_BYTES_MAX = 131_072
+HEADER_FIELDS_MAX = 2_048
+
 _CONFIGURATION = Configuration(
-    auto_window_update=False, max_inbound_header_list_size=65_536, max_inbound_header_count=256,
+    auto_window_update=False,
+    max_inbound_header_list_size=HEADER_LIST_BYTES_MAX, max_inbound_header_count=HEADER_FIELDS_MAX,
     stream_reset_rate_limit=(200, 33), max_outbound_ack=100, glitch_rate_limit=(1_000, 33),
     max_send_header_block_length=262_144,  # more than any head that the proxy forwards
 )  # fmt: skip
-_SETTINGS = {Setting.INITIAL_WINDOW_SIZE: STREAM_WINDOW_BYTES, Setting.MAX_HEADER_LIST_SIZE: 65_536}
+_SETTINGS = {Setting.INITIAL_WINDOW_SIZE: STREAM_WINDOW_BYTES, Setting.MAX_HEADER_LIST_SIZE: HEADER_LIST_BYTES_MAX}
 _TO_CLIENTS = _SETTINGS | {
     Setting.MAX_CONCURRENT_STREAMS: STREAMS_MAX,
     Setting.ENABLE_CONNECT_PROTOCOL: 1,  # RFC 8441, for WebSockets

@@ -16,7 +16,7 @@ from gslb.listeners.socket_reader import SocketReader
 from gslb.tasks import Contained
 
 # A connection decodes for this long in one turn, and delivers for this long. A bound in bytes would not do: 30 of them
-# can open a stream, and HPACK can make a head of 64 KiB from them.
+# can open a stream, and HPACK can make a head of 128 KiB from them.
 STEP_S = 0.002
 PART_BYTES_MAX, PART_HEADS_MAX = 32_768, 8  # decoded between two looks at the clock: 3,600 empty frames take 6 ms
 UNDECODED = 1  # a reason to pause reading: see SocketReader

@@ -35,7 +35,7 @@ class KnownRequest(NamedTuple):
 class RequestStream(StreamTransport):
     """See the module. It belongs to its stream until the client has the whole response, so that bounds count it."""
 
-    __slots__ = ("_is_grpc", "_is_last", "_is_tunnel", "_to_head")
+    __slots__ = ("_held_head", "_is_grpc", "_is_last", "_is_tunnel", "_to_head")
     connection: Http2Connection
 
     # ------------------------------------------------------------ requests
@@ -43,6 +43,7 @@ class RequestStream(StreamTransport):
         """Takes the head of a request."""
         self.stream, self._is_ended = stream, end
         self._is_read = self._is_sent = self._is_grpc = self._is_last = self._is_tunnel = False
+        self._held_head: Fields = ()  # of a response that may have nothing else
         connection = self.connection
         at, before, after, start, rest = connection.known_request
         if end and headers[at + 1 :] == after and headers[:at] == before:  # the hot path: only the target differs
@@ -165,9 +166,27 @@ class RequestStream(StreamTransport):
             length, connection.ready[self] = UNTIL_CLOSE, None
         elif self._is_grpc and head.status != 200 and (error := grpc.error_fields(head.status, fields)):
             fields, length, self._is_last = error, 0, True
-        connection.codec.send_head(stream, fields, end=not length)
+        if self._is_grpc and length == CHUNKED and grpc.outcome(fields):
+            self._held_head = fields
+        else:
+            connection.codec.send_head(stream, fields, end=not length)
         self._begin_body(length)
         return data[head.end :]
+
+    def _send_body(self, data: bytes, trailers: bytes, *, end: bool) -> None:
+        """A gRPC status in the head counts only if the head ends the stream ("trailers-only").
+
+        Over HTTP/1.1, HAProxy gives such a response an empty chunked body.
+        """
+        if self._held_head:
+            if not (data or end):
+                return
+            head, self._held_head = self._held_head, ()
+            is_all = not (data or trailers)
+            self.connection.codec.send_head(self.stream, head, end=is_all)
+            if is_all:
+                return
+        super()._send_body(data, trailers, end=end)
 
     def _end_writing(self) -> None:
         super()._end_writing()
@@ -205,7 +224,7 @@ class RequestStream(StreamTransport):
     def abort(self) -> None:
         """After a reset, a gRPC client would say that the call was cancelled, and not try it again."""
         if self.stream and self._is_grpc and self._left == CHUNKED and not self.get_write_buffer_size():
-            self.connection.codec.send_trailers(self.stream, grpc.BROKEN_OFF)
+            self._send_body(b"", grpc.BROKEN_OFF, end=True)
             self.connection.flush_soon()
             self._end_writing()
             self._closing = True

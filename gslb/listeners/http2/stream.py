@@ -149,17 +149,20 @@ class StreamTransport(asyncio.Transport, ABC):
         elif self._left != UNTIL_CLOSE:
             self._left -= len(data)
             done = not self._left
-        codec, stream = self.connection.codec, self.stream
-        if stream:
-            codec.send_data(stream, data, end=done and not trailers)
-            if trailers:
-                codec.send_trailers(stream, read_fields(b"\n" + trailers, len(trailers) + 1))
+        if self.stream:
+            self._send_body(data, trailers, end=done)
         if done:
             self._end_writing()
-        elif stream and not self._write_paused and codec.queued_bytes(stream) > QUEUED_BYTES_MAX:
+        elif not self._write_paused and self.get_write_buffer_size() > QUEUED_BYTES_MAX:
             self._write_paused = True
             self.connection.watched.add(self)
             self._protocol.pause_writing()
+
+    def _send_body(self, data: bytes, trailers: bytes, *, end: bool) -> None:
+        codec = self.connection.codec
+        codec.send_data(self.stream, data, end=end and not trailers)
+        if trailers:
+            codec.send_trailers(self.stream, read_fields(b"\n" + trailers, len(trailers) + 1))
 
     def _end_writing(self) -> None:
         self._left, self._body, self._is_sent = 0, None, True

@@ -107,6 +107,11 @@ class ServerConnection(Multiplexer):
         if not self.transports and not self.waiting:
             self.give_up(ConnectionAbortedError())
 
+    def connect_failed(self, error: Exception) -> None:
+        """It may have a transport already. uvloop has closed that, but `is_closing` denies it and `write` raises."""
+        self.is_closed = True
+        self.give_up(error)
+
     def give_up(self, error: Exception) -> None:
         """Closes the connection, which may not be open yet; those that wait for it get `error`."""
         self._leave_list()
@@ -161,9 +166,9 @@ async def _connect(connection: ServerConnection, connect: Callable[[asyncio.Prot
     try:
         await connect(connection)
     except OSError as error:
-        connection.give_up(error)
+        connection.connect_failed(error)
     except asyncio.CancelledError:
-        connection.give_up(TimeoutError())
+        connection.connect_failed(TimeoutError())
         raise
 
 

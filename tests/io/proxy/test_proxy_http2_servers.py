@@ -11,10 +11,12 @@ from h2.errors import ErrorCodes
 
 from gslb.listeners.http2 import multiplexer
 from gslb.model import BreakerRule, Connections, Retries
-from gslb.proxy.http2.connection import RESETS_MAX
+from gslb.proxy.http2.connection import RESETS_MAX, ServerConnection
+from tests.support import sandbox
 from tests.support.http2_client import Http2Client, frame
 from tests.support.http2_server import Call, answer_ok, serving
 from tests.support.proxy_harness import FAST, one_response, parsed, plan_of, pool_of, talk, until
+from tests.support.reference_proxies import executable, haproxy_at
 
 pytestmark = pytest.mark.quick_clock
 
@@ -104,6 +106,38 @@ async def test_requests_share_connections_as_far_as_the_server_allows(http2, bac
             streams = [client.request() for _ in range(25)]
             assert [(await client.reply(one)).body for one in streams] == [b"ok"] * 25
     assert server.connections == 3
+
+
+async def test_large_heads_and_trailers_pass_in_both_directions(http2, backend):
+    calls, cookies = [], [("set-cookie", f"c{number}=") for number in range(500)]
+    trailers = [("grpc-status", "3"), ("retry-after", "5"), ("grpc-status-details-bin", "a" * 65_400)]
+
+    async def answer(call):
+        await until(lambda: call.ended)
+        call.head(fields=[GRPC[0], *cookies, ("x-a", "a" * 50_000)])
+        await call.send(b"", trailers=trailers)
+
+    running = await http2(pool(await backend(serving(answer, calls))))
+    async with Http2Client(running.port) as client:
+        client.h2.decoder.max_header_list_size = 100_000
+        stream = client.request(method="POST", headers=GRPC + [("cookie", "a=b")] * 500, end=False)
+        client.h2.send_headers(stream, trailers, end_stream=True)
+        client.flush()
+        reply = await client.reply(stream)
+    assert len(reply.fields["x-a"]) == 50_000
+    assert reply.trailers == calls[0].trailers == dict(trailers)
+
+
+async def test_a_response_head_that_is_too_large_ends_only_its_stream(http2, backend):
+    calls = []
+    running = await http2(pool(await backend(serving(never, calls))))
+    async with Http2Client(running.port) as client:
+        first, second = client.request(method="POST"), client.request(method="POST")
+        await until(lambda: len(calls) == 2)
+        calls[0].head(fields=[("x-a", "a" * 40_000)] * 2, end=True)
+        await until(lambda: any(one.status == 502 for one in client.replies.values()))
+        await answer_ok(calls[1])
+        assert {(await client.reply(one)).status for one in (first, second)} == {200, 502}
 
 
 async def test_a_client_that_reads_nothing_pauses_its_stream_and_no_other(http2, backend):
@@ -248,6 +282,26 @@ async def test_a_connection_ends_after_its_lifetime(start, backend):
     await until(lambda: len(server.writers) <= 1)
 
 
+async def test_a_connect_that_is_cancelled_just_as_it_succeeds(start, backend, monkeypatch):
+    """uvloop then closes the socket, but its transport doesn't say so, and raises if it is written to."""
+    running = await start(plan_of(pool(await backend(serving()))))
+    opening = []
+
+    def cancel(connection, transport):
+        monkeypatch.undo()
+        connection.connection_made(transport)
+        opening.extend(running.proxy.connector._tasks)
+        running.proxy.connector.close()
+
+    monkeypatch.setattr(ServerConnection, "connection_made", cancel)
+    _, writer = await asyncio.open_connection("127.0.0.1", running.port)
+    writer.write(GET)
+    await until(lambda: bool(opening) and opening[0].done())
+    writer.close()
+    assert opening[0].cancelled()
+    assert parsed(await talk(running.port, GET)).status == 200
+
+
 async def test_the_log_says_that_a_server_speaks_only_http_1(start, backend, caplog):
     server = await backend(reply=b"HTTP/1.1 505 No\r\nContent-Length: 0\r\n\r\n")
     running = await start(plan_of(pool(server)))
@@ -326,6 +380,35 @@ async def test_a_call_is_retried_by_its_status_if_the_pool_says_so(http2, backen
             client.flush()
             replies.append(await client.reply(stream))
     assert {one.fields["grpc-status"] for one in replies} == seen
+
+
+@pytest.mark.skipif(not executable("haproxy"), reason="HAProxy is not installed")
+async def test_a_trailers_only_response_keeps_its_status_behind_haproxy(http2, backend, tmp_path):
+    """Over HTTP/1.1, HAProxy gives it an empty body. A client reads the status only in the frame that ends the call."""
+    server, port = await backend(failing("5")), sandbox.free_port()
+    config = f"""defaults
+  mode http
+  timeout connect 60s
+  timeout client 60s
+  timeout server 60s
+listen grpc
+  bind 127.0.0.1:{port}
+  server s 127.0.0.1:{server.port} proto h2
+"""
+    with haproxy_at(tmp_path, config, "127.0.0.1", port):
+        running = await http2(port)
+        async with Http2Client(running.port) as client:
+            for _ in range(2):
+                reply = await unary(client)
+                assert (reply.fields["grpc-status"], reply.ended_with_head) == ("5", True)
+
+
+async def test_a_status_in_the_head_loses_no_message(http2, backend):
+    head = b"HTTP/1.1 200 OK\r\ngrpc-status: 0\r\nTransfer-Encoding: chunked\r\n\r\n"
+    running = await http2(await backend(reply=head + b"2\r\nok\r\n0\r\ngrpc-status: 5\r\n\r\n"))
+    async with Http2Client(running.port) as client:
+        reply = await unary(client)
+    assert (reply.status, reply.body, reply.trailers) == (200, b"ok", {"grpc-status": "5"})
 
 
 async def test_a_deadline_of_the_client_is_no_failure_of_the_server(http2, backend):
