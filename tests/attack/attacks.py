@@ -101,7 +101,7 @@ def _http2() -> dict[str, Attack]:
     pairs = {
         # For the attacker's pool: others would wait for the sample's servers, which only a rate limit protects.
         "many streams": (_H2 + _streams(2_000, _GET_BLOCK.replace(b"\x84", b"\x04\x08" + HOSTILE_PATH)), b""),
-        "rapid reset": (_H2 + _streams(2_000, reset=True), b""),
+        "rapid reset": (_H2 + _streams(10_000, reset=True), b""),
         "heads of 40 KB from 30 bytes": (
             _H2 + _streams(1, _GET_BLOCK + _LARGE_FIELD) + _streams(1_000, _GET_BLOCK + b"\xbe" * 10, first=3), b"",
         ),

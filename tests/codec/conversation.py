@@ -11,24 +11,24 @@ from collections import Counter
 
 from gslb.listeners.http2 import codec
 from gslb.listeners.http2.codec import DataReceived, Http2Codec, StreamClosed
+from gslb.listeners.http2.window import STREAM_WINDOW_BYTES_MAX
 from tests.codec import frames
 from tests.codec.frames import Choices, frame
 
 BYTES_MAX = 2_000_000  # from the peer; more takes time, and reaches no other code
-REPEATS = (1, 3, 20, 130, 260, 1_100)  # around the bounds against floods
-WINDOWS = (100_000, 100_000, codec.CLIENT_WINDOW_BYTES)  # of the connection; a small one is soon used up
+REPEATS = (1, 3, 20, 130, 260, 1_100, 11_000)  # around the bounds against floods
+WINDOWS = (100_000, 100_000, codec.CONNECTION_WINDOW_BYTES)  # of the connection; a small one is soon used up
 PROTOCOL_ERROR = 1
 SPLITS = re.compile(rb"[\0\r\n]")
 BODY = bytes(range(251)) * 600
 
 
 def _codec(window_bytes: int, *, is_server: bool) -> Http2Codec:
-    real = codec.CLIENT_WINDOW_BYTES, codec.SERVER_WINDOW_BYTES
-    codec.CLIENT_WINDOW_BYTES = codec.SERVER_WINDOW_BYTES = window_bytes
+    real, codec.CONNECTION_WINDOW_BYTES = codec.CONNECTION_WINDOW_BYTES, window_bytes
     try:
         return Http2Codec(is_server=is_server)
     finally:
-        codec.CLIENT_WINDOW_BYTES, codec.SERVER_WINDOW_BYTES = real
+        codec.CONNECTION_WINDOW_BYTES = real
 
 
 class Conversation:
@@ -160,8 +160,10 @@ class Conversation:
             case 1 | 2:
                 ours.send_trailers(self._stream(), choose.fields(frames.TRAILERS))
             case 3:
-                assert 1 <= ours.streams_max <= codec.STREAMS_MAX
+                assert 1 <= ours.streams_max <= codec.SERVER_STREAMS_MAX
                 ours.is_flushed(self._stream())
+            case 4:
+                ours.grow_window(self._stream(), STREAM_WINDOW_BYTES_MAX)
             case 8:
                 ours.announce_end()
             case 9:

@@ -7,7 +7,8 @@ from h2.errors import ErrorCodes
 from h2.events import ConnectionTerminated, DataReceived, StreamReset, TrailersReceived
 
 from gslb.listeners.http2 import codec, frames
-from gslb.listeners.http2.codec import STREAM_WINDOW_BYTES, Http2Codec
+from gslb.listeners.http2.codec import Http2Codec
+from gslb.listeners.http2.window import STREAM_WINDOW_BYTES
 from tests.support.http2_client import frame
 
 REQUEST = [(b":method", b"POST"), (b":scheme", b"https"), (b":authority", b"a"), (b":path", b"/")]
@@ -63,12 +64,14 @@ def test_a_window_opens_only_for_what_is_acknowledged():
     pair.ours.acknowledge(STREAM_WINDOW_BYTES, 1)
     pair.back()
     assert pair.peer.local_flow_control_window(1) == STREAM_WINDOW_BYTES
+    pair.ours.grow_window(1, 4 * STREAM_WINDOW_BYTES)
+    pair.back()
+    assert pair.peer.local_flow_control_window(1) == 4 * STREAM_WINDOW_BYTES
 
 
 @pytest.mark.parametrize("is_server", [True, False])
 def test_a_stream_that_is_reset_in_the_middle_of_a_frame_takes_nothing_from_the_window(monkeypatch, is_server):
-    monkeypatch.setattr(codec, "CLIENT_WINDOW_BYTES", 100_000)
-    monkeypatch.setattr(codec, "SERVER_WINDOW_BYTES", 100_000)
+    monkeypatch.setattr(codec, "CONNECTION_WINDOW_BYTES", 100_000)
     pair = Pair(is_server=is_server)
     for stream in range(1, 41, 2):
         if not is_server:

@@ -119,14 +119,15 @@ class Http2Client:
 
     async def send(self, stream: int, body: bytes, *, end: bool = True) -> None:
         """Sends a body, as fast as the server allows it."""
-        while body:
-            size = min(self.h2.local_flow_control_window(stream), self.h2.max_outbound_frame_size, len(body))
+        rest = memoryview(body)
+        while rest:
+            size = min(self.h2.local_flow_control_window(stream), self.h2.max_outbound_frame_size, len(rest))
             if size:
-                self.h2.send_data(stream, body[:size])
-                body = body[size:]
+                self.h2.send_data(stream, bytes(rest[:size]))
+                rest = rest[size:]
                 self.flush()
             else:
-                await asyncio.sleep(0.002)
+                await until(lambda: self.h2.local_flow_control_window(stream) > 0)
         if end:
             self.h2.end_stream(stream)
             self.flush()

@@ -26,11 +26,12 @@ class Call:
     writer: asyncio.StreamWriter
     stream: int
     fields: dict[str, str]
-    body: bytes = b""
+    body: bytearray = field(default_factory=bytearray)
     trailers: dict[str, str] = field(default_factory=dict)
     ended: bool = False
     reset: int | None = None
     sent: int = 0
+    reads: bool = True
 
     def flush(self) -> None:
         if not self.writer.is_closing():
@@ -88,11 +89,12 @@ def serving(
                 for event in h2.receive_data(data):
                     if isinstance(event, RequestReceived):
                         call = known[event.stream_id] = Call(h2, writer, event.stream_id, dict(event.headers))
+                        call.reads = reads
                         if calls is not None:
                             calls.append(call)
                         tasks.append(asyncio.create_task(run(call)))
                     elif getattr(event, "stream_id", 0) in known:
-                        _take(known[event.stream_id], event, reads=reads)
+                        _take(known[event.stream_id], event)
                 if not writer.is_closing():
                     writer.write(h2.data_to_send())
         except ProtocolError:
@@ -104,10 +106,10 @@ def serving(
     return handle
 
 
-def _take(call: Call, event: object, *, reads: bool) -> None:
+def _take(call: Call, event: object) -> None:
     if isinstance(event, DataReceived):
         call.body += event.data
-        if reads:
+        if call.reads:
             call.h2.acknowledge_received_data(event.flow_controlled_length, call.stream)
     elif isinstance(event, TrailersReceived):
         call.trailers = dict(event.headers)

@@ -20,6 +20,7 @@ from ngh2 import (
     ResponseReceived,
     Role,
     Setting,
+    SettingsAcknowledged,
     SettingsReceived,
     StreamClosed,
     TrailersReceived,
@@ -35,28 +36,33 @@ from gslb.listeners.http2.frames import (
     reset_frame,
 )
 from gslb.listeners.http2.messages import Fields
+from gslb.listeners.http2.window import CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES
 
-STREAMS_MAX = 128  # requests of one connection at a time
-STREAM_WINDOW_BYTES = 262_144  # of a body that is not read yet
-# nghttp2 opens a window when half of it is read. So 16 bodies of a client may wait, and its other streams go on.
-CLIENT_WINDOW_BYTES = 32 * STREAM_WINDOW_BYTES
-SERVER_WINDOW_BYTES = 4 * STREAMS_MAX * STREAM_WINDOW_BYTES  # clients that read slowly never delay others
+CLIENT_STREAMS_MAX = 1_024  # requests of a client's connection at a time; gRPC clients queue further calls
+SERVER_STREAMS_MAX = 128  # the same to a server; further requests use another connection
 STREAM_ERRORS_MAX = 100  # of `ClientFrames`, on one connection: a client can't have us reset its streams for it
 
 # A head or trailers beyond these end the whole connection. The limits of our parsers are lower, and end one stream.
 # The size includes 32 bytes for each field, and browsers send each cookie as a field of its own.
 HEADER_LIST_BYTES_MAX = 131_072
 HEADER_FIELDS_MAX = 2_048
+# Against floods, each as a burst and a rate for each second. A client may cancel all of its requests several times over.
+RESETS_ALLOWED = (4 * CLIENT_STREAMS_MAX, 500)
+# Frames that do little or nothing: browsers send priorities for each image, and a peer may answer after our reset.
+GLITCHES_ALLOWED = (10_000, 330)
 
 _CONFIGURATION = Configuration(
     auto_window_update=False,
-    max_inbound_header_list_size=HEADER_LIST_BYTES_MAX, max_inbound_header_count=HEADER_FIELDS_MAX,
-    stream_reset_rate_limit=(200, 33), max_outbound_ack=100, glitch_rate_limit=(1_000, 33),
+    max_inbound_header_list_size=HEADER_LIST_BYTES_MAX,
+    max_inbound_header_count=HEADER_FIELDS_MAX,
+    stream_reset_rate_limit=RESETS_ALLOWED,
+    glitch_rate_limit=GLITCHES_ALLOWED,
+    max_outbound_ack=CLIENT_STREAMS_MAX,  # pings and settings that wait for our answer; some clients ping with a reset
     max_send_header_block_length=262_144,  # more than any head that the proxy forwards
-)  # fmt: skip
+)
 _SETTINGS = {Setting.INITIAL_WINDOW_SIZE: STREAM_WINDOW_BYTES, Setting.MAX_HEADER_LIST_SIZE: HEADER_LIST_BYTES_MAX}
 _TO_CLIENTS = _SETTINGS | {
-    Setting.MAX_CONCURRENT_STREAMS: STREAMS_MAX,
+    Setting.MAX_CONCURRENT_STREAMS: CLIENT_STREAMS_MAX,
     Setting.ENABLE_CONNECT_PROTOCOL: 1,  # RFC 8441, for WebSockets
     Setting.NO_RFC7540_PRIORITIES: 1,
 }
@@ -64,7 +70,7 @@ _TO_SERVERS = _SETTINGS | {Setting.ENABLE_PUSH: 0}
 
 __all__ = [
     "DataReceived", "GoAwayReceived", "Http2Codec", "InformationalResponseReceived", "RequestReceived",
-    "ResponseReceived", "SettingsReceived", "StreamClosed", "TrailersReceived",
+    "ResponseReceived", "SettingsAcknowledged", "SettingsReceived", "StreamClosed", "TrailersReceived",
 ]  # fmt: skip
 
 
@@ -80,7 +86,7 @@ class Http2Codec:
     def __init__(self, *, is_server: bool = True) -> None:
         connection = self._connection = Connection(Role.SERVER if is_server else Role.CLIENT, _CONFIGURATION)
         connection.initiate_connection(_TO_CLIENTS if is_server else _TO_SERVERS)
-        connection.set_local_window_size(CLIENT_WINDOW_BYTES if is_server else SERVER_WINDOW_BYTES)
+        connection.set_local_window_size(CONNECTION_WINDOW_BYTES)
         self.events, self.queued_bytes = connection.events, connection.queued_body_size
         self._frames = ClientFrames() if is_server else ServerFrames()
         self.has_more = False
@@ -144,9 +150,9 @@ class Http2Codec:
 
     @property
     def streams_max(self) -> int:
-        """How many requests at a time a server gets: what it has said, but from 1 to STREAMS_MAX."""
+        """How many requests at a time a server gets: what it has said, but from 1 to SERVER_STREAMS_MAX."""
         try:
-            return max(1, min(self._connection.remote_settings[Setting.MAX_CONCURRENT_STREAMS], STREAMS_MAX))
+            return max(1, min(self._connection.remote_settings[Setting.MAX_CONCURRENT_STREAMS], SERVER_STREAMS_MAX))
         except NGH2Error:
             return 1
 
@@ -199,6 +205,11 @@ class Http2Codec:
         """The peer may send as much again."""
         with suppress(NGH2Error):
             self._connection.acknowledge_received_data(size, stream)
+
+    def grow_window(self, stream: int, size_bytes: int) -> None:
+        """Gives a stream a larger receive window."""
+        with suppress(NGH2Error):
+            self._connection.set_local_window_size(size_bytes, stream_id=stream)
 
     def reset(self, stream: int, error: int) -> None:
         with suppress(NGH2Error):

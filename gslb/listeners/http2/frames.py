@@ -14,7 +14,7 @@ from typing import NamedTuple
 NO_ERROR, PROTOCOL_ERROR, INTERNAL_ERROR, FLOW_CONTROL_ERROR = 0, 1, 2, 3
 STREAM_CLOSED, REFUSED_STREAM, CANCEL, ENHANCE_YOUR_CALM, HTTP_1_1_REQUIRED = 5, 7, 8, 11, 13
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
-OPEN_MAX = 1_024  # streams that are remembered as open; a client doesn't end those that we have reset
+OPEN_MAX = 2_048  # streams that are remembered as open; a client doesn't end those that we have reset
 NUMBER_MAX = 2**31 - 1  # of a stream, and of a window
 
 _DATA, _HEADERS, _PRIORITY, _RST_STREAM, _WINDOW_UPDATE = 0, 1, 2, 3, 8

@@ -9,9 +9,10 @@ from time import monotonic
 from typing import Any, cast
 from weakref import WeakKeyDictionary
 
-from gslb.listeners.http2.codec import DataReceived, Http2Codec, StreamClosed, TrailersReceived
+from gslb.listeners.http2.codec import DataReceived, Http2Codec, SettingsAcknowledged, StreamClosed, TrailersReceived
 from gslb.listeners.http2.messages import Fields
 from gslb.listeners.http2.stream import StreamTransport
+from gslb.listeners.http2.window import Windows
 from gslb.listeners.socket_reader import SocketReader
 from gslb.tasks import Contained
 
@@ -38,6 +39,7 @@ class Multiplexer(asyncio.Protocol, ABC):
         self.ready: dict[StreamTransport, None] = {}  # they have something for their protocol
         self.watched: set[StreamTransport] = set()  # they wait until their data is sent
         self.responses: list[tuple[int, Fields, bytes]] = []  # whole ones; the codec gets them together: 4 % faster
+        self.windows = Windows()
         self._due = _scheduled.setdefault(self.loop, [])
         self._input = self._output = b""
         self.is_closed = self._has_input = self._is_scheduled = self._write_paused = False
@@ -47,6 +49,7 @@ class Multiplexer(asyncio.Protocol, ABC):
         self.transport.set_write_buffer_limits(high=WRITE_BUFFER_BYTES)
         self._reader = SocketReader(self.transport)
         self._reader.attach(self)
+        self._settings_sent_at = self.loop.time()
         self.flush_soon()
 
     @abstractmethod
@@ -77,6 +80,8 @@ class Multiplexer(asyncio.Protocol, ABC):
                     stream.receive(event.data, end=event.end_stream)
                 else:
                     self.codec.acknowledge(len(event.data), event.stream_id)
+            elif kind is SettingsAcknowledged:  # we send them only once
+                self.windows.round_trip_s = self.loop.time() - self._settings_sent_at
             elif kind is not TrailersReceived:
                 self._take_other(event)
             elif (stream := self.streams.get(event.stream_id)) is not None:

@@ -16,11 +16,13 @@ from gslb.http.request_head import CHUNKED
 from gslb.http.response_head import UNTIL_CLOSE
 from gslb.listeners.http2.frames import CANCEL, PROTOCOL_ERROR
 from gslb.listeners.http2.messages import Fields, read_fields, write_head, write_lines
+from gslb.listeners.http2.window import StreamWindow
 
 if TYPE_CHECKING:
     from gslb.listeners.http2.multiplexer import Multiplexer
 
 QUEUED_BYTES_MAX = 65_536  # if the peer has not read more than this, the protocol is paused
+DELIVERED_BYTES_MAX = 262_144  # at once, as one read from a socket: the protocol can pause before the rest
 
 
 class StreamTransport(asyncio.Transport, ABC):
@@ -28,7 +30,8 @@ class StreamTransport(asyncio.Transport, ABC):
 
     __slots__ = (
         "_body", "_closing", "_expected", "_head", "_is_ended", "_is_lost", "_is_read", "_is_sent", "_last_chunk",
-        "_left", "_paused", "_payload", "_protocol", "_unacknowledged", "_write_paused", "connection", "stream",
+        "_left", "_paused", "_payload", "_protocol", "_unacknowledged", "_window", "_write_paused", "connection",
+        "stream",
     )  # fmt: skip
 
     def __init__(self, connection: Multiplexer, protocol: asyncio.Protocol) -> None:
@@ -39,6 +42,7 @@ class StreamTransport(asyncio.Transport, ABC):
         self._head, self._payload, self._last_chunk = b"", bytearray(), b""  # the protocol doesn't have these yet
         self._expected = 0  # the rest of its body: bytes, CHUNKED, or UNTIL_CLOSE if nothing frames it
         self._unacknowledged = 0
+        self._window: StreamWindow | None = None  # only if its body comes in parts
         self._is_ended = self._is_read = False  # all of it has come; and the protocol has got it
         # The message that goes:
         self._left = 0  # the rest of its body, as `_expected`; 0: a head comes next
@@ -57,7 +61,7 @@ class StreamTransport(asyncio.Transport, ABC):
 
     # ------------------------------------------------------------ what comes
     def receive(self, data: bytes, *, end: bool) -> None:
-        """Takes a part of the body. The protocol gets all parts of one turn together, by `deliver`."""
+        """Takes a part of the body. The protocol gets the parts of one turn together, by `deliver`."""
         self._unacknowledged += len(data)
         if self._expected >= 0:
             if len(data) > self._expected or (end and len(data) != self._expected):  # nghttp2 checks it, too
@@ -79,19 +83,24 @@ class StreamTransport(asyncio.Transport, ABC):
         """Gives the protocol what has come, as HTTP/1.1, unless it is paused."""
         if self._paused and not self._closing:
             return
-        if self._unacknowledged:
-            self._acknowledge()
+        later_bytes = 0 if self._closing else max(0, len(self._payload) - DELIVERED_BYTES_MAX)
+        if self._unacknowledged > later_bytes:
+            self._open_window(self._unacknowledged - later_bytes)
         # A message with a length would look complete, though its stream may still be reset.
-        if self._closing or self._is_read or not (self._expected or self._is_ended):
+        if self._closing or self._is_read or not (self._expected or self._is_ended or later_bytes):
             return
-        data, payload, self._head = self._head, self._payload, b""
-        if payload:
+        data, self._head = self._head, b""
+        if self._payload:
+            part = self._payload[:DELIVERED_BYTES_MAX] if later_bytes else self._payload
             chunked = self._expected == CHUNKED
-            data = b"".join((data, b"%x\r\n" % len(payload), payload, b"\r\n") if chunked else (data, payload))
-            payload.clear()
-        if self._is_ended:
+            data = b"".join((data, b"%x\r\n" % len(part), part, b"\r\n") if chunked else (data, part))
+            del self._payload[:DELIVERED_BYTES_MAX]
+        if later_bytes:
+            self.connection.ready[self] = None
+        elif self._is_ended:
             if self._expected == CHUNKED:
                 data, self._last_chunk = data + (self._last_chunk or b"0\r\n\r\n"), b""
+            self._release_window()
             self._end_reading()
         if data:
             self._protocol.data_received(data)
@@ -100,9 +109,30 @@ class StreamTransport(asyncio.Transport, ABC):
         """The protocol is about to get the end of the message."""
         self._is_read = True
 
-    def _acknowledge(self) -> None:
-        self.connection.codec.acknowledge(self._unacknowledged, self.stream)
-        self._unacknowledged = 0
+    def _open_window(self, delivered_bytes: int) -> None:
+        """The peer may send as much again, or more if the window is what limits its speed."""
+        connection = self.connection
+        self._acknowledge(delivered_bytes)
+        if self._is_ended or self._closing:
+            return
+        now = connection.loop.time()
+        if self._window is None:
+            self._window = StreamWindow(now)
+        if connection.windows.delivered(self._window, delivered_bytes, now):
+            connection.codec.grow_window(self.stream, self._window.size_bytes)
+
+    def _acknowledge(self, size_bytes: int) -> None:
+        self.connection.codec.acknowledge(size_bytes, self.stream)
+        self._unacknowledged -= size_bytes
+
+    def _release_window(self) -> None:
+        if self._window is not None:
+            self.connection.windows.release(self._window)
+            self._window = None
+
+    def get_read_buffer_size(self) -> int:
+        """The bytes that were received, and that the protocol doesn't have yet."""
+        return len(self._head) + len(self._payload) + len(self._last_chunk)
 
     def pause_reading(self) -> None:
         self._paused = True
@@ -183,8 +213,9 @@ class StreamTransport(asyncio.Transport, ABC):
         """Forgets the current stream, and resets it if it is still open."""
         connection = self.connection
         if self._unacknowledged:  # what nobody will read must not narrow the window of the connection for ever
-            self._acknowledge()
+            self._acknowledge(self._unacknowledged)
             connection.flush_soon()
+        self._release_window()
         if connection.streams.pop(self.stream, None) is not None:
             self._reset(error)
         connection.watched.discard(self)
@@ -200,7 +231,7 @@ class StreamTransport(asyncio.Transport, ABC):
             return
         self._is_lost = self._closing = True
         self._leave_stream(error)
-        self._head, self._payload = b"", bytearray()
+        self._head, self._payload, self._last_chunk = b"", bytearray(), b""
         self.connection.remove(self)
         if soon:
             self.connection.loop.call_soon(self._tell, exc)

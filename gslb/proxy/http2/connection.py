@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable
 from functools import lru_cache
 
 from gslb.listeners.http2.codec import (
-    STREAMS_MAX,
+    SERVER_STREAMS_MAX,
     GoAwayReceived,
     Http2Codec,
     InformationalResponseReceived,
@@ -30,6 +30,9 @@ from gslb.units import host_port
 # Clients decide how many streams we reset. Servers close a connection with a few hundred (CVE-2023-44487), and with it
 # the streams of other clients. So after this many, new requests use another connection.
 RESETS_MAX = 50
+# If a body is shorter than its content-length, ngh2 0.3.0 never returns its last frame (up to 16 KiB) to the window of
+# the connection. So after this many broken responses, new requests use another connection: 256 MiB of 2 GiB are lost.
+BROKEN_RESPONSES_MAX = 16_384
 UNACKNOWLEDGED_MS = 10_000  # then the kernel ends a connection whose path is lost; else all new streams would wait
 
 log = logging.getLogger("gslb.worker")
@@ -48,13 +51,13 @@ class ServerConnection(Multiplexer):
         self.opened: asyncio.Future[Exception | None] = self.loop.create_future()  # with the reason if it has failed
         self.waiting = 0  # Upstreams that wait for that
         self.is_retired = False  # it takes no new requests
-        self._resets = 0
+        self._resets = self._broken_responses = 0
         self._has_answered = False
         to.shared.append(self)
 
     @property
     def has_room(self) -> bool:
-        return len(self.transports) + self.waiting < (self._to.streams_max or STREAMS_MAX)
+        return len(self.transports) + self.waiting < (self._to.streams_max or SERVER_STREAMS_MAX)
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
@@ -85,6 +88,11 @@ class ServerConnection(Multiplexer):
     def count_reset(self) -> None:
         self._resets += 1
         if self._resets == RESETS_MAX:
+            self.loop.call_soon(self.retire)
+
+    def count_broken_response(self) -> None:
+        self._broken_responses += 1
+        if self._broken_responses == BROKEN_RESPONSES_MAX:
             self.loop.call_soon(self.retire)
 
     # ------------------------------------------------------------ the end

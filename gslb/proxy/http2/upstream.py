@@ -100,6 +100,7 @@ class ResponseStream(StreamTransport):
 
     def stream_closed(self, error: int) -> None:
         if not self._is_ended:
+            self.connection.count_broken_response()
             self._resume_writing()  # the request may be sent again
             self._lose(exc=StreamReset(error))
 

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import random
+from dataclasses import replace
 
 import pytest
 from h2.errors import ErrorCodes
@@ -11,14 +13,27 @@ from h2.settings import SettingCodes
 
 from gslb.listeners.http2 import multiplexer
 from gslb.listeners.http2.frames import PREFACE
-from gslb.model import Timeouts
+from gslb.listeners.http2.window import STREAM_WINDOW_BYTES, STREAM_WINDOW_BYTES_MAX
+from gslb.model import Queue, Timeouts
 from tests.io.proxy.test_proxy_tunnels import websocket_server  # noqa: F401 - a fixture
 from tests.support.http2_client import Http2Client, frame
-from tests.support.proxy_harness import FAST, OK, fields_of, read_head, until
+from tests.support.http2_server import answer_ok, serving
+from tests.support.proxy_harness import FAST, OK, fields_of, pool_of, read_head, until
 
 pytestmark = pytest.mark.quick_clock
 
 CHUNKED = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n1;a=b\r\n!\r\n0\r\nX: y\r\n\r\n"
+PATIENT = Timeouts(head_s=600, keepalive_s=600, idle_s=600, first_byte_s=600)
+TARGET = [(":scheme", "https"), (":authority", "a"), (":path", "/")]
+
+
+def connection_of(running):
+    """The proxy's side of its only client's connection."""
+    return next(iter(running.proxy.connections)).transport.connection
+
+
+def buffered_bytes(running) -> int:
+    return sum(one.transport.get_read_buffer_size() for one in running.proxy.connections)
 
 
 async def test_requests_reach_the_server_as_over_http_1(http2, backend):
@@ -234,19 +249,98 @@ async def test_fields_that_http_1_cant_carry_reach_no_server(http2, backend, hea
     assert [head.split()[1] for head in server.heads] == [b"/after"]
 
 
-async def test_a_flood_of_resets_closes_the_connection(http2, backend):
-    """CVE-2023-44487."""
-    server = await backend()
-    running = await http2(server)
+async def test_a_client_may_cancel_all_its_requests_again_and_again(http2, backend):
+    """As a browser with a gallery, or a client of gRPC whose deadlines pass. Some send a ping with each reset."""
+    running = await http2(await backend())
     async with Http2Client(running.port) as client:
-        for _ in range(3000):
-            if client.goaway or client.closed:
-                break
-            client.h2.reset_stream(client.request(), 8)
-            client.flush()
-            await asyncio.sleep(0)
-        await until(lambda: client.closed)
-    assert len(server.heads) < 1000
+        assert (await client.get()).status == 200
+        for _ in range(3):
+            streams = [client.h2.get_next_available_stream_id() + 2 * number for number in range(1_000)]
+            for stream in streams:
+                client.h2.send_headers(stream, [(":method", "GET"), *TARGET], end_stream=True)
+            priorities = b"".join(frame(16, payload=stream.to_bytes(4) + b"u=1") for stream in streams)
+            opened = client.h2.data_to_send()
+            for stream in streams:
+                client.h2.reset_stream(stream, ErrorCodes.CANCEL)
+                client.h2.ping(bytes(8))
+            client.write(opened + priorities + client.h2.data_to_send())
+            assert (await client.get()).status == 200
+        assert not client.goaway
+
+
+async def test_a_connection_carries_a_thousand_long_streams(http2, backend):
+    calls = []
+
+    async def begin(call):
+        call.head()
+
+    running = await http2(replace(pool_of([await backend(serving(begin, calls))]), http2=True))
+    async with Http2Client(running.port) as client:
+        await until(lambda: client.h2.remote_settings.max_concurrent_streams < 2**31)
+        streams = [client.request() for _ in range(1_000)]
+        await until(lambda: all(client.replies[one].status for one in streams))
+        assert {client.replies[one].status for one in streams} == {200}
+
+
+async def test_uploads_that_wait_take_no_window_from_the_one_that_runs(http2, backend):
+    server = await backend()
+    pool = replace(pool_of([server], max_connections=1), buffer=False, queue=Queue(timeout_s=600))
+    running = await http2(pool, timeouts=PATIENT)
+    length = [("content-length", str(STREAM_WINDOW_BYTES + 1))]
+    async with Http2Client(running.port) as client:
+        streams = [client.request(method="POST", headers=length, end=False)]
+        await until(lambda: bool(server.heads))
+        streams += [client.request(method="POST", headers=length, end=False) for _ in range(127)]
+        for stream in reversed(streams):
+            await client.send(stream, bytes(STREAM_WINDOW_BYTES), end=False)
+        await until(lambda: buffered_bytes(running) > 100 * STREAM_WINDOW_BYTES)
+        await asyncio.gather(*(client.send(stream, b"x") for stream in streams))
+        assert [(await client.reply(stream)).status for stream in streams] == [200] * 128
+    assert buffered_bytes(running) == 0
+
+
+async def test_the_round_trip_is_measured_with_the_settings(http2, backend):
+    running = await http2(await backend())
+    reader, writer = await asyncio.open_connection("127.0.0.1", running.port)
+    writer.write(PREFACE + frame(4))
+    await reader.readexactly(9)
+    await asyncio.sleep(0.2)  # the way there and back
+    writer.write(frame(4, flags=1))
+    await until(lambda: connection_of(running).windows.round_trip_s > 0.15)
+    writer.close()
+
+
+@pytest.mark.parametrize("length", [[], [("content-length", "20000000")]])
+async def test_the_window_of_a_distant_client_grows_and_still_limits_it(http2, backend, length):
+    body, goes_on = random.Random(1).randbytes(20_000_000), asyncio.Event()
+
+    async def pausing(call):
+        await until(lambda: len(call.body) > 3_000_000)
+        call.reads = False
+        await goes_on.wait()
+        call.reads = True
+        call.h2.increment_flow_control_window(len(body))
+        call.h2.increment_flow_control_window(len(body), call.stream)
+        call.flush()
+        await answer_ok(call)
+
+    calls = []
+    pool = replace(pool_of([await backend(serving(pausing, calls))]), http2=True, buffer=False)
+    running = await http2(pool, timeouts=PATIENT)
+    async with Http2Client(running.port) as client:
+        assert (await client.get("/.well-known/gslb")).status == 200
+        stream = client.request(method="POST", headers=length, end=False)
+        await until(lambda: bool(calls))
+        connection_of(running).windows.round_trip_s = 1_000.0
+        sending = asyncio.create_task(client.send(stream, body))
+        await until(lambda: buffered_bytes(running) > STREAM_WINDOW_BYTES_MAX // 4)
+        await until(lambda: client.h2.local_flow_control_window(stream) == 0 and not calls[0].reads)
+        assert buffered_bytes(running) <= STREAM_WINDOW_BYTES_MAX
+        goes_on.set()
+        await sending
+        assert (await client.reply(stream)).status == 200
+        assert connection_of(running).windows._growth_bytes == 0
+    assert calls[0].body == body
 
 
 @pytest.mark.parametrize("step", ["_decode", "_deliver", "_encode", "_write"])
@@ -392,11 +486,14 @@ async def test_a_log_in_of_the_connection_needs_http_1(http2, backend):
 
 
 FLOODS = {
-    "settings": frame(4) * 3000,
-    "pings": frame(6, payload=bytes(8)) * 3000,
-    "continuations": frame(1, 1, b"\x82") + frame(9, 1) * 3000,
-    "empty data": frame(1, 1, b"\x83\x87\x84\1\1a", flags=4) + frame(0, 1) * 3000,
-    "a priority tree": b"".join(frame(2, n + 2, n.to_bytes(4) + b"\1") for n in range(1, 6000, 2)),
+    "settings": frame(4) * 30_000,
+    "pings": frame(6, payload=bytes(8)) * 30_000,
+    "continuations": frame(1, 1, b"\x82") + frame(9, 1) * 30_000,
+    "empty data": frame(1, 1, b"\x83\x87\x84\1\1a", flags=4) + frame(0, 1) * 30_000,
+    "a priority tree": b"".join(frame(2, n + 2, n.to_bytes(4) + b"\1") for n in range(1, 60_000, 2)),
+    "rapid reset (CVE-2023-44487)": b"".join(
+        frame(1, n, b"\x82\x87\x84\1\1a", flags=5) + frame(3, n, b"\0\0\0\x08") for n in range(1, 200_000, 2)
+    ),
     "resets that we are made to send": b"".join(
         frame(1, n, b"\x82\x87\x84\1\1a", flags=5) + frame(8, n, b"\x7f\xff\xff\xff") for n in range(1, 6000, 2)
     ),
@@ -406,7 +503,7 @@ FLOODS = {
 @pytest.mark.parametrize("flood", FLOODS)
 async def test_a_flood_closes_the_connection(http2, backend, flood):
     server = await backend()
-    running = await http2(server, timeouts=Timeouts(head_s=600, keepalive_s=600, idle_s=600))
+    running = await http2(server, timeouts=PATIENT)
     reader, writer = await asyncio.open_connection("127.0.0.1", running.port)
     writer.write(PREFACE + frame(4) + FLOODS[flood])
     with contextlib.suppress(ConnectionError):

@@ -9,8 +9,9 @@ from dataclasses import replace
 import pytest
 from h2.errors import ErrorCodes
 
-from gslb.listeners.http2 import multiplexer
+from gslb.listeners.http2 import codec, multiplexer
 from gslb.model import BreakerRule, Connections, Retries
+from gslb.proxy.http2 import connection
 from gslb.proxy.http2.connection import RESETS_MAX, ServerConnection
 from tests.support import sandbox
 from tests.support.http2_client import Http2Client, frame
@@ -155,7 +156,7 @@ async def test_a_client_that_reads_nothing_pauses_its_stream_and_no_other(http2,
         await until(lambda: len(calls) == 8 and all(one.sent > 200_000 for one in calls))
         for _ in range(3):
             assert len((await other.get()).body) == 400_000
-        assert max(one.sent for one in calls[:8]) < 700_000
+        assert max(one.sent for one in calls[:8]) < 2_000_000  # its window may have grown once
     assert server.connections == 1
 
 
@@ -240,11 +241,11 @@ async def test_responses_that_come_with_the_end_of_the_connection_are_delivered(
         streams = [client.request(method="POST") for _ in range(30)]
         await until(lambda: len(calls) == 30)
         monkeypatch.setattr(multiplexer, "STEP_S", -1.0)  # one part in each turn
-        (connection,) = running.proxy.pools["web"].connections["web-1"].shared
+        (shared,) = running.proxy.pools["web"].connections["web-1"].shared
         for call in calls:
             call.h2.send_headers(call.stream, [(":status", "204")], end_stream=True)
-        connection.data_received(calls[0].h2.data_to_send())
-        connection.transport.abort()
+        shared.data_received(calls[0].h2.data_to_send())
+        shared.transport.abort()
         assert [(await client.reply(one)).status for one in streams] == [204] * 30
 
 
@@ -274,6 +275,29 @@ async def test_resets_of_one_client_dont_end_the_streams_of_others(http2, backen
     assert RESETS_MAX <= sum(one.h2 is calls[0].h2 for one in calls) <= RESETS_MAX + 2
 
 
+async def test_bodies_shorter_than_their_length_never_stall_a_connection(start, backend, monkeypatch):
+    """Each takes a frame from the connection's window for good. Here, both limits are 1/8192 of the real ones."""
+    monkeypatch.setattr(codec, "CONNECTION_WINDOW_BYTES", codec.CONNECTION_WINDOW_BYTES // 8_192)
+    monkeypatch.setattr(connection, "BROKEN_RESPONSES_MAX", connection.BROKEN_RESPONSES_MAX // 8_192)
+    calls = []
+
+    async def answer(call):
+        if call.fields[":method"] == "GET":
+            call.head(fields=[("content-length", "16385")])
+            await until(lambda: call.h2.local_flow_control_window(call.stream) >= 16_384)
+            call.h2.send_data(call.stream, bytes(16_384), end_stream=True)
+            call.flush()
+
+    running = await start(plan_of(pool(await backend(serving(answer, calls)), retries=Retries(1))))
+    lasting = asyncio.create_task(talk(running.port, POST))  # it keeps the connection open
+    await until(lambda: bool(calls))
+    for _ in range(20):
+        assert b"first_byte_timeout" not in await talk(running.port, GET)
+    calls[0].head()
+    await calls[0].send(bytes(400_000))
+    assert len(parsed(await lasting).whole) == 400_000
+
+
 async def test_a_connection_ends_after_its_lifetime(start, backend):
     server = await backend(serving())
     running = await start(plan_of(pool(server, connections=Connections(lifetime_s=0.1))))
@@ -287,9 +311,9 @@ async def test_a_connect_that_is_cancelled_just_as_it_succeeds(start, backend, m
     running = await start(plan_of(pool(await backend(serving()))))
     opening = []
 
-    def cancel(connection, transport):
+    def cancel(made, transport):
         monkeypatch.undo()
-        connection.connection_made(transport)
+        made.connection_made(transport)
         opening.extend(running.proxy.connector._tasks)
         running.proxy.connector.close()
 

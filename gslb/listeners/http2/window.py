@@ -1,0 +1,60 @@
+"""Flow control: how much a peer may send that we have not passed on yet. Pure.
+
+Only the window of each stream limits this. The window of the connection is larger than all of them together, so a
+stream that is paused never holds what the others need (as in nginx).
+
+A stream's window grows while it limits the speed, as the receive buffer of TCP does: a peer can send only one window in
+each round trip.
+"""
+
+from __future__ import annotations
+
+STREAM_WINDOW_BYTES = 262_144  # at first
+STREAM_WINDOW_BYTES_MAX = 8 * 2**20  # Linux gives a TCP connection up to 6 MiB
+GROWTH_FACTOR = 4
+GROWTH_BYTES_MAX = 128 * 2**20  # of all streams of a connection together
+NEAR_S = 0.002  # with a shorter round trip, the first window is enough for 500 Mbit/s
+# The largest that HTTP/2 allows. nghttp2 opens a window when half of it is read, so streams must never hold the rest.
+CONNECTION_WINDOW_BYTES = 2**31 - 1
+
+
+class StreamWindow:
+    """The receive window of one stream."""
+
+    __slots__ = ("delivered_bytes", "since", "size_bytes")
+
+    def __init__(self, now: float) -> None:
+        self.size_bytes = STREAM_WINDOW_BYTES
+        self.delivered_bytes, self.since = 0, now  # since its size was last decided
+
+
+class Windows:
+    """Decides the sizes of the receive windows of one connection's streams."""
+
+    __slots__ = ("_growth_bytes", "round_trip_s")
+
+    def __init__(self) -> None:
+        self.round_trip_s = 0.0  # until it is measured
+        self._growth_bytes = 0
+
+    def delivered(self, window: StreamWindow, size_bytes: int, now: float) -> bool:
+        """The consumer of a stream has taken so much. Returns whether its window has grown.
+
+        It grows if half of it was taken within two round trips. A slow peer or consumer needs longer.
+        """
+        window.delivered_bytes += size_bytes
+        if window.delivered_bytes < window.size_bytes // 2:
+            return False
+        took_s = now - window.since
+        window.delivered_bytes, window.since = 0, now
+        if self.round_trip_s < NEAR_S or took_s > 2 * self.round_trip_s:
+            return False
+        wanted_bytes = min(window.size_bytes * GROWTH_FACTOR, STREAM_WINDOW_BYTES_MAX)
+        growth_bytes = min(wanted_bytes - window.size_bytes, GROWTH_BYTES_MAX - self._growth_bytes)
+        window.size_bytes += growth_bytes
+        self._growth_bytes += growth_bytes
+        return growth_bytes > 0
+
+    def release(self, window: StreamWindow) -> None:
+        """Its stream receives nothing more, so others may grow."""
+        self._growth_bytes -= window.size_bytes - STREAM_WINDOW_BYTES
