@@ -96,7 +96,8 @@ class ForwardingProxy(Proxy):
         """
         for pool in self.pools.values():
             for name in pool.connections.keys() & lost:
-                for idle in tuple(pool.connections[name].idle):
+                connections = pool.connections[name]
+                for idle in (*connections.idle, *(connections.alternative.idle if connections.alternative else ())):
                     idle.abort()
         for connection in tuple(self.connections):
             request = connection.request

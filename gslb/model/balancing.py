@@ -273,6 +273,7 @@ class Pool:
     agent: Agent | None = None
     buffer: bool = True  # whether bodies are collected before their request goes to a server
     http2: bool = False  # whether its servers get HTTP/2
+    http2_for_grpc: bool = False  # without `http2`: whether calls of gRPC use it if their server speaks it
     zone_share: float = 1.0  # if this share of the zone's servers is available, only they are used
 
     @property
@@ -402,7 +403,9 @@ class Balancer:
     @property
     def http2_tls(self) -> set[ServerTls]:
         """Those of them that are used with HTTP/2."""
-        found = {pool.tls_to(server) for pool in self.pools.values() if pool.http2 for server in pool.servers}
+        every = (*self.pools.values(), *self.stragglers.pools.values())
+        pools = (pool for pool in every if pool.http2 or pool.http2_for_grpc)
+        found = {pool.tls_to(server) for pool in pools for server in pool.servers}
         return {tls for tls in found if tls is not None}
 
 

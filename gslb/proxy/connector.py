@@ -168,7 +168,7 @@ class Connector:
 
             stream = Http2Upstream(to)
             stream.keep_until, connect = keep_until, partial(self._open, to, self._http2_contexts)
-            return stream, partial(open_stream, stream, runtime.idle_deadline, connect)
+            return stream, partial(open_stream, stream, runtime, connect)
         upstream = ReportingUpstream(to) if to.reports else Upstream(to)
         upstream.keep_until = 0.0 if to.http2 else keep_until
         header = b""

@@ -29,6 +29,7 @@ from gslb.proxy.connection import CLIENT_LEFT, Connection
 from gslb.proxy.connector import Connector
 from gslb.proxy.limiter import Limiter
 from gslb.proxy.pool import ProxyPool
+from gslb.proxy.protocols import UpstreamProtocol, protocols_of
 from gslb.proxy.region_failover import RegionFailover
 from gslb.proxy.reports.outcome_reporter import OutcomeReporter
 from gslb.proxy.reports.sessions import SessionLookups, SessionSender
@@ -50,7 +51,8 @@ CONGESTED_S = 2.0  # the worker stays congested for this long after the last sig
 BALANCER_IDLE_S = 10.0
 LOADS_INTERVAL_S = 1.0  # how often the running requests and the loads of servers are written for control
 
-Address = tuple[str, int, ServerTls | None, str, bool, Connections, tuple[str, ...], bool]  # of ServerConnections
+# The arguments of ServerConnections.
+Address = tuple[str, int, ServerTls | None, str, bool, Connections, tuple[str, ...], UpstreamProtocol]
 
 
 class Proxy:
@@ -197,17 +199,24 @@ class Proxy:
         """
         settings = pool.proxy_protocol, pool.wants_reports, pool.connections
         connections: dict[str, ServerConnections] = {}
+        protocol, alternative = protocols_of(pool)
         for server in pool.servers:
-            address = (server.host, server.port, pool.tls_to(server), *settings, server.addresses, pool.http2)
-            if address not in kept:
-                kept[address] = self._server_connections.get(address) or ServerConnections(*address)
-            connections[server.id] = kept[address]
+            address = (server.host, server.port, pool.tls_to(server), *settings, server.addresses)
+            connections[server.id] = self._keep((*address, protocol), kept)
+            if alternative is not None:
+                connections[server.id].alternative = self._keep((*address, alternative), kept)
         counters = self._counters(plan)
         known = before.get(pool.name) or ProxyPool(
             self.runtime, PoolState(pool, status.servers), counters, InflightCounters(self._cells, self._others)
         )
         known.update(pool, status, connections, counters, plan)
         return known
+
+    def _keep(self, address: Address, kept: dict[Address, ServerConnections]) -> ServerConnections:
+        """The connections to this address for a new Plan: those of the old Plan if it has them."""
+        if address not in kept:
+            kept[address] = self._server_connections.get(address) or ServerConnections(*address)
+        return kept[address]
 
     def _report_region(self) -> None:
         world, runtime = self._world, self.runtime

@@ -26,6 +26,7 @@ from gslb.http.response_head import (
 )
 from gslb.listeners.socket_reader import LONG_READ_BYTES, SocketReader
 from gslb.model import Connections, ServerTls
+from gslb.proxy.protocols import UpstreamProtocol, needs_alternative
 
 if TYPE_CHECKING:
     from gslb.proxy.http2.connection import ServerConnection
@@ -49,22 +50,26 @@ class ServerConnections:
     """The connections of one worker to the address of one server. They stay as long as a Plan has this server."""
 
     __slots__ = (
-        "addresses", "host", "http2", "idle", "idle_max", "open", "patience_s", "port", "private", "proxy_protocol",
-        "reports", "retired", "rule", "shared", "streams_max", "tls", "tls_log_due", "unsafe_until", "warm_from",
+        "addresses", "alternative", "host", "http2", "http2_missing_until", "idle", "idle_max", "open", "patience_s",
+        "port", "private", "protocol", "proxy_protocol", "reports", "retired", "rule", "shared", "streams_max", "tls",
+        "tls_log_due", "unsafe_until", "warm_from",
     )  # fmt: skip
 
     def __init__(
         self, host: str, port: int, tls: ServerTls | None, proxy_protocol: str, reports: bool, rule: Connections,
-        addresses: tuple[str, ...] = (), http2: bool = False,
+        addresses: tuple[str, ...] = (), protocol: UpstreamProtocol = UpstreamProtocol.HTTP1,
     ) -> None:
         """The address, and how to connect to it; `addresses`: see Server.
 
         With `proxy_protocol` a connection belongs to one client: it serves one request and is not kept. `reports`:
-        responses may have load reports (see ReportingUpstream). With `http2`, each Upstream is a stream.
+        responses may have load reports (see ReportingUpstream). With HTTP/2, each Upstream is a stream.
         """
         self.host, self.port, self.tls, self.proxy_protocol = host, port, tls, proxy_protocol
         self.reports, self.rule, self.addresses = reports, rule, addresses
-        self.http2, self.streams_max = http2, 0  # the streams that the server takes on a connection; 0: not known
+        self.protocol, self.http2 = protocol, protocol is not UpstreamProtocol.HTTP1
+        self.alternative: ServerConnections | None = None  # to the same server by another protocol: see `choose`
+        self.http2_missing_until = 0.0  # with HTTP2_OPTIONAL: the server didn't speak it, and is asked again then
+        self.streams_max = 0  # the streams that the server takes on a connection; 0: not known
         self.shared: list[ServerConnection] = []  # the connections of HTTP/2 that take new requests
         self.idle_max = 0 if proxy_protocol else rule.idle
         self.warm_from = 0.0  # the earliest time to open spare connections again
@@ -75,6 +80,13 @@ class ServerConnections:
         self.tls_log_due = 0.0  # the earliest time to log another failed handshake
         self.unsafe_until = 0.0  # until then, the server may close idle connections just when they are used
         self.patience_s = rule.slow_s  # how long a request waits for a connection before it tries another server
+
+    def choose(self, request: bytes, now: float) -> ServerConnections:
+        """The connections for this request: these, or their alternative."""
+        other = self.alternative
+        if other is not None and now >= other.http2_missing_until and needs_alternative(other.protocol, request):
+            return other
+        return self
 
     def retire(self) -> None:
         """The server is not in the Plan any more: closes idle connections now, busy ones after their response."""

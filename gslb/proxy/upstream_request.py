@@ -39,9 +39,9 @@ class UpstreamRequest:
     """See the module."""
 
     __slots__ = (
-        "_body_at", "_connector", "_downstream", "attempt", "body_left", "collected_s", "deadline", "fail",
-        "inspects_response", "key", "message", "method", "number", "paced", "phase", "pool", "private", "retries",
-        "runtime", "server", "started", "stream", "upstream", "writer",
+        "_body_at", "_connecting", "_connector", "_downstream", "attempt", "body_left", "collected_s", "deadline",
+        "fail", "inspects_response", "key", "message", "method", "number", "paced", "phase", "pool", "private",
+        "retries", "runtime", "server", "started", "stream", "upstream", "writer",
     )  # fmt: skip
     is_check = False  # see CheckRequest
 
@@ -73,6 +73,8 @@ class UpstreamRequest:
         pool.started(server)
         self.pool, self.server = pool, server
         connections = pool.connections[server.id]
+        if connections.alternative is not None:
+            connections = connections.choose(self.message, self.runtime.now)
         idle = connections.idle
         if idle and (self.method in IDEMPOTENT or has_safe_idle(connections, self.started)):
             self.send(idle.pop())
@@ -148,6 +150,7 @@ class UpstreamRequest:
     def connect(self, pool: ProxyPool, connections: ServerConnections) -> None:
         """Opens a new connection. Until then the body is not read."""
         self.pause(self.runtime.first_byte_deadline)  # the Connector has a shorter timeout
+        self._connecting = connections
         pool.cells[pool.connects] += 1
         self._connector.connect(connections, self)
 
@@ -274,9 +277,21 @@ class UpstreamRequest:
 
     def connect_failed(self, error: HttpError) -> None:
         """There is no connection; nothing was sent."""
+        if self._falls_back():
+            return
         if error.blame == "server" and self.pool and self.server:
             self.pool.state.suspect(self.server.id, self.runtime.clock())
         self._retry_or_fail("connect", error.reason)
+
+    def _falls_back(self) -> bool:
+        """Connects to the same server by HTTP/1.1 if it has just turned out not to speak HTTP/2."""
+        pool, server = self.pool, self.server
+        if pool is None or server is None or self.runtime.now >= self._connecting.http2_missing_until:
+            return False
+        connections = pool.connections.get(server.id)  # a reload may have removed it
+        if connections is not None:
+            self.connect(pool, connections)
+        return connections is not None
 
     def upstream_failed(self, error: HttpError) -> None:
         """The server's response is invalid."""

@@ -62,7 +62,10 @@ def compile_region_failover(
 def region_pool(name: str, regions: Iterable[Server], ca: str) -> Pool:
     """A pool whose servers are regions; if one can't be reached, another one is tried."""
     algorithm, retries = ALGORITHMS.get("round_robin")(), Retries(statuses=_UNSERVED)
-    return Pool(name, tuple(regions), algorithm, retries=retries, tls=ServerTls(ca=ca), connections=_CONNECTIONS)
+    return Pool(
+        name, tuple(regions), algorithm, retries=retries, tls=ServerTls(ca=ca), connections=_CONNECTIONS,
+        http2_for_grpc=True,
+    )  # fmt: skip
 
 
 def _sessions_pool(regions: Iterable[Server], ca: str) -> Pool:

@@ -7,7 +7,7 @@ import os
 from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
 from gslb.errors import HttpError
-from gslb.http import grpc
+from gslb.http import grpc, region_hop
 from gslb.http.request_head import CHUNKED, bad_request, is_connection_login, parse_length
 from gslb.http.response_head import UNTIL_CLOSE
 from gslb.listeners.http2.frames import HTTP_1_1_REQUIRED, NO_ERROR, PROTOCOL_ERROR
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from gslb.listeners.http2.connection import Http2Connection
 
 KNOWN_BYTES_MAX = 4_096  # a longer head is not kept for the next request
-_SPECIAL = frozenset({b"cookie", b"host", b"content-length", b"content-type", b"authorization"})
+_SPECIAL = frozenset({b"cookie", b"host", b"content-length", b"content-type", b"authorization", region_hop.FIELD})
 
 
 class KnownRequest(NamedTuple):
@@ -81,7 +81,7 @@ class RequestStream(StreamTransport):
             self._lose(PROTOCOL_ERROR)
         elif b"authorization" in first and is_connection_login(self._head):
             self._lose(HTTP_1_1_REQUIRED)  # NTLM logs a connection in; browsers then use HTTP/1.1, as with IIS
-        elif self.connection.is_misdirected(host):
+        elif region_hop.FIELD not in first and self.connection.is_misdirected(host):  # nodes connect by a region's URL
             self.refuse(bad_request("misdirected", "this host has another certificate: use a new connection", 421))
         else:
             self.connection.ready[self] = None
@@ -104,7 +104,8 @@ class RequestStream(StreamTransport):
             lines += (b"connection: upgrade\r\n", b"upgrade: %b\r\n" % first[b":protocol"])  # RFC 8441
             lines.append(b"sec-websocket-key: %b\r\n" % key)
             return b"GET"
-        self._is_grpc = grpc.is_type(first.get(b"content-type", b""))
+        # Another node needs our errors as those of HTTP, to try the next region. It translates them for its client.
+        self._is_grpc = grpc.is_type(first.get(b"content-type", b"")) and region_hop.FIELD not in first
         if b"content-length" in first:
             self._expected = parse_length(first[b"content-length"]) or 0
         else:

@@ -9,6 +9,7 @@ import asyncio
 import errno
 import logging
 import socket
+import ssl
 from collections.abc import Awaitable, Callable
 from functools import lru_cache
 
@@ -20,9 +21,12 @@ from gslb.listeners.http2.codec import (
     ResponseReceived,
     SettingsReceived,
 )
+from gslb.listeners.http2.frames import INTERNAL_ERROR, NO_ERROR, REFUSED_STREAM
 from gslb.listeners.http2.multiplexer import Multiplexer
 from gslb.listeners.http2.stream import StreamTransport
-from gslb.proxy.http2.upstream import Http2Upstream, ResponseStream
+from gslb.proxy.http2.upstream import Http2Upstream, ResponseStream, StreamReset
+from gslb.proxy.protocols import UpstreamProtocol
+from gslb.proxy.runtime import Runtime
 from gslb.proxy.upstream import ServerConnections
 from gslb.tls.contexts import HTTP2
 from gslb.units import host_port
@@ -33,9 +37,15 @@ RESETS_MAX = 50
 # If a body is shorter than its content-length, ngh2 0.3.0 never returns its last frame (up to 16 KiB) to the window of
 # the connection. So after this many broken responses, new requests use another connection: 256 MiB of 2 GiB are lost.
 BROKEN_RESPONSES_MAX = 16_384
+HTTP2_RETRY_S = 60.0  # where HTTP/2 is optional: a server that doesn't speak it is asked again after this time
+DRAINING_RETRY_S = 1.0  # the same if it begins with a GOAWAY: a node that drains still takes a request of HTTP/1.1
 UNACKNOWLEDGED_MS = 10_000  # then the kernel ends a connection whose path is lost; else all new streams would wait
 
 log = logging.getLogger("gslb.worker")
+
+
+class NoHttp2(ConnectionError):
+    """The server has accepted the connection, but has not begun HTTP/2."""
 
 
 class ServerConnection(Multiplexer):
@@ -53,7 +63,10 @@ class ServerConnection(Multiplexer):
         self.is_retired = False  # it takes no new requests
         self._resets = self._broken_responses = 0
         self._has_answered = False
-        to.shared.append(self)
+        self._complaint: StreamReset | None = None  # the error of a GOAWAY that a request may have caused
+        self.is_shared = to.protocol is not UpstreamProtocol.HTTP2_UNSHARED
+        if self.is_shared:
+            to.shared.append(self)
 
     @property
     def has_room(self) -> bool:
@@ -83,6 +96,8 @@ class ServerConnection(Multiplexer):
             if not self.opened.done():
                 self.opened.set_result(None)
         elif type(event) is GoAwayReceived:
+            if event.error_code not in (NO_ERROR, INTERNAL_ERROR, REFUSED_STREAM):
+                self._complaint = StreamReset(event.error_code)
             self.retire()
 
     def count_reset(self) -> None:
@@ -105,7 +120,8 @@ class ServerConnection(Multiplexer):
     def _leave_list(self) -> None:
         if not self.is_retired:
             self.is_retired = True
-            self._to.shared.remove(self)
+            if self.is_shared:
+                self._to.shared.remove(self)
 
     def remove(self, transport: StreamTransport) -> None:
         self.transports.discard(transport)
@@ -132,20 +148,21 @@ class ServerConnection(Multiplexer):
     def connection_lost(self, exc: Exception | None) -> None:
         self._leave_list()
         if not self.opened.done():
-            if self._has_answered:
+            if self._has_answered and self._to.protocol is not UpstreamProtocol.HTTP2_OPTIONAL:
                 _report_version(host_port(self._to.host, self._to.port))
-            self.opened.set_result(ConnectionResetError(errno.ECONNRESET, "the server sent no settings"))
-        super().connection_lost(exc)
+            self.opened.set_result(NoHttp2(errno.ECONNRESET, "the server sent no settings"))
+        super().connection_lost(self._complaint or exc)
 
 
 async def open_stream(
-    upstream: Http2Upstream, fresh_until: float, connect: Callable[[asyncio.Protocol], Awaitable[object]]
+    upstream: Http2Upstream, runtime: Runtime, connect: Callable[[asyncio.Protocol], Awaitable[object]]
 ) -> None:
     """Gives `upstream` a transport, on a new connection if no other has room. Raises what `connect` raises.
 
-    `fresh_until`: a connection whose `keep_until` is earlier is too old. The caller bounds the time.
+    The caller bounds the time.
     """
     to = upstream.connections
+    fresh_until = runtime.idle_deadline  # a connection whose `keep_until` is earlier is too old
     while True:
         found = next((one for one in to.shared if one.has_room and one.keep_until >= fresh_until), None)
         connection = found or ServerConnection(to, upstream.keep_until)
@@ -157,6 +174,10 @@ async def open_stream(
                 error = await asyncio.shield(connection.opened)
             finally:
                 connection.waiting -= 1
+            # By ALPN, a server without HTTP/2 chooses no protocol, or ends the handshake with an alert.
+            if to.protocol is UpstreamProtocol.HTTP2_OPTIONAL and isinstance(error, NoHttp2 | ssl.SSLError):
+                to.http2_missing_until = runtime.now + HTTP2_RETRY_S
+                raise NoHttp2(errno.EPROTONOSUPPORT, "the server doesn't speak HTTP/2")
             if error is not None:
                 raise error
             if not connection.is_retired and len(connection.transports) < to.streams_max:
@@ -164,6 +185,8 @@ async def open_stream(
                 ResponseStream(connection, upstream)
                 return
             if found is None and connection.is_retired:
+                if to.protocol is UpstreamProtocol.HTTP2_OPTIONAL:
+                    to.http2_missing_until = runtime.now + DRAINING_RETRY_S
                 raise ConnectionRefusedError(errno.ECONNREFUSED, "the server takes no requests")
         finally:
             connection.close_if_unused()

@@ -51,6 +51,10 @@ class ResponseStream(StreamTransport):
         self._begin_body(head.length)
         return data[head.end :]
 
+    def _send_body(self, data: bytes, trailers: bytes, *, end: bool) -> None:
+        """Only a connection that is not shared carries trailers: see `proxy/protocols.py`. gRPC calls have none."""
+        super()._send_body(data, b"" if self.connection.is_shared else trailers, end=end)
+
     # ------------------------------------------------------------ responses
     def receive_head(self, fields: Fields, *, end: bool) -> None:
         """Takes the head of an interim or a final response."""

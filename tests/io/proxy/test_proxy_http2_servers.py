@@ -16,8 +16,8 @@ from gslb.proxy.http2.connection import RESETS_MAX, ServerConnection
 from tests.support import sandbox
 from tests.support.http2_client import Http2Client, frame
 from tests.support.http2_server import Call, answer_ok, serving
-from tests.support.proxy_harness import FAST, one_response, parsed, plan_of, pool_of, talk, until
-from tests.support.reference_proxies import executable, haproxy_at
+from tests.support.proxy_harness import FAST, OK, one_response, parsed, plan_of, pool_of, read_head, talk, until
+from tests.support.reference_proxies import executable, haproxy_at, nginx_at
 
 pytestmark = pytest.mark.quick_clock
 
@@ -71,7 +71,7 @@ async def test_requests_of_http_1_reach_a_server_of_http_2(start, backend):
         "GET", "http", "eu.example.test", "/a?b", "b", "127.0.0.1",
     ]  # fmt: skip
     assert [(one.body, one.trailers) for one in calls] == [(b"", {}), (b"x" * 900_000, {}), (b"abc", {"x-sum": "1"})]
-    assert server.connections == 1
+    assert server.connections == 2  # a request that may have trailers shares none
 
 
 @pytest.mark.parametrize(
@@ -121,7 +121,7 @@ async def test_large_heads_and_trailers_pass_in_both_directions(http2, backend):
     running = await http2(pool(await backend(serving(answer, calls))))
     async with Http2Client(running.port) as client:
         client.h2.decoder.max_header_list_size = 100_000
-        stream = client.request(method="POST", headers=GRPC + [("cookie", "a=b")] * 500, end=False)
+        stream = client.request(method="POST", headers=[("cookie", "a=b")] * 500, end=False)
         client.h2.send_headers(stream, trailers, end_stream=True)
         client.flush()
         reply = await client.reply(stream)
@@ -273,6 +273,47 @@ async def test_resets_of_one_client_dont_end_the_streams_of_others(http2, backen
         await answer_ok(calls[0])
         assert (await client.reply(first)).body == b"ok"
     assert RESETS_MAX <= sum(one.h2 is calls[0].h2 for one in calls) <= RESETS_MAX + 2
+
+
+CHUNKED_POST = b"POST / HTTP/1.1\r\nHost: a\r\nConnection: close\r\nTransfer-Encoding: chunked\r\n"
+FATAL_FOR_NGINX = {
+    "a cookie of 9 KB": GET[:-2] + b"Cookie: a=" + b"~" * 9_000 + b"\r\n\r\n",
+    "trailers": CHUNKED_POST + b"\r\n1\r\na\r\n0\r\nX: y\r\n\r\n",
+    "trailers in a call": CHUNKED_POST + b"Content-Type: application/grpc\r\n\r\n1\r\na\r\n0\r\nX: y\r\n\r\n",
+}
+
+
+@pytest.mark.skipif(not executable("nginx"), reason="nginx is not installed")
+@pytest.mark.parametrize("name", FATAL_FOR_NGINX)
+async def test_a_request_for_which_nginx_closes_the_connection_harms_no_other(start, backend, tmp_path, name):
+    goes_on = asyncio.Event()
+
+    async def answer(one, reader, writer):
+        one.heads.append(await read_head(reader))
+        if b"abc" in one.heads[-1]:
+            await goes_on.wait()
+        writer.write(OK)
+
+    application, ports = await backend(answer), (sandbox.free_port(), sandbox.free_port())
+    listens = "".join(f"listen 127.0.0.1:{port} http2; " for port in ports)
+    config = f"server {{ {listens} location / {{ proxy_pass http://127.0.0.1:{application.port}; }} }}"
+    with nginx_at(tmp_path, config, "127.0.0.1", ports[0]):
+        running = await start(plan_of(pool(*ports, breaker=BreakerRule(failures=1))))
+        others = [asyncio.create_task(talk(running.port, POST.replace(b"/", b"/abc", 1))) for _ in range(20)]
+        await until(lambda: len(application.heads) == 20)
+        for _ in range(4):
+            assert parsed(await talk(running.port, FATAL_FOR_NGINX[name])).status == (200 if "call" in name else 502)
+        goes_on.set()
+        assert [parsed(await one).status for one in others] == [200] * 20
+    assert running.proxy.pools["web"].state.usable == 2
+
+
+async def test_requests_with_large_heads_use_their_connections_again(start, backend):
+    server = await backend(serving())
+    running = await start(plan_of(pool(server)))
+    for _ in range(3):
+        assert parsed(await talk(running.port, FATAL_FOR_NGINX["a cookie of 9 KB"])).status == 200
+    assert server.connections == 1
 
 
 async def test_bodies_shorter_than_their_length_never_stall_a_connection(start, backend, monkeypatch):
