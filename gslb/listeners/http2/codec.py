@@ -45,8 +45,8 @@ STREAM_ERRORS_MAX = 100  # of `ClientFrames`, on one connection: a client can't 
 # A head or trailers beyond these end the whole connection. The limits of our parsers are lower, and end one stream.
 # The size includes 32 bytes for each field, and browsers send each cookie as a field of its own.
 HEADER_LIST_BYTES_MAX = 131_072
-HEADER_FIELDS_MAX = 2_048
-# Against floods, each as a burst and a rate for each second. A client may cancel all of its requests several times over.
+HEADER_FIELDS_MAX = 1_152
+# Against floods, each as a burst and a rate per second. A client may cancel all of its requests several times over.
 RESETS_ALLOWED = (4 * CLIENT_STREAMS_MAX, 500)
 # Frames that do little or nothing: browsers send priorities for each image, and a peer may answer after our reset.
 GLITCHES_ALLOWED = (10_000, 330)
