@@ -162,7 +162,7 @@ async def test_a_client_that_reads_nothing_pauses_its_stream_and_no_other(http2,
 
 async def test_a_server_that_reads_nothing_pauses_the_client(http2, backend):
     calls = []
-    running = await http2(pool(await backend(serving(never, calls, reads=False))))
+    running = await http2(pool(await backend(serving(never, calls, reads=False)), buffer=False))
     async with Http2Client(running.port) as client:
         stream = client.request(method="POST", end=False)
         with contextlib.suppress(TimeoutError):
@@ -356,7 +356,7 @@ async def test_a_connect_that_is_cancelled_just_as_it_succeeds(start, backend, m
         monkeypatch.undo()
         made.connection_made(transport)
         opening.extend(running.proxy.connector._tasks)
-        running.proxy.connector.close()
+        opening[0].cancel()  # as its timeout does
 
     monkeypatch.setattr(ServerConnection, "connection_made", cancel)
     _, writer = await asyncio.open_connection("127.0.0.1", running.port)
