@@ -20,6 +20,8 @@ from gslb.tasks import Contained
 # can open a stream, and HPACK can make a head of 128 KiB from them.
 STEP_S = 0.002
 PART_BYTES_MAX, PART_HEADS_MAX = 32_768, 8  # decoded between two looks at the clock: 3,600 empty frames take 6 ms
+# A client that has more streams than ever before needs new connections to servers. These cost time in later turns.
+TURN_NEW_TRANSPORTS_MAX = 15
 UNDECODED = 1  # a reason to pause reading: see SocketReader
 WRITE_BUFFER_BYTES = 65_536
 UNREAD_S = 60.0  # how long a closed connection waits for a peer that doesn't read its last frames
@@ -116,6 +118,7 @@ class Multiplexer(asyncio.Protocol, ABC):
 
     def _decode(self) -> None:
         codec, ends_at = self.codec, monotonic() + STEP_S
+        transports_max = len(self.transports) + TURN_NEW_TRANSPORTS_MAX
         while not self.is_closed:
             data = b""
             if not codec.has_more:
@@ -123,7 +126,8 @@ class Multiplexer(asyncio.Protocol, ABC):
             self._take(codec.receive(data, PART_HEADS_MAX))
             if not (self._input or codec.has_more):
                 break
-            if monotonic() > ends_at and not (self.reads_to_end and self.transport.is_closing()):
+            is_turn_over = len(self.transports) >= transports_max or monotonic() > ends_at
+            if is_turn_over and not (self.reads_to_end and self.transport.is_closing()):
                 self._reader.pause(UNDECODED)
                 return
         self._has_input = False

@@ -24,7 +24,7 @@ pytestmark = pytest.mark.quick_clock
 
 CHUNKED = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n1;a=b\r\n!\r\n0\r\nX: y\r\n\r\n"
 PATIENT = Timeouts(head_s=600, keepalive_s=600, idle_s=600, first_byte_s=600)
-TARGET = [(":scheme", "https"), (":authority", "a"), (":path", "/")]
+CANCELLED = [(":method", "GET"), (":scheme", "https"), (":authority", "a"), (":path", "/cancelled")]
 
 
 def connection_of(running):
@@ -251,13 +251,19 @@ async def test_fields_that_http_1_cant_carry_reach_no_server(http2, backend, hea
 
 async def test_a_client_may_cancel_all_its_requests_again_and_again(http2, backend):
     """As a browser with a gallery, or a client of gRPC whose deadlines pass. Some send a ping with each reset."""
-    running = await http2(await backend())
+
+    async def answer(_, reader, writer):
+        while b"/cancelled" not in await read_head(reader):  # h2 would reset a stream again for each late frame
+            writer.write(OK)
+        await reader.read()
+
+    running = await http2(await backend(answer), timeouts=PATIENT)
     async with Http2Client(running.port) as client:
         assert (await client.get()).status == 200
         for _ in range(3):
             streams = [client.h2.get_next_available_stream_id() + 2 * number for number in range(1_000)]
             for stream in streams:
-                client.h2.send_headers(stream, [(":method", "GET"), *TARGET], end_stream=True)
+                client.h2.send_headers(stream, CANCELLED, end_stream=True)
             priorities = b"".join(frame(16, payload=stream.to_bytes(4) + b"u=1") for stream in streams)
             opened = client.h2.data_to_send()
             for stream in streams:
@@ -365,9 +371,12 @@ async def test_an_error_in_a_step_of_the_turn_ends_only_its_connection(http2, ba
     assert errors == ["a bug"]
 
 
-async def test_a_burst_of_streams_is_decoded_and_delivered_in_turn_with_others(http2, backend, monkeypatch):
-    """Without any time for a step, each turn takes the least: a part, and a request."""
-    monkeypatch.setattr(multiplexer, "STEP_S", -1.0)
+@pytest.mark.parametrize(("step_s", "first_turns"), [(-1.0, [(8, 7), (16, 14)]), (600.0, [(16, 0), (32, 0)])])
+async def test_a_burst_of_streams_is_decoded_and_delivered_in_turn_with_others(
+    http2, backend, monkeypatch, step_s, first_turns
+):
+    """Without any time for a step, each turn takes the least: a part, and a request. With any time, 16 requests."""
+    monkeypatch.setattr(multiplexer, "STEP_S", step_s)
     server, turns, encode = await backend(), [], multiplexer.Multiplexer._encode
 
     def note(connection):
@@ -379,7 +388,7 @@ async def test_a_burst_of_streams_is_decoded_and_delivered_in_turn_with_others(h
     async with Http2Client(running.port) as client:
         streams = [client.request(f"/{number}") for number in range(40)]
         assert [(await client.reply(stream)).status for stream in streams] == [200] * 40
-    assert [turn for turn in turns if turn[0]][:2] == [(8, 7), (16, 14)]
+    assert [turn for turn in turns if turn[0]][:2] == first_turns
     assert len(server.heads) == 40
 
 
