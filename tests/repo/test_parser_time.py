@@ -73,6 +73,7 @@ from gslb.listeners.http2.frames import PREFACE
 from gslb.listeners.http2.multiplexer import PART_BYTES_MAX
 from gslb.model import CompressionRule, HeadEdits, RegionAddresses, Rewrite
 from gslb.patterns import PatternSet
+from gslb.proxy.protocols import UpstreamProtocol, needs_alternative
 from gslb.requestlogs.line_format import escaped
 from gslb.routing.rewrite import HeaderEdits, RequestRewrite, TargetRewrite
 from gslb.state import session_records, store
@@ -161,6 +162,7 @@ def read_request(data: bytes) -> None:
     escaped(data)
     FailureTable().add("pool", "server", "500", "host", sent, b"192.0.2.1")
     grpc.is_call(sent)
+    needs_alternative(UpstreamProtocol.HTTP2_UNSHARED, sent)
     is_form(without_expect(sent))
     has_token(data, [b"token"])
     is_forwarded("auto", b"GET", data, head.end)

@@ -140,7 +140,6 @@ REFUSED = {
     "head: code 099": "it has no meaning",
     "head: control byte in the reason": "it is a NUL, at which some parsers end",
     "body: chunked, extension too long": "a line of 3,000 bytes for a chunk's size is an attack",
-    "body: chunked, trailers too large": "all trailers have 8 KiB",
 }
 _WHOLE_CHUNKS = re.compile(rb"(?:.*\n)?0+\r\n(?:[^\r\n]+\r\n)*\r\n", re.DOTALL).fullmatch
 
