@@ -44,6 +44,11 @@ class ClientSocket(SocketReader):
         """Whether it is a stream of HTTP/2."""
         return self.transport.get_extra_info("http2") is not None
 
+    @property
+    def has_send_window(self) -> bool:
+        """Of a stream of HTTP/2: whether flow control allows more of the response to be sent."""
+        return bool(self.transport.get_extra_info("send_window"))
+
     def go_away(self) -> None:
         """Over HTTP/2, tells the client to use another connection: "Connection: close" ends only one stream."""
         if (connection := self.transport.get_extra_info("http2")) is not None:

@@ -305,7 +305,7 @@ class Connection(HttpConnection):
 
     def tunnel_ended(self, upstream: Upstream) -> None:
         """Both ends of the tunnel are closed."""
-        upstream.connections.open -= 1
+        upstream.uncount()
         self.request.upstream = None
         self.connection_lost(None)
 
@@ -345,8 +345,8 @@ class Connection(HttpConnection):
         request = self.request
         has_response = self.phase != BUSY or request.phase == STREAMING
         delivered = self.writer.sent_bytes - self.socket.undelivered_bytes() if has_response else 0
-        if self.socket.is_stream and delivered >= WINDOW_BYTES_MIN:  # the rest may wait in the shared socket
-            delivered -= unacknowledged_bytes(self.transport)
+        if self.socket.is_stream and (delivered >= WINDOW_BYTES_MIN or self.socket.has_send_window):
+            delivered -= unacknowledged_bytes(self.transport)  # it waits for the socket that all streams share
         position = self._body_bytes + delivered
         if self._progress is None or self._progress_of != request.number:
             self._progress = Progress(position, now, is_proxied=self._is_forwarder or self.peer.trusted)

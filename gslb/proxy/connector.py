@@ -429,8 +429,7 @@ def _drop(upstream: Upstream) -> None:
     """Gives up a connection that could not be opened."""
     if upstream.established:
         upstream.abort()
-    else:
-        upstream.connections.open -= 1
+    upstream.uncount()  # after a cancelled connect, uvloop doesn't call `connection_lost`
 
 
 def _unreachable(reason: str, blame: str) -> HttpError:

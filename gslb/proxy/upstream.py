@@ -129,13 +129,14 @@ class Upstream(SocketReader, asyncio.Protocol):
     """One connection to a server; serves one request at a time."""
 
     __slots__ = (
-        "body_left", "buffer", "chunks", "connections", "established", "fresh", "got_eof", "head", "idle_until",
-        "interim_count", "keep_until", "length", "phase", "request", "response_begun", "reusable", "status_line",
-        "write",
+        "_is_counted", "body_left", "buffer", "chunks", "connections", "established", "fresh", "got_eof", "head",
+        "idle_until", "interim_count", "keep_until", "length", "phase", "request", "response_begun", "reusable",
+        "status_line", "write",
     )  # fmt: skip
 
     def __init__(self, connections: ServerConnections) -> None:  # the transport comes later
         self.connections, self.phase, self.established = connections, IDLE, False
+        self._is_counted = True  # by `Connector.connect`
         self.request: UpstreamRequest | None = None
         self.buffer = b""  # an incomplete response head, or a part of the body for the next turn
         self.head, self.length = b"", 0  # the last plain head, and the length of its body
@@ -167,7 +168,7 @@ class Upstream(SocketReader, asyncio.Protocol):
         while self.phase == BODY and self.buffer:
             self._next_part()
         phase, request = self.phase, self.request
-        self.connections.open -= 1
+        self.uncount()
         self.phase, self.request = CLOSED, None
         if phase == IDLE:
             self.connections.remove(self)
@@ -186,6 +187,12 @@ class Upstream(SocketReader, asyncio.Protocol):
             if stale:
                 self.connections.unsafe_until = request.runtime.now + UNSAFE_S
             request.upstream_lost(stale, unread=isinstance(exc, ConnectionResetError))
+
+    def uncount(self) -> None:
+        """Stops counting this connection among the open ones of its server; may be called again."""
+        if self._is_counted:
+            self._is_counted = False
+            self.connections.open -= 1
 
     def eof_received(self) -> None:
         """The server closes its side: an idle connection must not get another request."""

@@ -18,6 +18,7 @@ from gslb.balancing.sessions.session import unseal
 from gslb.balancing.sessions.stickiness import ENTRIES_MAX, StickTable
 from gslb.dns.answers import heads
 from gslb.dns.steered_answers import _packed
+from gslb.http.client_address import client_key
 from gslb.http.cookies import without_cookie
 from gslb.http.request import Request
 from gslb.model import Pool, RateLimit, Server, Sticky
@@ -65,6 +66,7 @@ BY_CLIENTS = {
     "gslb.balancing.limits.rate.network": lambda n: LimitKey("client_ip", 64).of(request(b"", ipv6(n)), b""),
     "gslb.balancing.algorithms.ip_hash._octets_of_ipv6": lambda n: octets_of(ipv6(n)),
     "gslb.dns.steered_answers._packed": lambda n: _packed(ipv6(n).decode()),
+    "gslb.http.client_address.client_key": lambda n: client_key(ipv6(n)),
     "gslb.dns.answers.heads": lambda n: heads(n, n, n, n),
 }
 

@@ -112,7 +112,7 @@ class Http2Codec:
     def _answer(self, frame: BadFrame) -> bool:
         """Sends the error for a frame, if it is one. Returns whether nghttp2 must not get the frame."""
         stream = frame.stream
-        if frame.increment and self._window_bytes(stream) + frame.increment <= NUMBER_MAX:
+        if frame.increment and self.send_window_bytes(stream) + frame.increment <= NUMBER_MAX:
             return False
         self._errors += 1
         if not stream or self._errors > STREAM_ERRORS_MAX:
@@ -156,7 +156,7 @@ class Http2Codec:
         except NGH2Error:
             return 1
 
-    def _window_bytes(self, stream: int) -> int:
+    def send_window_bytes(self, stream: int) -> int:
         """How much may be sent on a stream; 0 if it is closed."""
         try:
             return self._connection.stream_remote_window_size(stream)
@@ -165,7 +165,7 @@ class Http2Codec:
 
     def is_flushed(self, stream: int) -> bool:
         """After `take`: whether it had all of this stream. Without a window, nghttp2 doesn't even send its end."""
-        has_window = self._window_bytes(stream) > 0 and self._connection.remote_window_size > 0
+        has_window = self.send_window_bytes(stream) > 0 and self._connection.remote_window_size > 0
         return has_window and not self.queued_bytes(stream)
 
     # ------------------------------------------------------------ streams

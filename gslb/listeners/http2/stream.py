@@ -265,9 +265,11 @@ class StreamTransport(asyncio.Transport, ABC):
         return self._closing
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
-        """`http2` is the connection. TLS ends there."""
+        """`http2` is the connection; TLS ends there. `send_window`: the bytes that the peer allows on this stream."""
         if name == "http2":
             return self.connection
+        if name == "send_window":
+            return self.connection.codec.send_window_bytes(self.stream) if self.stream else 0
         return default if name == "ssl_object" else self.connection.transport.get_extra_info(name, default)
 
     def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:

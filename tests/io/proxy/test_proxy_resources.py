@@ -12,7 +12,7 @@ import pytest
 from h2.settings import SettingCodes
 
 from gslb.listeners.handshakes import Handshakes
-from gslb.listeners.http_server import LINGERING
+from gslb.listeners.http_server import BUSY, LINGERING
 from gslb.model import Buffers, Queue, Timeouts
 from gslb.proxy.upstream_request import QUEUED
 from tests.support.certificates import Authority
@@ -215,6 +215,26 @@ async def test_a_slow_download_that_never_pauses_is_not_cut(start, backend, list
         await reader.readexactly(step_bytes)
         await asyncio.sleep(0.4)
     assert not any(await reader.readexactly(LARGE_BYTES - 20 * step_bytes))
+
+
+async def test_streams_that_share_a_slow_connection_are_not_cut(http2, backend, send):
+    """Some of them get no turn for longer than `timeouts.idle`."""
+    running = await http2(await backend(serve), timeouts=Timeouts(idle_s=2.0))
+    client = Http2Client(running.port).h2
+    client.initiate_connection()
+    client.update_settings({SettingCodes.INITIAL_WINDOW_SIZE: 1 << 30})
+    client.increment_flow_control_window(1 << 30)
+    request = [(":method", "GET"), (":scheme", "https"), (":authority", "a"), (":path", "/large")]
+    client.send_headers(1, request, end_stream=True)
+    reader, writer = await send(running.port, HEAVY, client.data_to_send())
+    await until(lambda: any(one.write_paused for one in running.proxy.connections))
+    await until(lambda: all(one.transport.connection._write_paused for one in running.proxy.connections))
+    client.send_headers(3, request, end_stream=True)
+    writer.write(client.data_to_send())
+    for _ in range(20):
+        await reader.readexactly(20_000)
+        await asyncio.sleep(0.4)
+    assert sum(one.write_paused and one.phase == BUSY for one in running.proxy.connections) == 2
 
 
 async def test_a_download_that_stops_is_cut(start, backend, listen, send, caplog):
