@@ -8,7 +8,7 @@ unexport PYTHONDONTWRITEBYTECODE  # without cached bytecode the tests need a fif
 
 # Both environment targets write to .venv.
 .NOTPARALLEL:
-.PHONY: help .venv demo check test lint guards image screenshots bench judge sessions clients drill-report soak attack combinations fuzz fuzz-codec lock newest clean
+.PHONY: help .venv demo check test lint guards image screenshots bench judge sessions clients drill-report soak attack combinations differential failover-load apps fuzz fuzz-codec lock newest clean
 
 help:  ## list the targets
 	@grep -hE '^[a-z.-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## */\t/' | expand -t 10
@@ -95,6 +95,22 @@ attack: .venv/.tools  ## attack a cluster from every position while it loses a r
 combinations: .venv/.tools  ## start every pair of documented settings with real nodes; COMBINATIONS="--seed 1" mixes them anew
 	.ci/apt haproxy:haproxy curl:curl
 	$(BIN)/python -m tests.combinations $(COMBINATIONS)
+
+differential: .venv/.tools  ## send generated legitimate load through nginx and gslb for MINUTES; DIFFERENTIAL=--ci takes a minute, --help says more
+	.ci/apt nginx:nginx ip:iproute2
+	$(BIN)/python -m tests.differential --minutes $(MINUTES) $(if $(SEED),--seed $(SEED)) $(DIFFERENTIAL)
+
+failover-load: .venv/.tools  ## kill a region with 5,000 busy TLS clients, which all reconnect at once; FAILOVER=--help says more
+	.ci/apt ip:iproute2
+	$(BIN)/python -m tests.differential.failover $(FAILOVER)
+
+apps: .venv/.tools  ## run git, S3, Django, etcd and a browser behind a region and the front door; APPS="--only git" runs some
+	.ci/apt ip:iproute2 curl:curl git:git lighttpd:lighttpd etcd:etcd-server etcdctl:etcd-client chromium:chromium \
+		/usr/lib/python3/dist-packages/gunicorn:python3-gunicorn /usr/lib/python3/dist-packages/django:python3-django \
+		/usr/lib/python3/dist-packages/boto3:python3-boto3
+	@# Debian has no SeaweedFS. Without it and without micromamba, S3 fails.
+	-command -v weed .cache/seaweedfs/bin/weed || micromamba create -qy -p .cache/seaweedfs -c conda-forge seaweedfs
+	PATH="$$PATH:$(CURDIR)/.cache/seaweedfs/bin" $(BIN)/python -m tests.apps $(APPS)
 
 fuzz: .venv/.tools  ## look for inputs that take time, for MINUTES
 	$(BIN)/python -m tests.attack.fuzz --minutes $(MINUTES)

@@ -29,14 +29,14 @@ def _free_port() -> int:
         return port
 
 
-def nginx_of(folder: Path, http: str) -> list[str]:
+def nginx_of(folder: Path, http: str, connections: int = 4096) -> list[str]:
     temporary = "".join(
         f"{kind}_temp_path {folder}/{kind}; " for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
     )
     user = "user root;" if os.geteuid() == 0 else ""
     (folder / "nginx.conf").write_text(
         f"""daemon off; master_process off; pid {folder}/pid; error_log {folder}/error.log; {user}
-events {{ worker_connections 4096; }}
+events {{ worker_connections {connections}; }}
 http {{ access_log off; {temporary} {http} }}
 """
     )

@@ -1,0 +1,64 @@
+"""git over HTTP, served by git-http-backend in lighttpd."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import subprocess
+from collections.abc import Iterator
+from functools import partial
+from pathlib import Path
+
+from tests.apps.application import Application, Entry
+from tests.support.default_cluster import Site, program, wait_for_port
+from tests.support.reference_proxies import executable
+from tests.support.sandbox import free_port
+
+VERSIONS = {"HTTP/1.1": "Transfer-Encoding: chunked", "HTTP/2": "Recv header: HTTP/2 200"}  # and what git's trace shows
+LIGHTTPD = """
+server.modules = ("mod_alias", "mod_setenv", "mod_cgi")
+server.bind = "{host}"
+server.port = {port}
+server.document-root = "{folder}"
+server.upload-dirs = ("{folder}")
+alias.url = ("/git" => "{backend}")
+cgi.assign = ("" => "")
+setenv.set-environment = ("GIT_PROJECT_ROOT" => "{folder}", "GIT_HTTP_EXPORT_ALL" => "1", "REMOTE_USER" => "user")
+"""
+
+
+@contextlib.contextmanager
+def server(site: Site, folder: Path) -> Iterator[int]:
+    port = free_port()
+    subprocess.run(["git", "init", "--quiet", "--bare", folder / "project.git"], check=True)
+    backend = subprocess.check_output(["git", "--exec-path"], text=True).strip() + "/git-http-backend"
+    config = folder / "lighttpd.conf"
+    config.write_text(LIGHTTPD.format(host=site.server_host, port=port, folder=folder, backend=backend))
+    with program([executable("lighttpd"), "-D", "-f", config], folder / "log"):
+        wait_for_port(site.server_host, port)
+        yield port
+
+
+def push_and_clone(version: str, entry: Entry) -> None:
+    """git sends a pack of more than 1 MiB without a length."""
+    trace, branch, url = entry.folder / "trace", entry.folder.name, f"{entry.url}/git/project.git"
+    git = partial(
+        entry.run, "git", "-c", f"http.version={version}", "-c", "user.name=A", "-c", "user.email=a@example.com",
+        GIT_SSL_CAINFO=str(entry.authority), GIT_CONFIG_GLOBAL=os.devnull, GIT_CONFIG_NOSYSTEM="1",
+        GIT_TRACE_CURL=str(trace), GIT_TRACE_CURL_NO_DATA="1",
+    )  # fmt: skip
+    git("init", "--initial-branch", branch, "ours")
+    for number in range(20):
+        entry.random_file(f"ours/{number}", 1_000_000)
+    git("-C", "ours", "add", ".")
+    git("-C", "ours", "commit", "--message", "Add files")
+    git("-C", "ours", "push", url, branch)
+    assert VERSIONS[version] in trace.read_text(), f"{VERSIONS[version]!r} is not in {trace}"
+    git("clone", "--single-branch", "--branch", branch, url, "theirs")
+    git("-C", "theirs", "fsck", "--full")
+    assert git("-C", "theirs", "rev-parse", "HEAD") == git("-C", "ours", "rev-parse", "HEAD")
+
+
+APPLICATION = Application(
+    server, {f"push and clone 20 MB, {version}": partial(push_and_clone, version) for version in VERSIONS}
+)
