@@ -14,7 +14,6 @@ from tests.support.default_cluster import Site, program, wait_for_port
 from tests.support.reference_proxies import executable
 from tests.support.sandbox import free_port
 
-VERSIONS = {"HTTP/1.1": "Transfer-Encoding: chunked", "HTTP/2": "Recv header: HTTP/2 200"}  # and what git's trace shows
 LIGHTTPD = """
 server.modules = ("mod_alias", "mod_setenv", "mod_cgi")
 server.bind = "{host}"
@@ -39,11 +38,14 @@ def server(site: Site, folder: Path) -> Iterator[int]:
         yield port
 
 
-def push_and_clone(version: str, entry: Entry) -> None:
-    """git sends a pack of more than 1 MiB without a length."""
+def push_and_clone(entry: Entry) -> None:
+    """git sends a pack of more than 1 MiB in chunks.
+
+    It doesn't push with HTTP/2 here: on a busy machine, libcurl 7.88 then sends 64 KiB twice, also to nginx.
+    """
     trace, branch, url = entry.folder / "trace", entry.folder.name, f"{entry.url}/git/project.git"
     git = partial(
-        entry.run, "git", "-c", f"http.version={version}", "-c", "user.name=A", "-c", "user.email=a@example.com",
+        entry.run, "git", "-c", "user.name=A", "-c", "user.email=a@example.com",
         GIT_SSL_CAINFO=str(entry.authority), GIT_CONFIG_GLOBAL=os.devnull, GIT_CONFIG_NOSYSTEM="1",
         GIT_TRACE_CURL=str(trace), GIT_TRACE_CURL_NO_DATA="1",
     )  # fmt: skip
@@ -52,13 +54,14 @@ def push_and_clone(version: str, entry: Entry) -> None:
         entry.random_file(f"ours/{number}", 1_000_000)
     git("-C", "ours", "add", ".")
     git("-C", "ours", "commit", "--message", "Add files")
-    git("-C", "ours", "push", url, branch)
-    assert VERSIONS[version] in trace.read_text(), f"{VERSIONS[version]!r} is not in {trace}"
-    git("clone", "--single-branch", "--branch", branch, url, "theirs")
-    git("-C", "theirs", "fsck", "--full")
-    assert git("-C", "theirs", "rev-parse", "HEAD") == git("-C", "ours", "rev-parse", "HEAD")
+    git("-c", "http.version=HTTP/1.1", "-C", "ours", "push", url, branch)
+    assert "Send header: Transfer-Encoding: chunked" in trace.read_text(), "the push was not chunked"
+    for version, clone in {"HTTP/1.1": "first", "HTTP/2": "second"}.items():
+        trace.unlink()
+        git("-c", f"http.version={version}", "clone", "--single-branch", "--branch", branch, url, clone)
+        assert f"Recv header: {version} 200" in trace.read_text(), f"the clone did not use {version}"
+        git("-C", clone, "fsck", "--full")
+        assert git("-C", clone, "rev-parse", "HEAD") == git("-C", "ours", "rev-parse", "HEAD")
 
 
-APPLICATION = Application(
-    server, {f"push and clone 20 MB, {version}": partial(push_and_clone, version) for version in VERSIONS}
-)
+APPLICATION = Application(server, {"push 20 MB, clone with HTTP/1.1 and HTTP/2": push_and_clone})

@@ -55,8 +55,10 @@ class Endpoint:
         return reader, writer
 
 
-def tls_context(authority: str, *, http2: bool) -> ssl.SSLContext:
-    context = ssl.create_default_context(cafile=authority)
+def tls_context(*, http2: bool) -> ssl.SSLContext:
+    """It verifies no certificate: the CPU time is needed for the proxies. `make apps` has clients that do."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     context.set_alpn_protocols(["h2" if http2 else "http/1.1"])
     return context
 

@@ -47,7 +47,7 @@ class Clients:
 
     def __init__(self, site: Site, cluster: DefaultCluster, count: int, node: str) -> None:
         self._site, self._cluster, self.count = site, cluster, count
-        self._tls = tls_context(str(site.authority.file), http2=False)
+        self._tls = tls_context(http2=False)
         self._gate = Gate(count)
         self.node = node
         self.first_served_at: dict[int, dict[int, float]] = {}  # by the server's port and the client

@@ -106,7 +106,7 @@ def run_load(load: Awaitable[T]) -> T:
 async def play(scenario: Scenario, site: Site, listeners: Listeners, deadline_s: float) -> Run:
     """Starts all clients at once, and stops those that haven't finished after `deadline_s`."""
     run, clients = Run(), []
-    contexts = {http2: tls_context(str(site.authority.file), http2=http2) for http2 in (False, True)}
+    contexts = {http2: tls_context(http2=http2) for http2 in (False, True)}
     for number, group in enumerate(scenario.groups):
         gate = Gate(group.clients)
         for index in range(group.clients):
