@@ -79,8 +79,8 @@ class RetryState:
         return server
 
     def has_other_server(self, pool: PoolState, now: float) -> bool:
-        """Whether `other_server` would find one."""
-        return self._may_connect(now) and bool(pool.others(self.tried))
+        """Whether the request could go to a server that it has not tried, and that is not known to be slow, too."""
+        return self._may_connect(now) and pool.has_trusted(self.tried)
 
     def may_wait(self, pool: PoolState, now: float) -> bool:
         """After a failed connect, if there is no `other_server`: whether one will have room later."""

@@ -269,7 +269,9 @@ class ForwardingStream(Stream):
         return self._without(self._regions)
 
     def can_leave_region(self) -> bool:
-        return self.next_place() is not None
+        """See Stream. Not for a region whose last connection has failed or was slow."""
+        place, pool = self.next_place(), self.request.pool
+        return place is not None and pool is not None and place.region not in pool.state.suspects
 
     def fail(self, reason: str) -> None:
         """Tries the next region if the request wasn't sent, or may be sent twice; else answers with the error.

@@ -20,6 +20,7 @@ from gslb.listeners.client_connections import ClientConnections
 from gslb.listeners.client_socket import peer_address
 from gslb.listeners.http_server import HttpConnection
 from gslb.listeners.scheduler import RunQueue, get_scheduler
+from gslb.listeners.socket_reader import closed_by_peer
 from gslb.listeners.tls_handshake import TlsHandshake
 from gslb.tls.contexts import HTTP2
 
@@ -118,6 +119,12 @@ class _ClientHandshake(TlsHandshake):
             self._timer = asyncio.get_running_loop().call_later(self._handshakes.head_s, self._time_out)
         else:
             self.abort()
+
+    def _start(self) -> None:
+        if closed_by_peer((self.transport,)):  # the client has given up while it waited in the queue
+            self.abort()
+        else:
+            super()._start()
 
     def _queue_for(self, data: bytes) -> RunQueue:
         if self._later_steps is not None:

@@ -80,18 +80,22 @@ class Scheduler:
         probes: all work for health probes of the cluster. This is their reserve of CPU time.
         client_hellos: the first step of TLS handshakes with clients.
         client_handshakes: their later steps, which must not wait for all clients that came in the meantime.
-        connects: new connections to servers, and their TLS handshakes.
+        connects: new connections to servers, with the first step of their TLS handshake.
+        server_handshakes: the later steps.
         requests: new requests, while the worker is congested.
         transfers: connections that have more data to read.
     """
 
-    __slots__ = ("client_handshakes", "client_hellos", "connects", "probes", "requests", "transfers")
+    __slots__ = (
+        "client_handshakes", "client_hellos", "connects", "probes", "requests", "server_handshakes", "transfers",
+    )  # fmt: skip
 
     def __init__(self) -> None:
         self.probes = RunQueue()
         self.client_hellos = RunQueue()
         self.client_handshakes = RunQueue()
         self.connects = RunQueue()
+        self.server_handshakes = RunQueue()
         self.requests = RunQueue()
         self.transfers = RunQueue()
 

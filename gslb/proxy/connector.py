@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import errno
 import logging
+import math
 import socket
 import ssl
 from collections.abc import Awaitable, Callable, Iterable, Sequence
@@ -88,8 +89,8 @@ class Connector:
         self._runtime.scheduler.connects.submit(partial(self._start, dial, opened))
 
     def _start(self, dial: _Dial, opened: Callable[[], None]) -> None:
-        if self._is_closed or (dial.client is not None and not dial.is_wanted):
-            dial.connections.open -= 1
+        if self._is_closed or dial.is_abandoned:
+            dial.cancel()
             return
         task = self._runtime.loop.create_task(self._connect(dial, opened))
         self._tasks.add(task)
@@ -97,10 +98,10 @@ class Connector:
 
     async def _connect(self, dial: _Dial, opened: Callable[[], None]) -> None:
         runtime, connections, client = self._runtime, dial.connections, dial.client
-        if client is not None and not dial.is_wanted:
-            connections.open -= 1
+        if dial.is_abandoned:
+            dial.cancel()
             return
-        upstream, open_it = self._prepare(connections, client)
+        upstream, open_it = self._prepare(dial)
         failure = None
         try:
             await dial.wait_for(open_it())
@@ -113,7 +114,10 @@ class Connector:
         else:
             # A server may be far away. Another stream of an open connection takes no time, and doesn't show it.
             least_s = connections.patience_s if connections.http2 else connections.rule.slow_s
-            connections.patience_s = max(least_s, 2 * dial.waited_s())
+            connections.patience_s = max(least_s, 2 * dial.silent_s())
+            dial.succeeded()
+        finally:
+            dial.leave_waiting()
         if failure is not None:
             _drop(upstream)
         elif upstream.phase == CLOSED:
@@ -154,11 +158,9 @@ class Connector:
             why = tls_reason(error) if isinstance(error, ssl.SSLError) else "it closed the connection in the handshake"
             log.warning("server %s: no TLS connection", host_port(to.host, to.port), extra={"why": why})
 
-    def _prepare(
-        self, to: ServerConnections, client: UpstreamRequest | None
-    ) -> tuple[Upstream, Callable[[], Awaitable[None]]]:
+    def _prepare(self, dial: _Dial) -> tuple[Upstream, Callable[[], Awaitable[None]]]:
         """A new Upstream, and what connects it. That raises ssl.SSLError if TLS fails, OSError if the network does."""
-        runtime = self._runtime
+        runtime, to, client = self._runtime, dial.connections, dial.client
         # the random part keeps connections from ending all at once
         keep_until = runtime.idle_deadline + to.rule.lifetime_s * (1.0 - runtime.random() / 10)
         extras = client.stream.extras if client is not None else None
@@ -273,11 +275,39 @@ class _Dial:
         """Whether a request still waits for this connection."""
         return self.client is not None and self.client.attempt == self._attempt
 
+    @property
+    def is_abandoned(self) -> bool:
+        return self.client is not None and not self.is_wanted
+
+    def cancel(self) -> None:
+        """Ends an attempt that has not begun."""
+        self.connections.open -= 1
+        self.leave_waiting()
+
+    def leave_waiting(self) -> None:
+        waiting = self.connections.waiting
+        if self.client is not None and waiting.get(self.client) == self._attempt:
+            del waiting[self.client]
+
+    def succeeded(self) -> None:
+        if self.connections.tls is not None:
+            self.connections.handshakes.append((self._began, self._runtime.clock()))
+
     def waited_s(self) -> float:
         """How long the attempt has waited for the server."""
-        if self.connections.tls is not None:  # a handshake has at least two steps in that queue
-            self._own_s = max(self._own_s, 2 * self._runtime.scheduler.connects.delay_s)
+        if self.connections.tls is not None:
+            scheduler = self._runtime.scheduler
+            self._own_s = max(self._own_s, scheduler.connects.delay_s + scheduler.server_handshakes.delay_s)
         return self._runtime.clock() - self._began - self._own_s
+
+    def silent_s(self) -> float:
+        """As `waited_s`, but only since the server has last completed a handshake that began before this one.
+
+        Such a server is working through a burst. To leave it would waste its work, and bring the burst to the next one.
+        """
+        earlier = [ended for began, ended in self.connections.handshakes if began <= self._began]
+        since_progress_s = self._runtime.clock() - max(earlier, default=-math.inf)
+        return min(self.waited_s(), since_progress_s)
 
     async def wait_for(self, opening: Awaitable[None]) -> None:
         """Raises what `opening` raises, or TimeoutError."""
@@ -296,18 +326,23 @@ class _Dial:
         late_s = self._runtime.clock() - due
         if late_s > POLL_S and self._own_s < RECHECK_S:
             self._own_s += late_s
-        waited_s, timeouts = self.waited_s(), self._runtime.balancer.timeouts
-        patience_s = self.connections.patience_s
-        if waited_s >= timeouts.connect_limit_s or (waited_s >= timeouts.connect_failover_s and self._may_end()):
+        silent_s, timeouts = self.silent_s(), self._runtime.balancer.timeouts
+        patience_s, failover_s = self.connections.patience_s, timeouts.connect_failover_s
+        if self._is_over(silent_s):
             self._timeout.reschedule(self._runtime.loop.time())
             return
-        if waited_s >= patience_s and not self._is_slow and self.client is not None and self.is_wanted:
+        if silent_s >= patience_s and not self._is_slow and self.client is not None and self.is_wanted:
             self._is_slow = True
             self.client.connect_is_slow()
-        ahead_s = [at_s - waited_s for at_s in (patience_s, timeouts.connect_failover_s) if at_s > waited_s]
+        ahead_s = [at_s - silent_s for at_s in (patience_s, failover_s) if at_s > silent_s]
         self._check_after(max(POLL_S, min(ahead_s, default=RECHECK_S)))
 
-    def _may_end(self) -> bool:
+    def _is_over(self, silent_s: float) -> bool:
+        timeouts = self._runtime.balancer.timeouts
+        if self.waited_s() >= timeouts.connect_limit_s:
+            return True
+        if silent_s < timeouts.connect_failover_s:
+            return False
         return self.client is None or not self.is_wanted or self.client.can_go_elsewhere()
 
 
@@ -330,7 +365,8 @@ class _ServerHandshake(TlsHandshake):
             self.transport.write(self._header)
 
     def _queue_for(self, data: bytes) -> RunQueue:
-        return get_scheduler().connects
+        scheduler = get_scheduler()
+        return scheduler.server_handshakes if data else scheduler.connects
 
     def _succeeded(self, encrypted: asyncio.Transport) -> None:
         if self.outcome.cancelled():

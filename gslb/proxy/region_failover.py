@@ -119,6 +119,11 @@ class RegionFailover:
         """Whether another region can take clients of this one."""
         return any(pool.state.usable for name, pool in self.pools.items() if name != self._rule.sessions)
 
+    @property
+    def has_reachable_other(self) -> bool:
+        """As `has_other`, without regions whose last connection has failed or was slow."""
+        return any(pool.state.has_trusted(()) for name, pool in self.pools.items() if name != self._rule.sessions)
+
     # ------------------------------------------------------------ from another region
     def forwarded_client(self, head: RequestHead, host: bytes, peer: Peer) -> Peer | None:
         """The client of a request that another region forwards; None if it has no mark, `peer` if an invalid one."""

@@ -89,10 +89,7 @@ class RequestRetries:
 
     def has_untried_server(self) -> bool:
         """After a connect that takes too long: whether the request could go to another server of its pool."""
-        pool = self._pool
-        if pool.queue is not None:
-            return self._state.may_wait(pool.state, self._request.runtime.clock())
-        return self._state.has_other_server(pool.state, self._request.runtime.clock())
+        return self._state.has_other_server(self._pool.state, self._request.runtime.clock())
 
     def _try_other_server(self, reason: str, now: float) -> bool:
         """Tries another server at once and without budget, as nothing was sent. False if there is none."""

@@ -308,7 +308,7 @@ class Stream(UploadStream):
         if failover.is_session_pool(request.pool):  # it would be served here
             return True
         is_second_hop = extras.peer is not None and not extras.peer.from_edge
-        return failover.has_other and not is_second_hop and failover.applies("connect_timeout", request)
+        return failover.has_reachable_other and not is_second_hop and failover.applies("connect_timeout", request)
 
     def _goes_on(self, reason: str, pool: ProxyPool | None) -> bool:
         """Sends a failed request to another region; or to a server here, if the region of its session has failed."""

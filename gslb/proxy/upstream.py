@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import math
 import re
+from collections import OrderedDict, deque
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, cast
@@ -33,6 +34,7 @@ if TYPE_CHECKING:
     from gslb.proxy.upstream_request import UpstreamRequest
 
 INTERIM_RESPONSES_MAX = 16
+HANDSHAKES_KEPT = 32
 UNSAFE_S = 10.0  # after an idle connection was closed too early, requests that can't be repeated use new ones
 HEAD_KEPT_BYTES_MAX = 4_096  # longer response heads are not kept for the next response
 STATUS_ENDS = len("HTTP/1.1 200")
@@ -50,9 +52,9 @@ class ServerConnections:
     """The connections of one worker to the address of one server. They stay as long as a Plan has this server."""
 
     __slots__ = (
-        "addresses", "alternative", "host", "http2", "http2_missing_until", "idle", "idle_max", "open", "patience_s",
-        "port", "private", "protocol", "proxy_protocol", "reports", "retired", "rule", "shared", "streams_max", "tls",
-        "tls_log_due", "unsafe_until", "warm_from",
+        "addresses", "alternative", "handshakes", "host", "http2", "http2_missing_until", "idle", "idle_max", "open",
+        "patience_s", "port", "private", "protocol", "proxy_protocol", "reports", "retired", "rule", "shared",
+        "streams_max", "tls", "tls_log_due", "unsafe_until", "waiting", "warm_from",
     )  # fmt: skip
 
     def __init__(
@@ -74,6 +76,8 @@ class ServerConnections:
         self.idle_max = 0 if proxy_protocol else rule.idle
         self.warm_from = 0.0  # the earliest time to open spare connections again
         self.idle: list[Upstream] = []  # in order of use; the last one is used first, so that few stay in use
+        self.waiting: OrderedDict[UpstreamRequest, int] = OrderedDict()  # for a new connection, with their attempt
+        self.handshakes: deque[tuple[float, float]] = deque(maxlen=HANDSHAKES_KEPT)  # when the last ones began, ended
         self.private: dict[Upstream, None] = {}  # idle, too, but each for one client; in order of use
         self.open = 0  # their number: idle, busy and connecting
         self.retired = False
@@ -104,6 +108,15 @@ class ServerConnections:
         else:
             upstream.idle_until = until
             self.idle.append(upstream)
+            if self.waiting:  # not at once: its last request is still being finished
+                asyncio.get_running_loop().call_soon(self._serve_waiting)
+
+    def _serve_waiting(self) -> None:
+        """Gives idle connections to requests whose own is not open yet. So a burst needs far fewer handshakes."""
+        while self.waiting and self.idle:
+            request, attempt = self.waiting.popitem(last=False)
+            if request.attempt == attempt:
+                request.use_idle_connection(self)
 
     def _keep_private(self, upstream: Upstream) -> None:
         """Keeps it for its client. If there are too many, the one that was idle for longest is closed."""

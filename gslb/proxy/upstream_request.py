@@ -80,6 +80,8 @@ class UpstreamRequest:
             self.send(idle.pop())
         else:
             self.connect(pool, connections)
+            if not connections.http2:  # another stream takes no time
+                connections.waiting[self] = self.attempt
 
     def send(self, upstream: Upstream) -> None:
         """Sends the request, with the first part of its body."""
@@ -175,6 +177,12 @@ class UpstreamRequest:
     def can_go_elsewhere(self) -> bool:
         """Whether another server or another region could take the request, of which nothing was sent yet."""
         return self.make_retries().has_untried_server() or self.stream.can_leave_region()
+
+    def use_idle_connection(self, connections: ServerConnections) -> None:
+        """A connection has become idle before the request's own is open."""
+        if self.method in IDEMPOTENT or has_safe_idle(connections, self.runtime.clock()):
+            self.attempt += 1
+            self.connected(connections.idle.pop())
 
     def connected(self, upstream: Upstream) -> None:
         if self.pool and self.server:

@@ -18,8 +18,9 @@ from gslb.health.region_check import RegionCheck
 from gslb.listeners.acceptor import ProtocolServer
 from gslb.listeners.handshakes import Handshakes
 from gslb.listeners.scheduler import RunQueue, get_scheduler
-from gslb.model import Limits, Route, ServerTls, Shedding, Timeouts
-from gslb.proxy.upstream_request import CONNECTING
+from gslb.listeners.socket_reader import closed_by_peer
+from gslb.model import Connections, Limits, Route, ServerTls, Shedding, Timeouts
+from gslb.proxy.upstream_request import CONNECTING, WAITING
 from tests.support.certificates import Authority
 from tests.support.proxy_harness import OK, one_response, parsed, plan_of, pool_of, read_head, talk, until
 
@@ -107,6 +108,20 @@ async def test_stalled_handshakes_delay_no_other(start, backend, listen, context
         await until(lambda: len(running.proxy.runtime.clients) == 1000 and not get_scheduler().client_hellos)
         assert await get_over_tls(port) == 200
     await until(lambda: not running.proxy.runtime.clients)
+
+
+async def test_a_client_that_has_left_the_queue_costs_no_handshake(start, backend, listen, context, monkeypatch):
+    running = await start(plan_of(pool_of([await backend()])))
+    port, hellos = await listen(running, context), []
+    monkeypatch.setattr(context, "sni_callback", lambda *_: hellos.append(1))
+    with stopped(get_scheduler().client_hellos):
+        client = asyncio.ensure_future(get_over_tls(port))
+        await until(lambda: get_scheduler().client_hellos)
+        [handshake] = running.proxy.runtime.clients
+        client.cancel()
+        await until(lambda: closed_by_peer([handshake.transport]))
+    await until(lambda: not running.proxy.runtime.clients)
+    assert not hellos
 
 
 @pytest.mark.quick_clock
@@ -218,6 +233,43 @@ async def test_a_burst_to_a_tls_server_is_served(start, backend, context):
     replies = await asyncio.gather(*(talk(running.port, GET) for _ in range(count)))
     assert {parsed(reply).status for reply in replies} == {200}
     assert len(running.proxy.pools["web"].connections["web-1"].idle) == count
+
+
+async def test_a_request_takes_a_connection_that_is_free_before_its_own_is_open(start, backend):
+    server = await backend()
+    running = await start(plan_of(pool_of([server])))
+    await talk(running.port, GET)
+    with stopped(get_scheduler().connects):
+        replies = await asyncio.gather(*(talk(running.port, GET) for _ in range(50)))
+    assert {parsed(reply).status for reply in replies} == {200}
+    await until(lambda: not get_scheduler().connects)
+    connections = running.proxy.pools["web"].connections["web-1"]
+    assert (server.connections, connections.open, len(connections.waiting)) == (1, 1, 0)
+
+
+@pytest.mark.quick_clock
+async def test_requests_stay_at_a_server_that_works_through_their_handshakes(start, backend, context):
+    """It needs 0.1 s for each, so the last one waits longer than the time for a failover."""
+    count, loop = 30, asyncio.get_running_loop()
+    other = await backend(tls=context)
+    with slow_tls_server() as sock:
+        sock.setblocking(False)
+        pool = replace(pool_of([sock.getsockname()[1], other]), tls=UNVERIFIED, connections=Connections(slow_s=1.5))
+        running = await start(plan_of(pool))
+        state = running.proxy.pools["web"].state
+        running.proxy.pools["web"].pick = lambda *_: state.only("web-1")
+        replies = [asyncio.ensure_future(talk(running.port, GET)) for _ in range(count)]
+        transports = []
+        for _ in range(count):
+            accepted, _ = await loop.sock_accept(sock)
+            await asyncio.sleep(0.1)
+            transports.append((await loop.connect_accepted_socket(asyncio.Protocol, accepted, ssl=context))[0])
+        await until(lambda: all(one.request.phase == WAITING for one in running.proxy.connections))
+        assert other.connections == 0
+        running.proxy.close()
+        for transport in transports:
+            transport.abort()
+        await asyncio.gather(*replies, return_exceptions=True)
 
 
 @pytest.mark.quick_clock
