@@ -22,20 +22,25 @@ class LimitLog:
         self._at_edge = at_edge
         self._clock = clock
         self._counters: Counters | None = None
+        self._cells: dict[BuiltinLimit, int] = {}
         self._logged_at: dict[BuiltinLimit, float] = {}
 
     def configure(self, counters: Counters, *, at_edge: bool) -> None:
         """Takes the counters of a new Plan."""
         self._counters = counters
         self._at_edge = at_edge
+        self._cells = {
+            limit: counters.index("gslb_limit_reached_total", limit=limit.label, key=limit.key(at_edge=at_edge))
+            for limit in BuiltinLimit
+        }
 
     def reached(self, limit: BuiltinLimit, **details: object) -> None:
         """Reports one event. `details` become fields of the log line, such as `client` or `pool`."""
-        key = limit.key(at_edge=self._at_edge)
         if self._counters is not None:
-            self._counters.add(self._counters.index("gslb_limit_reached_total", limit=limit.label, key=key))
+            self._counters.add(self._cells[limit])
         now = self._clock()
         if now - self._logged_at.get(limit, -LOG_INTERVAL_S) < LOG_INTERVAL_S:
             return
         self._logged_at[limit] = now
+        key = limit.key(at_edge=self._at_edge)
         log.warning("limit reached: %s", limit.effect, extra={"limit": limit.label, "key": key, **details})

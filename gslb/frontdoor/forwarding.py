@@ -15,7 +15,7 @@ from http import HTTPStatus
 from typing import cast
 
 from gslb.errors import HttpError
-from gslb.frontdoor.modes import OVERLOADED_S, SAFE, ForwardLimit, is_forwarded, survives_redirect
+from gslb.frontdoor.modes import REDIRECT_AFTER_S, SAFE, ForwardLimit, is_forwarded, survives_redirect
 from gslb.frontdoor.redirects import PreparedRedirect, Redirects, ServiceHost, checked, edge_self_report
 from gslb.http import region_hop
 from gslb.http.client_address import NOBODY, parse_address
@@ -83,7 +83,7 @@ class ForwardingProxy(Proxy):
 
     def _tick(self) -> None:
         super()._tick()
-        self.is_overloaded = self.runtime.scheduler.requests.delay_s > OVERLOADED_S
+        self.is_overloaded = self.runtime.scheduler.requests.delay_s > REDIRECT_AFTER_S
         for pool in self.pools.values() if self._lost else ():
             for name in self._lost.intersection(pool.state.suspects):
                 pool.state.trust(name)  # health checks find out when it is back: no pool has to try, too

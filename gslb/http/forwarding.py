@@ -15,7 +15,8 @@ from gslb.http.request_head import CHUNKED, HOST, Field, RequestHead
 from gslb.http.response_head import ResponseHead, bad_response
 
 VIA = b"1.1 gslb"
-DECHUNKED_MAX = 16_384  # chunks of one body; they take about 6 ms
+DECHUNKED_MAX = 16_384  # chunks of one body, which take about 6 ms; or more, if they have on average
+CHUNK_BYTES_MIN = 64  # this size
 _ADDRESS = re.compile(rb"[0-9A-Fa-f.:]{2,45}").fullmatch
 _REQUEST_ID = re.compile(rb"[\x21-\x7e]{1,128}").fullmatch
 _NEVER = frozenset(
@@ -214,11 +215,11 @@ def with_content_length(message: bytes) -> bytes:
     """A complete chunked request with a Content-Length instead. WSGI applications read a chunked body as empty.
 
     `message` has the chunks as `ChunkedBody` forwards them: valid, and without extensions. It stays as it is if it has
-    trailers, which only chunks can carry, or more than DECHUNKED_MAX chunks.
+    trailers, which only chunks can carry, or very many tiny chunks.
     """
     end = message.index(b"\r\n\r\n") + 2
     view, payloads, at = memoryview(message), [], end + 2
-    for _ in range(DECHUNKED_MAX):
+    for _ in range(max(DECHUNKED_MAX, len(message) // CHUNK_BYTES_MIN)):
         start = message.index(b"\n", at) + 1
         size = int(message[at:start], 16)
         if not size:

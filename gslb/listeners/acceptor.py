@@ -7,7 +7,7 @@ import socket
 import time
 from collections.abc import Callable
 
-ACCEPTS_MAX = 64  # connections that are accepted in one callback
+ACCEPTS_MAX = 64  # connections that are accepted in one callback, by default
 RETRY_S = 0.1  # the pause after an accept that failed because no file descriptor was free
 LONG_TURN_S = 0.002  # after such a turn, more connections may be waiting
 # TCP keepalive: a client whose host is gone is noticed after two minutes, also on a silent WebSocket or event stream.
@@ -24,9 +24,9 @@ def enable_keepalive(sock: socket.socket) -> None:
             sock.setsockopt(socket.IPPROTO_TCP, option, value)
 
 
-def accept_waiting(listening: socket.socket, on_socket: OnSocket) -> bool:
-    """Accepts up to ACCEPTS_MAX connections. Returns False if no file descriptor was free."""
-    for _ in range(ACCEPTS_MAX):
+def accept_waiting(listening: socket.socket, on_socket: OnSocket, accepts_max: int) -> bool:
+    """Accepts the connections that wait. Returns False if no file descriptor was free."""
+    for _ in range(accepts_max):
         try:
             sock, peer = listening.accept()
         except (BlockingIOError, InterruptedError, ConnectionAbortedError):
@@ -47,8 +47,11 @@ class ProtocolServer:
     second. So after a long turn, this class accepts the others itself.
     """
 
-    def __init__(self, protocol: Callable[[], asyncio.Protocol], on_socket: Callable[[socket.socket], None]) -> None:
-        """`protocol` makes the protocol of a connection; `on_socket` takes one that this class has accepted."""
+    def __init__(
+        self, protocol: Callable[[], asyncio.BaseProtocol], on_socket: OnSocket, accepts_max: int = ACCEPTS_MAX
+    ) -> None:
+        """`protocol` makes the protocol of a connection. `on_socket` takes one that this class has accepted."""
+        self._accepts_max = accepts_max
         self._protocol = protocol
         self._on_socket = on_socket
         self._accepted_at = 0.0
@@ -64,9 +67,9 @@ class ProtocolServer:
         self._server.close()
         self._duplicate.close()
 
-    def _accepted(self) -> asyncio.Protocol:
+    def _accepted(self) -> asyncio.BaseProtocol:
         if time.monotonic() - self._accepted_at > LONG_TURN_S:
-            accept_waiting(self._duplicate, lambda sock, _peer: self._on_socket(sock))
+            accept_waiting(self._duplicate, self._on_socket, self._accepts_max)
         self._accepted_at = time.monotonic()
         return self._protocol()
 
@@ -74,13 +77,15 @@ class ProtocolServer:
 class ListeningSocket:
     """A listening socket that hands over accepted sockets without a transport, for the PROXY protocol and for TCP."""
 
-    def __init__(self, sock: socket.socket, on_socket: OnSocket) -> None:
+    def __init__(self, sock: socket.socket, on_socket: OnSocket, accepts_max: int = ACCEPTS_MAX) -> None:
         """Starts at once; needs a running event loop.
 
         Args:
             sock: listening and non-blocking.
             on_socket: is called with each accepted socket and the peer's address, 127.0.0.1 for one on a Unix socket.
+            accepts_max: in one turn of the event loop.
         """
+        self._accepts_max = accepts_max
         self._sock, self._on_socket = sock, on_socket
         self._loop = asyncio.get_running_loop()
         self._open = True
@@ -97,6 +102,6 @@ class ListeningSocket:
             self._sock.close()
 
     def _accept(self) -> None:
-        if not accept_waiting(self._sock, self._on_socket):  # trying again at once would be a busy loop
+        if not accept_waiting(self._sock, self._on_socket, self._accepts_max):  # trying again at once is a busy loop
             self._loop.remove_reader(self._sock.fileno())
             self._loop.call_later(RETRY_S, self._read)

@@ -17,7 +17,7 @@ from gslb.http.client_address import NOBODY, Network, client_key, client_of, is_
 from gslb.model import Address
 
 CAPACITY_DEFAULT = 65_536  # until the worker has measured what it has room for
-OVERFLOW_MAX = 256  # four turns of the event loop during a flood of connections; a probe needs two to be recognised
+OVERFLOW_MAX = 1_024
 OVERFLOW_SHARE = 8  # of a small capacity, an eighth
 PROBES_MAX = 32  # connections of health probes beyond the capacity
 FORWARDERS_MAX = 4_096
@@ -74,6 +74,11 @@ class ClientConnections:
         return iter(self._clients)
 
     @property
+    def overflow_max(self) -> int:
+        """For how many connections beyond the capacity there are descriptors."""
+        return min(OVERFLOW_MAX, self.capacity // OVERFLOW_SHARE + 1)
+
+    @property
     def has_overflow(self) -> bool:
         return bool(self._overflow)
 
@@ -88,7 +93,7 @@ class ClientConnections:
 
         `may_overflow`: the connection will call `admit` with its first request.
         """
-        client = self._client(address)
+        client = self.client_of(address)
         scope = self._lacks_room(client)
         if scope is None:
             self._insert(connection, client)
@@ -103,7 +108,7 @@ class ClientConnections:
         if scope == "client" or not may_overflow:
             return connection
         self._overflow[connection] = None
-        if len(self._overflow) > min(OVERFLOW_MAX, self.capacity // OVERFLOW_SHARE + 1):
+        if len(self._overflow) > self.overflow_max:
             oldest, _ = self._overflow.popitem(last=False)
             return oldest
         return None
@@ -112,7 +117,7 @@ class ClientConnections:
         """Whether a connection may be served. One from the overflow area is counted from now on if it may."""
         if connection not in self._overflow:
             return True
-        client = self._client(address)
+        client = self.client_of(address)
         has_reserve = is_probe and len(self._clients) < self.capacity + PROBES_MAX
         if self._lacks_room(client) and not has_reserve:
             return False
@@ -169,7 +174,8 @@ class ClientConnections:
         if client != PROXY:
             self._of_client.setdefault(client, OrderedDict())[connection] = None
 
-    def _client(self, address: Address) -> bytes:
+    def client_of(self, address: Address) -> bytes:
+        """Whose connection comes from this address; PROXY if it may be anybody's."""
         is_this_host = address.is_loopback or address.is_unspecified  # 0.0.0.0: a peer without an address
         if is_this_host or (self.trusted and is_trusted(address, self.trusted)):
             return PROXY

@@ -16,12 +16,14 @@ from typing import cast
 from gslb.http.client_address import NOBODY, parse_address
 from gslb.http.probe_token import has_token
 from gslb.http.request import host_name
+from gslb.limit_log import LimitLog
 from gslb.listeners.client_connections import ClientConnections
 from gslb.listeners.client_socket import peer_address
 from gslb.listeners.http_server import HttpConnection
-from gslb.listeners.scheduler import RunQueue, get_scheduler
+from gslb.listeners.scheduler import OVERLOADED_S, Task, get_scheduler
 from gslb.listeners.socket_reader import closed_by_peer
 from gslb.listeners.tls_handshake import TlsHandshake
+from gslb.model import Address, BuiltinLimit
 from gslb.tls.contexts import HTTP2
 
 Serve = Callable[[bytes, str], asyncio.Protocol]
@@ -57,13 +59,14 @@ class Handshakes:
         """
         self.clients = clients
         self.head_s = head_s
+        self.limit_log = LimitLog()
         self.serves: Callable[[ssl.SSLObject, str], bool] = lambda *_: True  # see TlsTerminator
         self._serve = serve
         self._scheme = scheme
         self._context = context
         self._tasks: set[asyncio.Task[None]] = set()
 
-    def protocol(self, source: str = "") -> asyncio.Protocol:
+    def protocol(self, source: str = "") -> asyncio.BaseProtocol:
         """The first protocol of a connection. `source`: the client's address, if a PROXY header names it."""
         if self._context is None:
             return self._serve(self._scheme, source)
@@ -74,6 +77,21 @@ class Handshakes:
         task = asyncio.get_running_loop().create_task(self._adopt(sock, source))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
+
+    def take_accepted(self, sock: socket.socket, peer: str) -> None:
+        """As `begin`, for a socket from a burst. That of a client whose handshakes are shed costs no transport."""
+        address = (parse_address(peer) or NOBODY) if self._context is not None else NOBODY
+        if self.sheds(self.clients.client_of(address), address):
+            sock.close()
+        else:
+            self.begin(sock)
+
+    def sheds(self, client: bytes, address: Address) -> bool:
+        """Whether a new handshake is refused, since earlier ones of its client have waited too long. Reports it."""
+        if get_scheduler().client_hellos.delay_s(client) <= OVERLOADED_S:
+            return False
+        self.limit_log.reached(BuiltinLimit.WORKER_CPU, client=str(address))
+        return True
 
     async def _adopt(self, sock: socket.socket, source: str) -> None:
         try:
@@ -97,7 +115,8 @@ class _ClientHandshake(TlsHandshake):
         self._handshakes = handshakes
         self._source = source
         self._began = time.monotonic()
-        self._later_steps: RunQueue | None = None
+        self._has_hello = False
+        self._is_probe = False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
@@ -126,16 +145,20 @@ class _ClientHandshake(TlsHandshake):
         else:
             super()._start()
 
-    def _queue_for(self, data: bytes) -> RunQueue:
-        if self._later_steps is not None:
-            return self._later_steps
+    def _enqueue(self, step: Task, data: bytes) -> None:
         scheduler, clients = get_scheduler(), self._handshakes.clients
-        if has_token(data, clients.probe_tokens):
+        queue = scheduler.client_handshakes if self._has_hello else scheduler.client_hellos
+        if not self._has_hello and has_token(data, clients.probe_tokens):
+            self._is_probe = True
             clients.admit(self, self._address, is_probe=True)
-            self._later_steps = scheduler.probes
-            return scheduler.probes
-        self._later_steps = scheduler.client_handshakes
-        return scheduler.client_hellos
+        self._has_hello = True
+        client = clients.client_of(self._address)
+        if self._is_probe:
+            scheduler.probes.submit(step)
+        elif queue is scheduler.client_hellos and self._handshakes.sheds(client, self._address):
+            self.abort()
+        else:
+            queue.submit(client, step)
 
     def _succeeded(self, encrypted: asyncio.Transport) -> None:
         self._end()

@@ -38,7 +38,7 @@ class ProxyProtocolAcceptor:
         self.on_socket, self.clients, self.head_s = on_socket, clients, head_s
         self.pending: set[_Pending] = set()
         self._networks = parse_networks(())
-        self._listening = ListeningSocket(sock, self._accept)
+        self._listening = ListeningSocket(sock, self._accept, clients.overflow_max)
 
     def allow(self, networks: Iterable[str]) -> None:
         """Accepts connections from these networks only."""

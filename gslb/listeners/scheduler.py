@@ -12,14 +12,18 @@ import asyncio
 import time
 from collections import deque
 from collections.abc import Callable
+from functools import partial
 from weakref import WeakKeyDictionary
 
 from gslb.tasks import Contained
 
 SLICE_S = 0.004  # the time that one queue gets in a turn
-SLICE_MAX_S = 0.05  # if other work makes the turns long, a queue gets more, up to this
-TURN_SHARE = 0.2  # of such a turn
-TASKS_PER_TURN_MAX = 128  # a cheap task, such as resuming a socket, causes more work later in the turn
+# A cheap task, such as resuming a socket, causes more work later in the turn. So their number is limited, too, and is
+# lower after a turn that was longer than TURN_S.
+TASKS_PER_TURN_MAX = 128
+TASKS_PER_TURN_MIN = 16
+TURN_S = 0.01
+OVERLOADED_S = 10.0  # after such a wait, work is refused
 
 Task = Callable[[], None]
 
@@ -30,9 +34,11 @@ class RunQueue:
     A connection has at most one task of a kind here, so the limit on connections also limits the queue.
     """
 
-    __slots__ = ("_is_scheduled", "_scheduled_at", "_tasks")
+    __slots__ = ("_is_scheduled", "_runs_new_tasks", "_scheduled_at", "_tasks")
 
-    def __init__(self) -> None:
+    def __init__(self, *, runs_new_tasks: bool = False) -> None:
+        """`runs_new_tasks`: a task that another one submits may run in the same turn."""
+        self._runs_new_tasks = runs_new_tasks
         self._tasks: deque[tuple[float, Task]] = deque()  # with the time when each was submitted
         self._is_scheduled = False
         self._scheduled_at = 0.0
@@ -60,17 +66,54 @@ class RunQueue:
     def _run(self) -> None:
         tasks = self._tasks
         now = time.monotonic()
-        turn_s = now - self._scheduled_at
-        ends_at = now + min(max(SLICE_S, TURN_SHARE * turn_s), SLICE_MAX_S)
+        turn_s = max(now - self._scheduled_at, TURN_S)
+        count = max(TASKS_PER_TURN_MIN, int(TASKS_PER_TURN_MAX * TURN_S / turn_s))
+        if not self._runs_new_tasks:
+            count = min(count, len(tasks))
+        ends_at = now + SLICE_S
         with Contained("a task of a run queue"):
-            for _ in range(min(len(tasks), TASKS_PER_TURN_MAX)):
+            for _ in range(count):
                 _, task = tasks.popleft()
                 task()
-                if time.monotonic() > ends_at:
+                if not tasks or time.monotonic() > ends_at:
                     break
         self._is_scheduled = False
         if tasks:
             self._schedule(time.monotonic())
+
+
+class FairQueue:
+    """A RunQueue in which clients take turns: one with thousands of tasks delays another by one task."""
+
+    __slots__ = ("_of_client", "queue")
+
+    def __init__(self) -> None:
+        self.queue = RunQueue(runs_new_tasks=True)  # has one task for each client that waits
+        self._of_client: dict[bytes, deque[tuple[float, Task]]] = {}
+
+    def delay_s(self, client: bytes) -> float:
+        """How long the oldest task of this client has waited."""
+        tasks = self._of_client.get(client)
+        return time.monotonic() - tasks[0][0] if tasks else 0.0
+
+    def submit(self, client: bytes, task: Task) -> None:
+        """`client` b"": it is not known, and the task takes its own turn."""
+        if not client:
+            self.queue.submit(task)
+            return
+        if client not in self._of_client:
+            self._of_client[client] = deque()
+            self.queue.submit(partial(self._run_next, client))
+        self._of_client[client].append((time.monotonic(), task))
+
+    def _run_next(self, client: bytes) -> None:
+        tasks = self._of_client[client]
+        _, task = tasks.popleft()
+        if tasks:
+            self.queue.submit(partial(self._run_next, client))
+        else:
+            del self._of_client[client]
+        task()
 
 
 class Scheduler:
@@ -92,8 +135,8 @@ class Scheduler:
 
     def __init__(self) -> None:
         self.probes = RunQueue()
-        self.client_hellos = RunQueue()
-        self.client_handshakes = RunQueue()
+        self.client_hellos = FairQueue()
+        self.client_handshakes = FairQueue()
         self.connects = RunQueue()
         self.server_handshakes = RunQueue()
         self.requests = RunQueue()

@@ -14,16 +14,19 @@ from typing import Any, cast
 
 import uvloop.loop
 
-from gslb.listeners.scheduler import RunQueue
+from gslb.listeners.scheduler import Task
 
 # The callers limit the time of a handshake, and `SocketReader.close` that of a shutdown.
 NO_TIMEOUT_S = 86_400.0
+READ_BYTES = 16_384  # for one step; while that waits in a queue, the rest stays in the kernel
+
+_read_buffer = memoryview(bytearray(READ_BYTES))  # of one connection at a time
 
 # What `loop.start_tls` makes. It can't be used here, since it gives the protocol its data at once.
 _SSLProtocol: Any = uvloop.loop.SSLProtocol  # type: ignore[attr-defined]  # missing from uvloop's stubs
 
 
-class TlsHandshake(asyncio.Protocol, ABC):
+class TlsHandshake(asyncio.BufferedProtocol, ABC):
     """The protocol of a TCP connection until its TLS handshake is complete."""
 
     def __init__(self, context: ssl.SSLContext, server_hostname: str | None = None) -> None:
@@ -35,8 +38,8 @@ class TlsHandshake(asyncio.Protocol, ABC):
         self.is_queued = False  # a step waits for us, not for the peer
 
     @abstractmethod
-    def _queue_for(self, data: bytes) -> RunQueue:
-        """The queue for the step that handles this data from the peer."""
+    def _enqueue(self, step: Task, data: bytes) -> None:
+        """Submits the step that handles this data from the peer to a run queue."""
 
     @abstractmethod
     def _succeeded(self, encrypted: asyncio.Transport) -> None:
@@ -51,12 +54,16 @@ class TlsHandshake(asyncio.Protocol, ABC):
         if self._server_hostname is not None:
             self._submit_step()  # the client speaks first
 
-    def data_received(self, data: bytes) -> None:
-        self._received += data
+    def get_buffer(self, sizehint: int) -> memoryview:
+        return _read_buffer
+
+    def buffer_updated(self, nbytes: int) -> None:
+        self._received += _read_buffer[:nbytes]
         self.transport.pause_reading()
         self._submit_step()
 
     def connection_lost(self, exc: Exception | None) -> None:
+        self._received = b""
         if self._tls is not None:
             self._tls.connection_lost(exc)
             self._tls = None
@@ -65,7 +72,7 @@ class TlsHandshake(asyncio.Protocol, ABC):
     def _submit_step(self) -> None:
         if not self.is_queued:
             self.is_queued = True
-            self._queue_for(self._received).submit(self._step)
+            self._enqueue(self._step, self._received)
 
     def _step(self) -> None:
         self.is_queued = False
@@ -75,12 +82,9 @@ class TlsHandshake(asyncio.Protocol, ABC):
             self._start()
         tls = self._tls
         data, self._received = self._received, b""
-        while data and not self.transport.is_closing():
-            buffer = tls.get_buffer(len(data))
-            size = min(len(buffer), len(data))
-            buffer[:size] = data[:size]
-            data = data[size:]
-            tls.buffer_updated(size)
+        if data and tls is not None:
+            tls.get_buffer(len(data))[: len(data)] = data
+            tls.buffer_updated(len(data))
         if self._tls is not None and not self.transport.is_closing():  # incomplete
             self.transport.resume_reading()
 

@@ -348,6 +348,10 @@ class Buffers:
             "divided by the workers", name="memory"),
     ] = 0
 
+    def __post_init__(self) -> None:
+        if 0 < self.memory_bytes < 4 * self.body_bytes:
+            raise ValueError("memory is too small for bodies of this size: write a memory of at least 4 times body")
+
 
 @dataclass(frozen=True, slots=True)
 class RegionFailoverRule:

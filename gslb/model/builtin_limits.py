@@ -42,13 +42,33 @@ class BuiltinLimit(Enum):
         "balancer.buffers.memory",
         "edge.frontdoor.buffers.memory",
     )
+    BUFFERED_BODY = (
+        "a chunked request body is too large to be buffered: its server gets it without a Content-Length",
+        "balancer.buffers.body",
+        "",
+    )
     SERVER_SLOTS = (
-        "a pool is full: stalled requests are closed, and a client that holds most of its slots gets no more",
+        "a pool has too few free slots: requests wait or are refused, and stalled ones are closed",
         "balancer.pools.NAME.servers.max_connections",
         "",
     )
+    QUEUE_SIZE = (
+        "the servers of a pool and its queue are full: requests are refused",
+        "balancer.pools.NAME.queue.size",
+        "",
+    )
+    QUEUE_TIMEOUT = (
+        "a request has waited too long for a server",
+        "balancer.pools.NAME.queue.timeout",
+        "",
+    )
+    CONFIGURED_LIMIT = (
+        "a rate limit or a concurrency limit refuses requests",
+        "balancer.limits.NAME",
+        "",
+    )
     WORKER_CPU = (
-        "requests wait too long for the worker's CPU time: they get 503, or a redirect at an edge",
+        "requests or handshakes wait too long for the worker's CPU time: new ones are refused or redirected",
         "balancer.workers",
         "edge.workers",
     )

@@ -30,6 +30,7 @@ from gslb.listeners.http_server import (
     TUNNEL,
     HttpConnection,
 )
+from gslb.listeners.scheduler import OVERLOADED_S
 from gslb.listeners.socket_reader import LONG_READ_BYTES, SLOW_SINK, unacknowledged_bytes
 from gslb.model import BuiltinLimit
 from gslb.proxy.response_writer import ResponseWriter
@@ -40,10 +41,10 @@ from gslb.proxy.tunnel import Tunnel
 from gslb.proxy.upstream import WRITE_BUFFER_HIGH_BYTES, Upstream
 from gslb.proxy.upstream_request import COLLECTING, NOT_CONNECTED, SLOW_SERVER, STREAMING, WAITING
 
-OVERLOADED_S = 10.0  # a request that has waited this long for the worker's CPU time gets 503
 WINDOW_BYTES_MIN = 16_384  # a client of HTTP/2 that has not taken this much of a response has closed its window
 FIELDS_BYTES_MAX = 1_024  # longer fields are not kept for the next request
 _VERSION_BYTES = len(" HTTP/1.1")
+FIRST_REQUEST_S = 4.0  # in a drain, a new connection gets this much longer than one that was used
 LEAVE_S = 1.0  # a request ends this long after its client has left
 CLIENT_LEFT = 8  # a reason to pause reading, as SLOW_SERVER and NOT_CONNECTED of upstream_request
 
@@ -460,8 +461,10 @@ class Connection(HttpConnection):
             if self.phase not in (IDLE, PARTIAL) and (self.phase != BUSY or self.request.phase == STREAMING):
                 return
             self._close_after_response()
-        if self.phase == IDLE and self.request.method:  # a new connection may send one request
+        if self.phase == IDLE and self.request.method:
             self.deadline = min(self.deadline, idle_deadline)
+        elif self.phase == IDLE:  # a new connection may send one request, but it may also be a spare one of an edge
+            self.deadline = min(self.deadline, idle_deadline + FIRST_REQUEST_S)
 
     def abort(self, *, truncated: bool = False) -> None:
         """Closes the connection now; `truncated`: in a way that an incomplete body doesn't look complete."""

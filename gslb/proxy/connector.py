@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING
 from gslb.balancing.own_address import HostPort, is_reached
 from gslb.errors import HttpError
 from gslb.http.proxy_protocol import ConnectionAddresses, encode
-from gslb.listeners.scheduler import RunQueue, get_scheduler
+from gslb.listeners.scheduler import Task, get_scheduler
 from gslb.listeners.socket_reader import closed_by_peer
 from gslb.listeners.tls_handshake import TlsHandshake
 from gslb.model import Balancer, BuiltinLimit, Server, ServerTls
@@ -193,7 +193,7 @@ class Connector:
             if context is None:  # never in clear instead
                 raise ssl.SSLError("a reload has changed the TLS settings of this server")
             handshake = _ServerHandshake(context, to.tls.server_name or to.host, protocol, header)
-        first = handshake or protocol
+        first: asyncio.BaseProtocol = handshake or protocol
         if to.addresses:
             transport, _ = await loop.create_connection(lambda: first, sock=await self._connected(to))
         else:
@@ -364,9 +364,9 @@ class _ServerHandshake(TlsHandshake):
         if self._header:
             self.transport.write(self._header)
 
-    def _queue_for(self, data: bytes) -> RunQueue:
+    def _enqueue(self, step: Task, data: bytes) -> None:
         scheduler = get_scheduler()
-        return scheduler.server_handshakes if data else scheduler.connects
+        (scheduler.server_handshakes if data else scheduler.connects).submit(step)
 
     def _succeeded(self, encrypted: asyncio.Transport) -> None:
         if self.outcome.cancelled():

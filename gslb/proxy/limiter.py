@@ -18,8 +18,9 @@ from gslb.balancing.limits.rate import LimitKey, LocalRateLimiter, meter_of
 from gslb.http.own_responses import RETRY_AFTER_S
 from gslb.http.probe_token import has_token
 from gslb.http.request import Request
+from gslb.limit_log import LimitLog
 from gslb.metrics import LIMITED
-from gslb.model import Balancer, ConcurrencyLimit, Limits, RateLimit, Route
+from gslb.model import Balancer, BuiltinLimit, ConcurrencyLimit, Limits, RateLimit, Route
 from gslb.telemetry import Cells, Counters
 
 FLUSH_S = 0.004  # quota requests are collected for this time, and sent in one message
@@ -139,6 +140,7 @@ class Limiter:
         self.rates: dict[str, RateLimiter] = {}
         self.concurrency: dict[str, ConcurrencyLimiter] = {}
         self.shedder = LoadShedder(None)
+        self.limit_log = LimitLog(clock=clock)  # the proxy sets its own
         self.probe_tokens: Sequence[bytes] = ()  # see Plan
         self._limits = Limits()
         self._spenders: dict[str, QuotaSpender] = {}
@@ -207,6 +209,10 @@ class Limiter:
 
     def count_refusal(self, name: str, reason: str) -> None:
         self._cells[self._refusals[name, reason]] += 1
+        if name == SHEDDING:
+            self.limit_log.reached(BuiltinLimit.WORKER_CPU)
+        else:
+            self.limit_log.reached(BuiltinLimit.CONFIGURED_LIMIT, limit_name=name)
 
     # ------------------------------------------------------------ quotas
     def flush_soon(self) -> None:

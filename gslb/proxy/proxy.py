@@ -95,6 +95,7 @@ class Proxy:
         self._default_buffer_bytes = default_buffer_bytes
         self.guard = ResourceGuard(runtime, workers)
         self.limiter = Limiter(clock, workers, others, runtime.loop.call_later)
+        self.limiter.limit_log = runtime.limit_log
         self.sessions = SessionSender(runtime.loop, self._stick_tables, runtime.wall_clock)
         self.lookups = SessionLookups(runtime, self._stick_tables)
         self.reporter = OutcomeReporter(runtime.loop, clock)

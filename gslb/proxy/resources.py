@@ -44,7 +44,8 @@ class ResourceGuard:
         self._held: Counter[SlotKey] = Counter()  # see `hold_slot`
         self._waiters: dict[SlotKey, deque[SlotWaiter]] = {}
         self._restricted: dict[SlotKey, float] = {}  # until when
-        self._large_holders: set[bytes] = set()  # of memory, while it is exhausted
+        self._large_holders: set[bytes] = set()  # of memory, when it was last exhausted
+        self._large_holders_until = 0.0
 
     # ------------------------------------------------------------ new requests
     @property
@@ -54,7 +55,7 @@ class ResourceGuard:
 
     def refusing_limit(self, client: bytes, pool: ProxyPool | None) -> BuiltinLimit | None:
         """The limit that refuses a new request of this client, if there is one."""
-        if client in self._large_holders:
+        if client in self._large_holders and self.memory.is_scarce:
             return BuiltinLimit.BUFFER_MEMORY
         if pool is not None and (client, pool.name) in self._restricted and _are_slots_scarce(pool):
             return BuiltinLimit.SERVER_SLOTS
@@ -117,7 +118,7 @@ class ResourceGuard:
                 waiting.append(Evictable(connection, connection.client_key(), stalls_at))
         for pool, candidates in _by_limited_pool(waiting).items():
             self._free_slots(pool, candidates, now)
-        self._free_memory([one for one in waiting if one.since <= now], holders)
+        self._free_memory(waiting, holders, now)
 
     def _free_slots(self, pool: ProxyPool, waiting: list[Evictable[Connection]], now: float) -> None:
         stalled = [candidate for candidate in waiting if candidate.since <= now]
@@ -131,17 +132,30 @@ class ResourceGuard:
             for candidate in eviction_order(stalled)[:wanted]:
                 self._evict(candidate.work, BuiltinLimit.SERVER_SLOTS, pool=pool.name)
 
-    def _free_memory(self, stalled: Iterable[Evictable[Connection]], holders: dict[Connection, int]) -> None:
+    def _free_memory(self, waiting: list[Evictable[Connection]], holders: dict[Connection, int], now: float) -> None:
         memory = self.memory
-        self._large_holders = _large_holders(holders) if memory.is_exhausted else set()
-        excess_bytes = memory.excess_bytes
-        if excess_bytes < 0:
+        if memory.is_exhausted:
+            self._large_holders = _large_holders(holders)
+            self._large_holders_until = now + RESTRICTED_S
+        elif now >= self._large_holders_until:
+            self._large_holders = set()
+        if not memory.is_scarce:
             return
-        for candidate in eviction_order(one._replace(amount=holders[one.work]) for one in stalled):
-            if excess_bytes < 0:
-                return
-            excess_bytes -= candidate.amount
+        weighted = [one._replace(amount=holders[one.work]) for one in waiting]
+        freed_bytes = self._evict_bytes([one for one in weighted if one.since <= now], memory.excess_bytes)
+        # The only case in which slow transfers are closed, too: the kernel would kill the worker with all of them.
+        overdrawn_bytes = memory.used_bytes - memory.limit_bytes - freed_bytes
+        self._evict_bytes([one for one in weighted if one.since > now], overdrawn_bytes)
+
+    def _evict_bytes(self, candidates: list[Evictable[Connection]], wanted_bytes: int) -> int:
+        """Evicts requests until more than `wanted_bytes` are freed. Returns how many bytes that were."""
+        freed_bytes = 0
+        for candidate in eviction_order(candidates) if wanted_bytes >= 0 else ():
+            freed_bytes += candidate.amount
             self._evict(candidate.work, BuiltinLimit.BUFFER_MEMORY)
+            if freed_bytes > wanted_bytes:
+                break
+        return freed_bytes
 
     def _evict(self, connection: Connection, limit: BuiltinLimit, **details: str) -> None:
         self._runtime.limit_log.reached(limit, client=connection.client_address().decode(), **details)

@@ -19,7 +19,7 @@ from gslb.http.own_responses import ERRORS, HEALTH_AGENT, WELL_KNOWN
 from gslb.http.request import Request
 from gslb.http.request_head import CHUNKED, TARGET_BYTES_MAX, Field, RequestHead, bad_request, is_strict_target
 from gslb.http.response_head import ResponseHead
-from gslb.model import Server
+from gslb.model import BuiltinLimit, Server
 from gslb.proxy.connector import Connector
 from gslb.proxy.limiter import Refusal
 from gslb.proxy.pool import ProxyPool
@@ -43,6 +43,11 @@ if TYPE_CHECKING:
     from gslb.proxy.connection import Connection
 
 _NO_SERVER = frozenset({"no_healthy_server", "servers_full"})  # also a failure for the breaker of the route
+_POOL_LIMITS = {
+    "servers_full": BuiltinLimit.SERVER_SLOTS,
+    "queue_full": BuiltinLimit.QUEUE_SIZE,
+    "queue_timeout": BuiltinLimit.QUEUE_TIMEOUT,
+}
 
 
 class SharedParts(NamedTuple):
@@ -284,6 +289,9 @@ class Stream(UploadStream):
         pool, counted = request.pool, None if request.is_check else COUNTED.get(reason)
         if pool is not None and counted is not None:
             pool.failed(counted)
+        if pool is not None and reason in _POOL_LIMITS:
+            client = self._connection.client_address().decode()
+            self._runtime.limit_log.reached(_POOL_LIMITS[reason], pool=pool.name, client=client)
         if self._shared.failover.pools and request.message and self._goes_on(reason, pool):
             return
         if reason == "no_healthy_server":  # perhaps of another region: this one had a reason of its own

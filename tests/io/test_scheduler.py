@@ -6,9 +6,11 @@ import socket
 from collections import Counter
 from functools import partial
 
+import pytest
+
 from gslb.listeners import scheduler
 from gslb.listeners.acceptor import ProtocolServer, enable_keepalive
-from gslb.listeners.scheduler import TASKS_PER_TURN_MAX, RunQueue
+from gslb.listeners.scheduler import TASKS_PER_TURN_MAX, TASKS_PER_TURN_MIN, RunQueue
 from tests.support.proxy_harness import until
 
 
@@ -22,14 +24,15 @@ async def tasks_in_each_turn(count):
     return list(Counter(turns).values())
 
 
-async def test_a_turn_has_a_limited_number_of_tasks(monkeypatch):
+@pytest.mark.parametrize(("turn_s", "count"), [(64.0, TASKS_PER_TURN_MAX), (1e-12, TASKS_PER_TURN_MIN)])
+async def test_a_turn_has_a_limited_number_of_tasks_and_fewer_after_a_long_one(turn_s, count, monkeypatch):
     monkeypatch.setattr(scheduler, "SLICE_S", 60.0)
-    monkeypatch.setattr(scheduler, "SLICE_MAX_S", 60.0)
-    assert await tasks_in_each_turn(2 * TASKS_PER_TURN_MAX + 1) == [TASKS_PER_TURN_MAX, TASKS_PER_TURN_MAX, 1]
+    monkeypatch.setattr(scheduler, "TURN_S", turn_s)
+    assert await tasks_in_each_turn(2 * count + 1) == [count, count, 1]
 
 
 async def test_a_turn_ends_when_its_time_is_over(monkeypatch):
-    monkeypatch.setattr(scheduler, "SLICE_MAX_S", -1.0)
+    monkeypatch.setattr(scheduler, "SLICE_S", -1.0)
     assert await tasks_in_each_turn(3) == [1, 1, 1]
 
 
@@ -50,7 +53,7 @@ async def test_after_a_long_turn_all_waiting_connections_are_accepted_with_keepa
     with contextlib.ExitStack() as stack:
         listening = socket.create_server(("127.0.0.1", 0))
         enable_keepalive(listening)
-        server = ProtocolServer(Closes, lambda sock: accepted.append(stack.enter_context(sock)))
+        server = ProtocolServer(Closes, lambda sock, _: accepted.append(stack.enter_context(sock)))
         await server.start(listening, 100)
         stack.callback(server.close)
         for _ in range(50):

@@ -141,7 +141,7 @@ GUARDS = [
           "tests/io/proxy/test_proxy_resources.py -k last_slots"),
     Guard(14, "gslb/proxy/resources.py", "self._held[key]) and _are_slots_scarce(pool)", "self._held[key])",
           "tests/io/proxy/test_proxy_resources.py -k last_slots"),
-    Guard(15, "gslb/listeners/scheduler.py", "range(min(len(tasks), TASKS_PER_TURN_MAX))", "range(len(tasks))",
+    Guard(15, "gslb/listeners/scheduler.py", "for _ in range(count):", "for _ in range(len(tasks)):",
           "tests/io/test_scheduler.py"),
     Guard(15, "gslb/proxy/connection.py", "runtime.scheduler.probes if is_probe else ", "",
           "tests/io/proxy/test_proxy_overload.py -k probe_overtakes"),

@@ -36,9 +36,13 @@ class BufferMemory:
         self.transit_bytes = 0
 
     @property
+    def used_bytes(self) -> int:
+        return self.upload_bytes + self.transit_bytes
+
+    @property
     def excess_bytes(self) -> int:
         """By how much more than half of the memory is used. The other half is for bodies that are streamed."""
-        return self.upload_bytes + self.transit_bytes - self.limit_bytes // 2
+        return self.used_bytes - self.limit_bytes // 2
 
     @property
     def is_scarce(self) -> bool:
@@ -46,7 +50,7 @@ class BufferMemory:
 
     @property
     def is_exhausted(self) -> bool:
-        return self.upload_bytes + self.transit_bytes >= self.limit_bytes
+        return self.used_bytes >= self.limit_bytes
 
 
 class Upload:
@@ -73,8 +77,8 @@ class Upload:
         self._memory = memory
         self.streams_at = streams_at
         self._body = bytearray()
-        is_too_large = left != CHUNKED and left > memory.body_bytes_max
-        self._size_max = min(PREFIX_BYTES, memory.body_bytes_max) if is_too_large else memory.body_bytes_max
+        is_large = left != CHUNKED and left > memory.body_bytes_max
+        self._size_max = min(PREFIX_BYTES, memory.body_bytes_max) if is_large else memory.body_bytes_max
         self.began = now
         self.moved = now
         self.size_bytes = 0
@@ -87,9 +91,13 @@ class Upload:
         self._count(len(self._body) - before)
         self.moved = now
 
+    @property
+    def is_too_large(self) -> bool:
+        return len(self._body) > self._size_max
+
     def must_stream(self, now: float) -> bool:
         """Whether the request goes to a server now, although its body is incomplete."""
-        return now >= self.streams_at or len(self._body) > self._size_max or self._memory.is_scarce
+        return now >= self.streams_at or self.is_too_large or self._memory.is_scarce
 
     def take(self) -> bytearray:
         """What was buffered. It counts until `release`, since the request may be sent again."""

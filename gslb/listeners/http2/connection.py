@@ -6,15 +6,19 @@ At least one of them exists while the connection is open: its deadlines and boun
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Callable
 
 from gslb.http.request_head import bad_request
+from gslb.listeners.client_connections import ClientConnections
 from gslb.listeners.http2.codec import GoAwayReceived, Http2Codec, RequestReceived
 from gslb.listeners.http2.frames import REFUSED_STREAM
 from gslb.listeners.http2.messages import Head, read_response
 from gslb.listeners.http2.multiplexer import Multiplexer
 from gslb.listeners.http2.request_stream import KnownRequest, RequestStream
 from gslb.listeners.http2.stream import StreamTransport
+from gslb.listeners.http_server import HttpConnection
+from gslb.model import Address
 
 END_S = 1.0  # after the client was told to open no more streams, those that it has opened by then are served
 
@@ -31,6 +35,8 @@ class Http2Connection(Multiplexer):
         self._head_bytes, self._head = b"\0", Head(0, (), 0, 0)  # the last response head, since many are equal
         self.known_request = KnownRequest()  # the same for requests
         self._is_adding = self._is_leaving = False
+        self._counted_in: tuple[ClientConnections, Address] | None = None  # as its streams are
+        self.waits_since: float | None = None  # when it was closed: see `close`
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
@@ -39,7 +45,10 @@ class Http2Connection(Multiplexer):
     def _add(self) -> RequestStream | None:
         """A new transport; None if the worker or this client has too many."""
         self._is_adding = True
-        made = RequestStream(self, self._serve())
+        protocol = self._serve()
+        made = RequestStream(self, protocol)
+        if isinstance(protocol, HttpConnection):
+            self._counted_in = protocol.runtime.clients, protocol.address
         self._is_adding = False
         return None if made.is_closing() else made
 
@@ -91,7 +100,24 @@ class Http2Connection(Multiplexer):
             self._is_leaving = True
             if (stream := self.free.pop() if self.free else self._add()) is not None:
                 stream.refuse(bad_request("bad_http2", "the frames are invalid, or too many"))
+        was_open = not self.is_closed
         super().close()
+        if was_open and self._counted_in is not None:
+            # Its socket stays until the client has read the rest. No stream counts for it any more, so it does itself.
+            clients, address = self._counted_in
+            self.waits_since = time.monotonic()
+            surplus = clients.add(self, address, self.waits_since, may_overflow=False)
+            if surplus is not None:
+                surplus.abort()
+
+    def abort(self) -> None:
+        """See ClientConnection."""
+        self.transport.abort()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        if self._counted_in is not None:
+            self._counted_in[0].remove(self)
+        super().connection_lost(exc)
 
     def go_away(self) -> None:
         """The client should open its next streams on another connection, since this node drains."""

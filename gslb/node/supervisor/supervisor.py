@@ -351,6 +351,7 @@ class Supervisor:
     def _await_end(self, child: Child, deadline: float, signals: Collection[signal.Signals] = _SIGNALS) -> int:
         """The exit code of `child`, killed at the deadline, or if one of these `signals` stops the node again."""
         while child.pid:
+            self.children[0].row.header[SUPERVISOR_BEATS] += 1  # it waits, but doesn't hang
             pid, status = os.waitpid(child.pid, os.WNOHANG)
             if pid:
                 child.pid = 0

@@ -15,7 +15,7 @@ from gslb.telemetry import Counters
 
 SPARE_SHARE = 8  # an eighth of the descriptors is for links, logs, name lookups and the pipes of TCP connections
 BUFFER_SHARE = 4  # a quarter of the host's memory is for the buffers of all workers
-CONNECTION_BYTES = 16_384  # `buffers.memory` allows one connection for each of these
+CONNECTION_BYTES = 32_768  # `buffers.memory` allows one connection for each of these: TLS needs about as much
 MEMORY_ASSUMED_BYTES = 4 << 30  # if /proc can't be read
 
 
@@ -48,11 +48,11 @@ class ClientLimits:
         self.clients = ClientConnections(self._by_descriptors)
         self.clients.on_limit = self._report
         self._counters = Counters(row.cells, {})
-        self._limit_log = LimitLog()
+        self.limit_log = LimitLog()
 
     def configure(self, plan: Plan) -> None:
         self._counters = Counters(self._row.cells, plan.counters)
-        self._limit_log.configure(self._counters, at_edge=plan.balancer is None)
+        self.limit_log.configure(self._counters, at_edge=plan.balancer is None)
         balancer = plan.balancer or plan.forwarding.balancer
         by_memory = (balancer.buffers.memory_bytes or self.default_buffer_bytes) // CONNECTION_BYTES
         self.clients.capacity = min(self._by_descriptors, by_memory)
@@ -70,4 +70,4 @@ class ClientLimits:
             limit = BuiltinLimit.BUFFER_MEMORY
         else:
             limit = BuiltinLimit.OPEN_FILES
-        self._limit_log.reached(limit, client=str(address), connections=len(self.clients))
+        self.limit_log.reached(limit, client=str(address), connections=len(self.clients))

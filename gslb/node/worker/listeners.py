@@ -80,6 +80,7 @@ class Listeners:
         if side is None and listener.http2:
             serve = with_h2c(serve)
         handshakes = Handshakes(serve, self.clients, scheme=listener.scheme, context=context, head_s=head_s)
+        handshakes.limit_log = self._limits.limit_log
         if side is not None:
             handshakes.serves = side.serves
         if listener.proxy_networks:
@@ -88,7 +89,8 @@ class Listeners:
             self._acceptors[listener.address] = acceptor
             self._closers.append(acceptor.close)
         else:
-            server = ProtocolServer(handshakes.protocol, handshakes.begin)
+            # The kernel's queue must be emptied faster than a flood fills it: a probe is recognised only after that.
+            server = ProtocolServer(handshakes.protocol, handshakes.take_accepted, self.clients.overflow_max)
             await server.start(sock, BACKLOG)
             self._closers.append(server.close)
 

@@ -19,7 +19,7 @@ from gslb.http.forwarding import is_form, with_content_length, without_expect
 from gslb.http.request import Request
 from gslb.http.request_head import CHUNKED, Field, RequestHead, is_connection_login
 from gslb.listeners.http_server import BUSY
-from gslb.model import BuiltinLimit
+from gslb.model import BuiltinLimit, Queue
 from gslb.proxy.connector import PrivateConnections
 from gslb.proxy.pool import ProxyPool
 from gslb.proxy.resources import ResourceGuard, SlotKey, SlotWaiter
@@ -150,7 +150,8 @@ class UploadStream(LoggedStream):
             self.dispatch(*extras.begun)
             return
         self._runtime.limit_log.reached(BuiltinLimit.SERVER_SLOTS, client=address.decode(), pool=pool.name)
-        queue = pool.state.pool.queue
+        # An upload waits also without a configured queue: slots are free, and one of the client's will end soon.
+        queue = pool.state.pool.queue or (None if extras.upgrade or self._is_call else Queue())
         request.attempt += 1
         attempt = request.attempt
         waiter = SlotWaiter(lambda: request.attempt == attempt, partial(self._take_slot, key))
@@ -203,6 +204,8 @@ class UploadStream(LoggedStream):
         """Dispatches the request with what is buffered."""
         request, extras = self.request, self.extras or NO_EXTRAS
         assert request.pool is not None
+        if request.body_left == CHUNKED and upload.is_too_large and self._runtime.balancer.region:
+            self._runtime.limit_log.reached(BuiltinLimit.BUFFERED_BODY, pool=request.pool.name)
         request.message = b"".join((request.message, upload.take()))
         request.phase, request.collected_s = IDLE, self._runtime.now - upload.began
         if request.body_left:

@@ -370,7 +370,7 @@ async def test_beyond_the_limit_it_redirects_what_survives_that(cluster):
 
 
 async def test_an_overloaded_worker_redirects_what_survives_that(cluster, monkeypatch):
-    monkeypatch.setattr("gslb.frontdoor.forwarding.OVERLOADED_S", -1.0)
+    monkeypatch.setattr("gslb.frontdoor.forwarding.REDIRECT_AFTER_S", -1.0)
     await cluster.run(door={"mode": "proxy"})
     assert (await cluster.who(), await cluster.who("GET", TOKEN)) == (302, "eu")
     assert cluster.counters.read("gslb_limit_reached_total", limit="worker_cpu", key="edge.workers") == 2
@@ -404,7 +404,7 @@ async def test_a_region_counts_the_clients_of_an_edge_and_not_the_edge(cluster):
 async def test_a_grpc_content_type_does_not_let_one_client_block_forwarding(cluster):
     await cluster.run(door={"mode": "proxy"})
     cluster.door.clients.capacity = 90
-    cluster.door.clients._client = client_of  # as if the clients were on other hosts
+    cluster.door.clients.client_of = client_of  # as if the clients were on other hosts
     unfinished = request("POST", "Content-Type: application/grpc", "Content-Length: 9") + b"x"
     for _ in range(120):
         _, writer = await cluster.connect()

@@ -15,10 +15,12 @@ import pytest
 from gslb.health.probing.prober import Prober
 from gslb.health.probing.probes import ProbeTarget
 from gslb.health.region_check import RegionCheck
+from gslb.http.client_address import client_of
 from gslb.listeners.acceptor import ProtocolServer
 from gslb.listeners.handshakes import Handshakes
 from gslb.listeners.scheduler import RunQueue, get_scheduler
 from gslb.listeners.socket_reader import closed_by_peer
+from gslb.listeners.tls_handshake import READ_BYTES
 from gslb.model import Connections, Limits, Route, ServerTls, Shedding, Timeouts
 from gslb.proxy.upstream_request import CONNECTING, WAITING
 from tests.support.certificates import Authority
@@ -27,6 +29,7 @@ from tests.support.proxy_harness import OK, one_response, parsed, plan_of, pool_
 GET = b"GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n"
 TOKEN = "gslb-0123456789abcdef"
 CHECK = GET.replace(b"Host", b"X-Gslb-Probe: %b\r\nHost" % TOKEN.encode())
+OTHER_CLIENT = bytes((127, 0, 0, 2))
 UNVERIFIED = ServerTls(verify=False)
 
 
@@ -57,7 +60,7 @@ async def listen():
         scheme = b"http" if context is None else b"https"
         handshakes = Handshakes(running.proxy.protocol, clients, scheme=scheme, context=context, head_s=head_s)
         sock = socket.create_server(("127.0.0.1", 0))
-        servers.append(ProtocolServer(handshakes.protocol, handshakes.begin))
+        servers.append(ProtocolServer(handshakes.protocol, handshakes.take_accepted))
         await servers[-1].start(sock, 4096)
         return sock.getsockname()[1]
 
@@ -87,10 +90,10 @@ async def probe(port, *, has_tls, token=TOKEN):
     return await Prober().probe(ProbeTarget(RegionCheck(region="eu-west"), url, 1, 1, 60, tls=UNVERIFIED, token=token))
 
 
-async def get_over_tls(port):
+async def get_over_tls(port, source="127.0.0.1"):
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-    reader, writer = await asyncio.open_connection("127.0.0.1", port, ssl=context)
+    reader, writer = await asyncio.open_connection("127.0.0.1", port, ssl=context, local_addr=(source, 0))
     writer.write(GET)
     try:
         return (await one_response(reader))[0]
@@ -105,18 +108,49 @@ async def test_stalled_handshakes_delay_no_other(start, backend, listen, context
     with contextlib.ExitStack() as stack:
         for _ in range(1000):
             stack.enter_context(socket.create_connection(("127.0.0.1", port))).sendall(b"\x16\x03\x01\x02\x00")
-        await until(lambda: len(running.proxy.runtime.clients) == 1000 and not get_scheduler().client_hellos)
+        await until(lambda: len(running.proxy.runtime.clients) == 1000 and not get_scheduler().client_hellos.queue)
         assert await get_over_tls(port) == 200
     await until(lambda: not running.proxy.runtime.clients)
+
+
+async def test_a_flood_of_hellos_delays_only_its_own_client(start, backend, listen, context, monkeypatch):
+    running = await start(plan_of(pool_of([await backend()])))
+    clients, hellos, begun = running.proxy.runtime.clients, get_scheduler().client_hellos, []
+    clients.client_of = client_of  # as if the clients were on other hosts
+    port = await listen(running, context)
+    monkeypatch.setattr(context, "sni_callback", lambda *_: begun.append(hellos.delay_s(OTHER_CLIENT) > 0))
+    with stopped(hellos.queue):
+        flood = [asyncio.ensure_future(get_over_tls(port)) for _ in range(20)]
+        await until(lambda: sum(one.waits_since is None for one in clients) == 20)
+        with monkeypatch.context() as patch:
+            patch.setattr("gslb.listeners.handshakes.OVERLOADED_S", 0.0)
+            with pytest.raises(ConnectionError):
+                await get_over_tls(port)
+            other = asyncio.ensure_future(get_over_tls(port, "127.0.0.2"))
+            await until(lambda: hellos.delay_s(OTHER_CLIENT) > 0)
+    assert await asyncio.gather(other, *flood) == [200] * 21
+    assert begun.count(True) == 1  # handshakes of the flood before that of the other client
+
+
+async def test_a_queued_handshake_holds_little_memory(start, backend, listen, context):
+    running = await start(plan_of(pool_of([await backend()])))
+    port = await listen(running, context)
+    with stopped(get_scheduler().client_hellos.queue), socket.create_connection(("127.0.0.1", port)) as sock:
+        sock.sendall(b"\x16" + bytes(60_000))
+        await until(lambda: get_scheduler().client_hellos.queue)
+        [handshake] = running.proxy.runtime.clients
+        assert len(handshake._received) <= READ_BYTES
+        handshake.abort()
+        await until(lambda: not handshake._received)
 
 
 async def test_a_client_that_has_left_the_queue_costs_no_handshake(start, backend, listen, context, monkeypatch):
     running = await start(plan_of(pool_of([await backend()])))
     port, hellos = await listen(running, context), []
     monkeypatch.setattr(context, "sni_callback", lambda *_: hellos.append(1))
-    with stopped(get_scheduler().client_hellos):
+    with stopped(get_scheduler().client_hellos.queue):
         client = asyncio.ensure_future(get_over_tls(port))
-        await until(lambda: get_scheduler().client_hellos)
+        await until(lambda: get_scheduler().client_hellos.queue)
         [handshake] = running.proxy.runtime.clients
         client.cancel()
         await until(lambda: closed_by_peer([handshake.transport]))
@@ -128,9 +162,9 @@ async def test_a_client_that_has_left_the_queue_costs_no_handshake(start, backen
 async def test_the_wait_for_our_queue_does_not_count_against_a_handshake(start, backend, listen, context):
     running = await start(plan_of(pool_of([await backend()])))
     port = await listen(running, context, head_s=1.0)
-    with stopped(get_scheduler().client_hellos):
+    with stopped(get_scheduler().client_hellos.queue):
         status = asyncio.ensure_future(get_over_tls(port))
-        await until(lambda: get_scheduler().client_hellos)
+        await until(lambda: get_scheduler().client_hellos.queue)
         await asyncio.sleep(2.1)
     assert await status == 200
 
@@ -141,11 +175,11 @@ async def test_a_probe_overtakes_clients_and_an_imitation_does_not(has_tls, star
     port = await listen(running, context if has_tls else None)
     congest(running)
     scheduler = get_scheduler()
-    with stopped(scheduler.client_hellos, scheduler.client_handshakes, scheduler.requests):
+    with stopped(scheduler.client_hellos.queue, scheduler.client_handshakes.queue, scheduler.requests):
         imitation = asyncio.ensure_future(probe(port, has_tls=has_tls, token="gslb-0"))
-        await until(lambda: scheduler.client_hellos or scheduler.requests)
+        await until(lambda: scheduler.client_hellos.queue or scheduler.requests)
         real = asyncio.ensure_future(probe(port, has_tls=has_tls))
-        await until(lambda: real.done() or len(scheduler.client_hellos) + len(scheduler.requests) > 1)
+        await until(lambda: real.done() or len(scheduler.client_hellos.queue) > 1 or len(scheduler.requests) > 1)
         assert (real.done(), imitation.done()) == (True, False)
     assert real.result().ok
     assert (await imitation).ok

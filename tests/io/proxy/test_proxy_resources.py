@@ -13,7 +13,7 @@ from h2.settings import SettingCodes
 
 from gslb.listeners.handshakes import Handshakes
 from gslb.listeners.http_server import BUSY, LINGERING
-from gslb.model import Buffers, Queue, Timeouts
+from gslb.model import Queue, Timeouts
 from gslb.proxy.upstream_request import QUEUED
 from tests.support.certificates import Authority
 from tests.support.http2_client import Http2Client
@@ -105,6 +105,18 @@ async def listen(request, tmp_path):
         yield open_listener
 
 
+def large_requests(count):
+    """The bytes of a client of HTTP/2 with wide windows, for each of its requests."""
+    client = Http2Client(0).h2
+    client.initiate_connection()
+    client.update_settings({SettingCodes.INITIAL_WINDOW_SIZE: 1 << 30})
+    client.increment_flow_control_window(1 << 30)
+    request = [(":method", "GET"), (":scheme", "https"), (":authority", "a"), (":path", "/large")]
+    for stream in range(1, 2 * count, 2):
+        client.send_headers(stream, request, end_stream=True)
+        yield client.data_to_send()
+
+
 def limit_count(running, limit):
     key = {"server_slots": "pools.NAME.servers.max_connections", "buffer_memory": "buffers.memory"}[limit]
     return running.count("gslb_limit_reached_total", limit=limit, key=f"balancer.{key}")
@@ -117,6 +129,21 @@ async def test_websockets_of_one_client_take_all_but_the_last_slots(start, backe
     assert limit_count(running, "server_slots") == 1
     assert await status_of(running.port, OTHER, UPGRADE) == 101
     assert await status_of(running.port, OTHER) == 200
+
+
+async def test_the_log_names_the_key_if_a_pool_is_full(start, backend, status_of, caplog):
+    running = await start(plan_of(pool_of([await backend(serve)], max_connections=1)))
+    assert [await status_of(running.port, HEAVY, UPGRADE), await status_of(running.port, OTHER)] == [101, 503]
+    assert [(record.limit, record.pool) for record in caplog.records] == [("server_slots", "web")]
+
+
+async def test_one_client_can_send_as_many_large_uploads_as_a_pool_has_slots(start, backend, send):
+    running = await start(plan_of(replace(pool_of([await backend(serve)], max_connections=10), buffer=False)))
+    uploads = [await send(running.port, HEAVY, POST % 2 + b"x") for _ in range(10)]
+    await until(lambda: any(one.request.phase == QUEUED for one in running.proxy.connections))
+    for _, writer in uploads:
+        writer.write(b"x")
+    assert [(await one_response(reader))[0] for reader, _ in uploads] == [200] * 10
 
 
 async def test_streamed_uploads_beyond_a_clients_share_wait_for_its_own(start, backend, send, status_of):
@@ -176,31 +203,55 @@ async def test_slow_requests_in_a_full_pool_are_not_closed(start, backend, send)
 
 
 # ---------------------------------------------------------------- memory
-@pytest.mark.parametrize(("memory_bytes", "is_scarce"), [(1 << 20, True), (0, False)])
-async def test_responses_that_nobody_reads_are_closed_if_memory_is_scarce(
-    memory_bytes, is_scarce, start, backend, send, status_of, monkeypatch
-):
+@pytest.mark.parametrize("is_scarce", [True, False])
+async def test_stalled_responses_go_if_memory_is_scarce(is_scarce, start, backend, send, status_of, monkeypatch):
     monkeypatch.setattr("gslb.balancing.limits.fair_share.CREDIT_MAX_S", 1e9)
     monkeypatch.setattr("gslb.balancing.limits.fair_share.RATE_MIN_BYTES_PER_S", 1e-3)
-    timeouts = Timeouts(idle_s=3600.0)
-    running = await start(plan_of(pool_of([await backend(serve)]), buffers=Buffers(memory_bytes=memory_bytes),
-                                  timeouts=timeouts))  # fmt: skip
+    running = await start(plan_of(pool_of([await backend(serve)]), timeouts=Timeouts(idle_s=3600.0)))
     guard = running.proxy.guard
-    guard.memory.limit_bytes, limit_bytes = 1 << 30, guard.memory.limit_bytes
     for _ in range(6):
         await send(running.port, HEAVY, GET_LARGE)
-    await until(lambda: guard.memory.transit_bytes >= 6 << 18)
-    guard.memory.limit_bytes = limit_bytes
+    await until(lambda: sum(one.write_paused for one in running.proxy.connections) == 6)
+    await asyncio.sleep(1.5)  # on the loop's quick clock: the guard measures once a second
+    if is_scarce:
+        guard.memory.limit_bytes = int(1.7 * guard.memory.transit_bytes)
     await asyncio.sleep(1.5)
-    assert await status_of(running.port, HEAVY) == (503 if is_scarce else 200)
-    assert await status_of(running.port, OTHER) == 200
+    assert await status_of(running.port, HEAVY) == 200
     readers = [one for one in running.proxy.connections if one.write_paused]
     assert len(readers) == 6  # none is stalled yet
     for one in readers:
         one._progress.stalls_at = 0.0
     await asyncio.sleep(2.5)
-    assert (sum(one in running.proxy.connections for one in readers) < 2) == is_scarce
-    assert await status_of(running.port, HEAVY) == 200
+    assert (sum(one in running.proxy.connections for one in readers) < 6) == is_scarce
+
+
+async def test_slow_downloads_are_closed_before_they_exhaust_the_host(start, backend, send, status_of, monkeypatch):
+    monkeypatch.setattr("gslb.balancing.limits.fair_share.CREDIT_MAX_S", 1e9)
+    monkeypatch.setattr("gslb.balancing.limits.fair_share.RATE_MIN_BYTES_PER_S", 1e-3)
+    running = await start(plan_of(pool_of([await backend(serve)]), timeouts=Timeouts(idle_s=3600.0)))
+    memory = running.proxy.guard.memory
+    for source in [HEAVY] * 8 + [OTHER]:
+        await send(running.port, source, GET_LARGE)
+    await until(lambda: sum(one.write_paused for one in running.proxy.connections) == 9)
+    await asyncio.sleep(1.5)  # on the loop's quick clock: the guard measures once a second
+    memory.limit_bytes = memory.transit_bytes // 2 + (1 << 19)
+    await until(lambda: limit_count(running, "buffer_memory"))
+    assert [await status_of(running.port, source) for source in (HEAVY, OTHER)] == [503, 200]
+    await until(lambda: not memory.is_exhausted)
+    assert {str(one.address) for one in running.proxy.connections} == {HEAVY, OTHER}
+
+
+async def test_a_closed_connection_of_http2_counts_until_its_socket_is_closed(http2, backend, send):
+    running = await http2(await backend(serve))
+    clients = running.proxy.runtime.clients
+    _, writer = await send(running.port, HEAVY, b"".join(large_requests(1)))
+    await until(lambda: any(one.transport.connection._write_paused for one in running.proxy.connections))
+    [connection] = {one.transport.connection for one in running.proxy.connections}
+    connection.close()
+    await until(lambda: list(clients) == [connection])
+    assert connection.waits_since is not None
+    writer.transport.abort()
+    await until(lambda: not clients)
 
 
 # ---------------------------------------------------------------- slow clients
@@ -220,17 +271,11 @@ async def test_a_slow_download_that_never_pauses_is_not_cut(start, backend, list
 async def test_streams_that_share_a_slow_connection_are_not_cut(http2, backend, send):
     """Some of them get no turn for longer than `timeouts.idle`."""
     running = await http2(await backend(serve), timeouts=Timeouts(idle_s=2.0))
-    client = Http2Client(running.port).h2
-    client.initiate_connection()
-    client.update_settings({SettingCodes.INITIAL_WINDOW_SIZE: 1 << 30})
-    client.increment_flow_control_window(1 << 30)
-    request = [(":method", "GET"), (":scheme", "https"), (":authority", "a"), (":path", "/large")]
-    client.send_headers(1, request, end_stream=True)
-    reader, writer = await send(running.port, HEAVY, client.data_to_send())
+    first, second = large_requests(2)
+    reader, writer = await send(running.port, HEAVY, first)
     await until(lambda: any(one.write_paused for one in running.proxy.connections))
     await until(lambda: all(one.transport.connection._write_paused for one in running.proxy.connections))
-    client.send_headers(3, request, end_stream=True)
-    writer.write(client.data_to_send())
+    writer.write(second)
     for _ in range(20):
         await reader.readexactly(20_000)
         await asyncio.sleep(0.4)

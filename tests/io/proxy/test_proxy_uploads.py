@@ -54,11 +54,11 @@ async def test_unfinished_uploads_take_no_places(head, start, backend):
     assert running.proxy.guard.memory.upload_bytes == 0
 
 
-@pytest.mark.parametrize(("memory_bytes", "size"), [(0, 300_000), (0, 1_500_000), (1 << 20, 300_000)])
+@pytest.mark.parametrize(("memory_bytes", "size"), [(0, 300_000), (0, 1_500_000), (4 << 20, 300_000)])
 async def test_many_parallel_uploads_of_one_client_all_arrive(memory_bytes, size, start, backend):
     """Also if they are too large to be buffered, or if memory is scarce: no request waits for memory."""
     server = await backend()
-    running = await start(plan_of(pool_of([server]), buffers=Buffers(memory_bytes=memory_bytes)))
+    running = await start(plan_of(pool_of([server]), buffers=Buffers(1 << 20, memory_bytes)))
     running.proxy.guard.sweep = lambda *_: None  # the server in this process is slow; that is another test
     body = os.urandom(size)
     async with clients(running.port, [POST % size + body] * 40) as opened:
@@ -70,8 +70,9 @@ async def test_many_parallel_uploads_of_one_client_all_arrive(memory_bytes, size
 
 async def test_a_body_is_streamed_while_memory_is_scarce(start, backend, caplog):
     server = await backend()
-    running = await start(plan_of(pool_of([server]), buffers=Buffers(memory_bytes=1 << 20)))
-    async with clients(running.port, [POST % 900_000 + bytes(600_000)]):
+    running = await start(plan_of(pool_of([server]), buffers=Buffers(memory_bytes=4 << 20)))
+    running.proxy.guard.sweep = lambda *_: None  # the uploads pause for the test
+    async with clients(running.port, [POST % 900_000 + bytes(800_000)] * 3):
         await until(lambda: server.heads)
     assert (caplog.records[0].limit, caplog.records[0].key) == ("buffer_memory", "balancer.buffers.memory")
 
@@ -103,6 +104,14 @@ async def test_a_buffered_chunked_body_gets_a_content_length(parts, start, backe
     fields = fields_of(server.heads[0])
     assert (fields["content-length"], "transfer-encoding" in fields) == ("11", False)
     assert server.bodies == [b"hello world"]
+
+
+async def test_the_log_names_the_key_if_a_chunked_body_is_too_large_to_be_buffered(start, backend, caplog):
+    server = await backend()
+    running = await start(plan_of(pool_of([server]), buffers=Buffers(body_bytes=1024)))
+    async with clients(running.port, [CHUNKED + b"50000\r\n" + bytes(0x50000)]):
+        await until(lambda: server.heads)
+    assert [record.key for record in caplog.records] == ["balancer.buffers.body"]
 
 
 async def test_a_slow_form_is_not_taken_for_a_stream(start, backend):

@@ -253,6 +253,11 @@ def test_a_body_with_trailers_or_too_many_chunks_stays_chunked(count, trailers):
     assert with_content_length(message) == message
 
 
+def test_a_large_body_may_have_more_chunks():
+    message = CHUNKED_HEAD + b"100\r\n%b\r\n" % bytes(256) * 20_000 + b"0\r\n\r\n"
+    assert b"Content-Length: 5120000" in with_content_length(message)[:100]
+
+
 def test_expect_is_removed_from_the_head_only():
     body = b"\nExpect: a\n"
     message = b"PUT / HTTP/1.1\r\nHost: a\r\nEXPECT: 100-continue\r\n\r\n" + body
