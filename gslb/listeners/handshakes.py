@@ -9,6 +9,7 @@ import asyncio
 import socket
 import ssl
 import time
+from collections import Counter
 from collections.abc import Callable
 from functools import partial
 from typing import cast
@@ -17,14 +18,17 @@ from gslb.http.client_address import NOBODY, parse_address
 from gslb.http.probe_token import has_token
 from gslb.http.request import host_name
 from gslb.limit_log import LimitLog
-from gslb.listeners.client_connections import ClientConnections
+from gslb.listeners.client_connections import PROXY, ClientConnections
 from gslb.listeners.client_socket import peer_address
 from gslb.listeners.http_server import HttpConnection
 from gslb.listeners.scheduler import OVERLOADED_S, Task, get_scheduler
 from gslb.listeners.socket_reader import closed_by_peer
 from gslb.listeners.tls_handshake import TlsHandshake
-from gslb.model import Address, BuiltinLimit
+from gslb.model import BuiltinLimit
 from gslb.tls.contexts import HTTP2
+
+BEGUN_MAX = 16  # sockets of one client that get a transport at once in a burst
+PROBERS_MAX = 4_096
 
 Serve = Callable[[bytes, str], asyncio.Protocol]
 
@@ -64,6 +68,8 @@ class Handshakes:
         self._serve = serve
         self._scheme = scheme
         self._context = context
+        self._begun: Counter[bytes] = Counter()  # sockets from the current burst, by client
+        self._probers: set[bytes] = set()
         self._tasks: set[asyncio.Task[None]] = set()
 
     def protocol(self, source: str = "") -> asyncio.BaseProtocol:
@@ -79,19 +85,34 @@ class Handshakes:
         task.add_done_callback(self._tasks.discard)
 
     def take_accepted(self, sock: socket.socket, peer: str) -> None:
-        """As `begin`, for a socket from a burst. That of a client whose handshakes are shed costs no transport."""
-        address = (parse_address(peer) or NOBODY) if self._context is not None else NOBODY
-        if self.sheds(self.clients.client_of(address), address):
+        """As `begin`, for a socket from a burst.
+
+        A transport costs five times as much as an accept. So the sockets of a client with a backlog wait without one:
+        otherwise one client could fill the kernel's accept queue, in which health probes would wait, too.
+        """
+        address = parse_address(peer) or NOBODY
+        client, hellos = self.clients.client_of(address), get_scheduler().client_hellos
+        has_backlog = hellos.delay_s(client) > 0 or self._begun[client] >= BEGUN_MAX
+        if client == PROXY or client in self._probers or not has_backlog:
+            if not self._begun:
+                asyncio.get_running_loop().call_soon(self._begun.clear)
+            self._begun[client] += 1
+            self.begin(sock)
+        elif hellos.delay_s(client) > OVERLOADED_S:
+            self.limit_log.reached(BuiltinLimit.WORKER_CPU, client=peer)
             sock.close()
         else:
-            self.begin(sock)
+            parked = _ParkedSocket(self, sock)
+            surplus = self.clients.add(parked, address, time.monotonic(), may_overflow=False)
+            if surplus is not None:
+                surplus.abort()
+            if surplus is not parked:
+                hellos.submit(client, parked.begin)
 
-    def sheds(self, client: bytes, address: Address) -> bool:
-        """Whether a new handshake is refused, since earlier ones of its client have waited too long. Reports it."""
-        if get_scheduler().client_hellos.delay_s(client) <= OVERLOADED_S:
-            return False
-        self.limit_log.reached(BuiltinLimit.WORKER_CPU, client=str(address))
-        return True
+    def add_prober(self, client: bytes) -> None:
+        """Notes that health probes come from this client: its sockets must be read at once."""
+        if len(self._probers) < PROBERS_MAX:
+            self._probers.add(client)
 
     async def _adopt(self, sock: socket.socket, source: str) -> None:
         try:
@@ -105,6 +126,24 @@ class Handshakes:
         if tls.selected_alpn_protocol() == HTTP2:
             return _http2(serve, lambda host: self.serves(tls, host_name(host)))
         return serve()
+
+
+class _ParkedSocket:
+    """An accepted socket that waits for its client's turn. It is a ClientConnection."""
+
+    __slots__ = ("_handshakes", "_sock")
+    waits_since = None
+
+    def __init__(self, handshakes: Handshakes, sock: socket.socket) -> None:
+        self._handshakes = handshakes
+        self._sock = sock
+
+    def begin(self) -> None:
+        self._handshakes.clients.remove(self)
+        self._handshakes.begin(self._sock)
+
+    def abort(self) -> None:
+        self._sock.close()
 
 
 class _ClientHandshake(TlsHandshake):
@@ -147,16 +186,15 @@ class _ClientHandshake(TlsHandshake):
 
     def _enqueue(self, step: Task, data: bytes) -> None:
         scheduler, clients = get_scheduler(), self._handshakes.clients
+        client = clients.client_of(self._address)
         queue = scheduler.client_handshakes if self._has_hello else scheduler.client_hellos
         if not self._has_hello and has_token(data, clients.probe_tokens):
             self._is_probe = True
             clients.admit(self, self._address, is_probe=True)
+            self._handshakes.add_prober(client)
         self._has_hello = True
-        client = clients.client_of(self._address)
         if self._is_probe:
             scheduler.probes.submit(step)
-        elif queue is scheduler.client_hellos and self._handshakes.sheds(client, self._address):
-            self.abort()
         else:
             queue.submit(client, step)
 

@@ -17,7 +17,7 @@ from gslb.health.probing.probes import ProbeTarget
 from gslb.health.region_check import RegionCheck
 from gslb.http.client_address import client_of
 from gslb.listeners.acceptor import ProtocolServer
-from gslb.listeners.handshakes import Handshakes
+from gslb.listeners.handshakes import BEGUN_MAX, Handshakes
 from gslb.listeners.scheduler import RunQueue, get_scheduler
 from gslb.listeners.socket_reader import closed_by_peer
 from gslb.listeners.tls_handshake import READ_BYTES
@@ -122,14 +122,37 @@ async def test_a_flood_of_hellos_delays_only_its_own_client(start, backend, list
     with stopped(hellos.queue):
         flood = [asyncio.ensure_future(get_over_tls(port)) for _ in range(20)]
         await until(lambda: sum(one.waits_since is None for one in clients) == 20)
-        with monkeypatch.context() as patch:
-            patch.setattr("gslb.listeners.handshakes.OVERLOADED_S", 0.0)
-            with pytest.raises(ConnectionError):
-                await get_over_tls(port)
-            other = asyncio.ensure_future(get_over_tls(port, "127.0.0.2"))
-            await until(lambda: hellos.delay_s(OTHER_CLIENT) > 0)
+        other = asyncio.ensure_future(get_over_tls(port, "127.0.0.2"))
+        await until(lambda: hellos.delay_s(OTHER_CLIENT) > 0)
     assert await asyncio.gather(other, *flood) == [200] * 21
     assert begun.count(True) == 1  # handshakes of the flood before that of the other client
+
+
+async def test_the_sockets_of_a_burst_from_one_client_wait_without_a_transport(start, backend, monkeypatch):
+    running = await start(plan_of(pool_of([await backend()])))
+    proxy, clients = running.proxy, running.proxy.runtime.clients
+    handshakes = Handshakes(proxy.protocol, clients, scheme=b"http", context=None, head_s=60.0)
+    with contextlib.ExitStack() as stack:
+
+        def accept(peer):
+            ours, theirs = socket.socketpair()
+            stack.enter_context(theirs)
+            handshakes.take_accepted(ours, peer)
+            return ours
+
+        with stopped(get_scheduler().client_hellos.queue):
+            for _ in range(100):
+                accept("192.0.2.1")
+            accept("192.0.2.2")
+            await until(lambda: proxy.active == BEGUN_MAX + 1)
+            assert len(clients) == 101
+            with monkeypatch.context() as patch:
+                patch.setattr("gslb.listeners.handshakes.OVERLOADED_S", 0.0)
+                assert accept("192.0.2.1").fileno() == -1
+                handshakes.add_prober(bytes((192, 0, 2, 1)))
+                accept("192.0.2.1")
+                await until(lambda: proxy.active == BEGUN_MAX + 2)
+        await until(lambda: proxy.active == len(clients) == 102)
 
 
 async def test_a_queued_handshake_holds_little_memory(start, backend, listen, context):
