@@ -90,10 +90,12 @@ async def probe(port, *, has_tls, token=TOKEN):
     return await Prober().probe(ProbeTarget(RegionCheck(region="eu-west"), url, 1, 1, 60, tls=UNVERIFIED, token=token))
 
 
-async def get_over_tls(port, source="127.0.0.1"):
+async def get_over_tls(port, source="127.0.0.1", name="a"):
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-    reader, writer = await asyncio.open_connection("127.0.0.1", port, ssl=context, local_addr=(source, 0))
+    reader, writer = await asyncio.open_connection(
+        "127.0.0.1", port, ssl=context, server_hostname=name, local_addr=(source, 0)
+    )
     writer.write(GET)
     try:
         return (await one_response(reader))[0]
@@ -118,14 +120,15 @@ async def test_a_flood_of_hellos_delays_only_its_own_client(start, backend, list
     clients, hellos, begun = running.proxy.runtime.clients, get_scheduler().client_hellos, []
     clients.client_of = client_of  # as if the clients were on other hosts
     port = await listen(running, context)
-    monkeypatch.setattr(context, "sni_callback", lambda *_: begun.append(hellos.delay_s(OTHER_CLIENT) > 0))
+    monkeypatch.setattr(context, "sni_callback", lambda _, name, __: begun.append(name))
+    monkeypatch.setattr("gslb.listeners.acceptor.LONG_TURN_S", math.inf)  # each socket gets its transport at once
     with stopped(hellos.queue):
         flood = [asyncio.ensure_future(get_over_tls(port)) for _ in range(20)]
         await until(lambda: sum(one.waits_since is None for one in clients) == 20)
-        other = asyncio.ensure_future(get_over_tls(port, "127.0.0.2"))
+        other = asyncio.ensure_future(get_over_tls(port, "127.0.0.2", "other"))
         await until(lambda: hellos.delay_s(OTHER_CLIENT) > 0)
     assert await asyncio.gather(other, *flood) == [200] * 21
-    assert begun.count(True) == 1  # handshakes of the flood before that of the other client
+    assert begun.index("other") == 1
 
 
 async def test_the_sockets_of_a_burst_from_one_client_wait_without_a_transport(start, backend, monkeypatch):
