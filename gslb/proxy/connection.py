@@ -150,7 +150,7 @@ class Connection(HttpConnection):
             return
         self.phase = DEFERRED
         self._deferred_at = runtime.clock()
-        self._buffer_rest(data)
+        self._buffer = data
         queue = runtime.scheduler.probes if is_probe else runtime.scheduler.requests
         queue.submit(self._start_deferred)
 
@@ -390,6 +390,9 @@ class Connection(HttpConnection):
 
     def eof_received(self) -> bool:
         """The client will send no more. With TLS, asyncio closes the connection."""
+        if self.phase == DEFERRED and self._scheme != b"https":  # the end is read again when the request has begun
+            self.socket.pause(PIPELINED)
+            return True
         if self.phase != BUSY or self.request.body_left or self._scheme == b"https":
             return False
         self.leave()

@@ -44,7 +44,7 @@ from gslb.telemetry import Cells, Counters
 from gslb.tls.material import TlsSecrets
 
 SWEEP_INTERVAL_S = 0.25  # timeouts are late by at most this
-CONGESTED_LAG_S = 0.03  # if the sweep is this late, the turns of the event loop are too long
+CONGESTED_LAG_S = 0.03  # if the sweep is this late twice in a row, the turns of the event loop are too long
 CONGESTED_S = 2.0  # the worker stays congested for this long after the last sign of it
 # DRAIN_IDLE_S for connections of a balancer, unless the node stops. It may be sending a request: then it would count
 # this node as failed.
@@ -91,6 +91,7 @@ class Proxy:
         self._handover = False
         self._sweep_due = 0.0
         self._loads_due = 0.0
+        self._is_late = False  # the last sweep; one alone may have waited for another process
         self._congested_until = 0.0
         self._default_buffer_bytes = default_buffer_bytes
         self.guard = ResourceGuard(runtime, workers)
@@ -261,7 +262,8 @@ class Proxy:
         """Decides whether new requests wait in a run queue. `late_s`: how late the sweep is."""
         runtime, scheduler = self.runtime, self.runtime.scheduler
         has_backlog = len(scheduler.requests) + len(scheduler.transfers) > TASKS_PER_TURN_MAX
-        if late_s > CONGESTED_LAG_S or has_backlog:
+        was_late, self._is_late = self._is_late, late_s > CONGESTED_LAG_S
+        if (self._is_late and (was_late or runtime.is_congested)) or has_backlog:
             self._congested_until = now + CONGESTED_S
         runtime.is_congested = now < self._congested_until or runtime.clients.has_overflow
         self.limiter.tick(now, max(late_s, scheduler.requests.delay_s))

@@ -266,14 +266,27 @@ async def test_overload_makes_us_slower_and_then_we_shed_load(wait_s, status, st
     assert running.count("gslb_limit_reached_total", limit="worker_cpu", key="balancer.workers") == (status == 503)
 
 
-async def test_a_late_sweep_makes_the_worker_congested_for_a_while(start, backend):
+async def test_two_late_sweeps_make_the_worker_congested_for_a_while(start, backend):
     proxy = (await start(plan_of(pool_of([await backend()])))).proxy
-    states = []
-    for late_s, now in ((0.0, 10.0), (0.5, 11.0), (0.0, 12.0), (0.0, 20.0)):
-        proxy._congested_until = proxy._congested_until if states else 0.0
+    proxy._congested_until, states = 0.0, []
+    for late_s, now in ((0.0, 10.0), (0.5, 11.0), (0.5, 12.0), (0.0, 13.0), (0.0, 20.0)):
         proxy._measure_load(late_s, now)
         states.append(proxy.runtime.is_congested)
-    assert states == [False, True, True, False]
+    assert states == [False, False, True, True, False]
+
+
+@pytest.mark.quick_clock
+async def test_a_client_that_stops_sending_while_its_request_waits_gets_the_response(start, backend):
+    running = await start(plan_of(pool_of([await backend()])))
+    congest(running)
+    reader, writer = await asyncio.open_connection("127.0.0.1", running.port)
+    with stopped(get_scheduler().requests):
+        writer.write(GET.replace(b"Connection: close\r\n", b""))
+        writer.write_eof()
+        await until(lambda: any(one.socket.paused for one in running.proxy.connections))
+    assert (await one_response(reader))[0] == 200
+    await until(lambda: not running.proxy.active)
+    writer.close()
 
 
 # ---------------------------------------------------------------- servers
