@@ -119,8 +119,8 @@ class Listener:
     ] = ()
     redirect: Annotated[
         RedirectToHttps,
-        doc("redirect every request to HTTPS: on the same host, or to this URL; hosts that are not configured get 421",
-            name="redirect_to_https"),
+        doc("redirect every request to HTTPS: to port 443 of the same host, or to this URL; hosts that are not "
+            "configured get 421", name="redirect_to_https"),
     ] = ""  # "https": on the same host
     mode: Annotated[Mode, doc("permissions of a Unix socket")] = 0o660
     pool: Annotated[
