@@ -22,6 +22,7 @@ STEP_S = 0.002
 PART_BYTES_MAX, PART_HEADS_MAX = 32_768, 8  # decoded between two looks at the clock: 3,600 empty frames take 6 ms
 # A client that has more streams than ever before needs new connections to servers. These cost time in later turns.
 TURN_NEW_TRANSPORTS_MAX = 15
+TURN_CONNECTIONS_MAX = 64  # of clients; with a thousand, a turn would take so long that health probes time out
 UNDECODED = 1  # a reason to pause reading: see SocketReader
 WRITE_BUFFER_BYTES = 65_536
 UNREAD_S = 60.0  # how long a closed connection waits for a peer that doesn't read its last frames
@@ -111,6 +112,12 @@ class Multiplexer(asyncio.Protocol, ABC):
         """
         due = scheduled.copy()
         scheduled.clear()
+        if len(due) > TURN_CONNECTIONS_MAX:  # the others have the next turns; a server may close before its own
+            later = due[TURN_CONNECTIONS_MAX:]
+            due[TURN_CONNECTIONS_MAX:] = [one for one in later if one.reads_to_end]
+            scheduled += [one for one in later if not one.reads_to_end]
+            if scheduled:
+                scheduled[0].loop.call_soon(Multiplexer._flush, scheduled)
         _each(Multiplexer._decode, [one for one in due if one._has_input])  # noqa: SLF001 - of this class
         _each(Multiplexer._deliver, [one for one in due if one.ready])
         _each(Multiplexer._encode, due)

@@ -18,12 +18,14 @@ from gslb.health.region_check import RegionCheck
 from gslb.http.client_address import client_of
 from gslb.listeners.acceptor import ProtocolServer
 from gslb.listeners.handshakes import BEGUN_MAX, Handshakes
+from gslb.listeners.http2 import multiplexer
 from gslb.listeners.scheduler import RunQueue, get_scheduler
 from gslb.listeners.socket_reader import closed_by_peer
 from gslb.listeners.tls_handshake import READ_BYTES
 from gslb.model import Connections, Limits, Route, ServerTls, Shedding, Timeouts
 from gslb.proxy.upstream_request import CONNECTING, WAITING
 from tests.support.certificates import Authority
+from tests.support.http2_client import Http2Client
 from tests.support.proxy_harness import OK, one_response, parsed, plan_of, pool_of, read_head, talk, until
 
 GET = b"GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n"
@@ -395,3 +397,15 @@ async def test_a_failed_tls_connection_is_logged_once_with_its_reason(start, bac
     [record] = [one for one in caplog.records if one.name == "gslb.worker"]
     assert "no TLS connection" in record.getMessage()
     assert "authority of its certificate" in record.why
+
+
+# ---------------------------------------------------------------- HTTP/2
+async def test_connections_of_http2_are_served_a_few_in_each_turn(http2, backend, monkeypatch):
+    running, batches, each = await http2(await backend()), [], multiplexer._each
+    monkeypatch.setattr(multiplexer, "TURN_CONNECTIONS_MAX", 3)
+    monkeypatch.setattr(multiplexer, "_each", lambda step, due: (batches.append(len(due)), each(step, due)))
+    async with contextlib.AsyncExitStack() as stack:
+        clients = [await stack.enter_async_context(Http2Client(running.port)) for _ in range(20)]
+        replies = await asyncio.gather(*(client.get() for client in clients))
+    assert [reply.status for reply in replies] == [200] * 20
+    assert max(batches) == 3
