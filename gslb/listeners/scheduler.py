@@ -126,7 +126,7 @@ class Scheduler:
         connects: new connections to servers, with the first step of their TLS handshake.
         server_handshakes: the later steps.
         requests: new requests, while the worker is congested.
-        transfers: connections that have more data to read.
+        transfers: connections that have more data to read, or another request to send.
     """
 
     __slots__ = (

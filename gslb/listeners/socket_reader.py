@@ -17,7 +17,6 @@ import ssl
 import sys
 import termios
 from collections.abc import Callable, Iterable
-from functools import partial
 
 from gslb.listeners.scheduler import get_scheduler
 
@@ -77,11 +76,12 @@ def unacknowledged_bytes(transport: asyncio.Transport) -> int:
 class SocketReader:
     """See the module."""
 
-    __slots__ = ("paused", "transport")
+    __slots__ = ("_go_on", "paused", "transport")
 
     def __init__(self, transport: asyncio.Transport) -> None:
         self.transport = transport
         self.paused = 0  # the reasons why it doesn't read
+        self._go_on: Callable[[], None] | None = None  # see `end_turn`
 
     def attach(self, protocol: asyncio.Protocol) -> None:
         """Gives the connection this protocol, which then gets what comes."""
@@ -132,12 +132,14 @@ class SocketReader:
 
     def end_turn(self, go_on: Callable[[], None] | None = None) -> None:
         """Reads again after the other connections had their turn. `go_on` is called first, with what was left over."""
-        if go_on is None and self.paused & OTHERS_TURN:  # it is in the queue already
-            return
-        self.pause(OTHERS_TURN)
-        get_scheduler().transfers.submit(partial(self._next_turn, go_on))
+        # One task for both, however often this is called: else new data could overtake what was left over.
+        self._go_on = go_on or self._go_on
+        if not self.paused & OTHERS_TURN:
+            self.pause(OTHERS_TURN)
+            get_scheduler().transfers.submit(self._next_turn)
 
-    def _next_turn(self, go_on: Callable[[], None] | None) -> None:
+    def _next_turn(self) -> None:
+        go_on, self._go_on = self._go_on, None
         self.resume(OTHERS_TURN)
         if go_on is not None:
             go_on()

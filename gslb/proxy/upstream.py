@@ -25,6 +25,7 @@ from gslb.http.response_head import (
     bad_response,
     parse_response,
 )
+from gslb.listeners.scheduler import get_scheduler
 from gslb.listeners.socket_reader import LONG_READ_BYTES, SocketReader
 from gslb.model import Connections, ServerTls
 from gslb.proxy.protocols import UpstreamProtocol, needs_alternative
@@ -108,15 +109,17 @@ class ServerConnections:
         else:
             upstream.idle_until = until
             self.idle.append(upstream)
-            if self.waiting:  # not at once: its last request is still being finished
-                asyncio.get_running_loop().call_soon(self._serve_waiting)
+            if self.waiting:  # not at once: its last request is still being finished, and the turn may be long
+                get_scheduler().transfers.submit(self._serve_waiting)
 
     def _serve_waiting(self) -> None:
-        """Gives idle connections to requests whose own is not open yet. So a burst needs far fewer handshakes."""
+        """Gives an idle connection to a request whose own is not open yet. So a burst needs far fewer handshakes."""
         while self.waiting and self.idle:
             request, attempt = self.waiting.popitem(last=False)
             if request.attempt == attempt:
                 request.use_idle_connection(self)
+                if request.attempt != attempt:
+                    return
 
     def _keep_private(self, upstream: Upstream) -> None:
         """Keeps it for its client. If there are too many, the one that was idle for longest is closed."""
@@ -160,6 +163,7 @@ class Upstream(SocketReader, asyncio.Protocol):
         self.fresh = True  # it has not served a request yet
         self.response_begun = False  # data came since the request was sent
         self.paused = self.interim_count = 0
+        self._go_on = None  # see SocketReader
         self.got_eof = False  # the server has closed its side properly, with TLS by close_notify
         self.idle_until = 0.0
         self.keep_until = math.inf  # on the clock of `ServerConnections.add_idle`
@@ -350,7 +354,7 @@ class Upstream(SocketReader, asyncio.Protocol):
             request.writer.body(pieces)
         if done:
             self._body_done(request, extra=used < took)
-        elif used < took or (took > LONG_READ_BYTES and (self.chunks is not None or request.runtime.is_congested)):
+        elif used < took or request.runtime.is_congested or (self.chunks is not None and took > LONG_READ_BYTES):
             self.buffer = data[used:] + rest
             self.end_turn(self._next_part)
 

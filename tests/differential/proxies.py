@@ -36,8 +36,8 @@ _NGINX = """
 
 
 def checked_pool(site: Site, ports: Sequence[int]) -> dict[str, object]:
-    """gslb's pool of these servers."""
-    return site.pool(ports, health={"type": "http", "path": "/health"})
+    """gslb's pool of these servers. The load saturates them, also that through nginx, so their checks are patient."""
+    return site.pool(ports, health={"type": "http", "path": "/health", "timeout": "30s"})
 
 
 @contextlib.contextmanager

@@ -11,6 +11,7 @@ import pytest
 from gslb.listeners import scheduler
 from gslb.listeners.acceptor import ProtocolServer, enable_keepalive
 from gslb.listeners.scheduler import TASKS_PER_TURN_MAX, TASKS_PER_TURN_MIN, RunQueue
+from gslb.listeners.socket_reader import SocketReader
 from tests.support.proxy_harness import until
 
 
@@ -61,3 +62,25 @@ async def test_after_a_long_turn_all_waiting_connections_are_accepted_with_keepa
         await until(lambda: len(accepted) == 49)
         assert all(sock.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE) for sock in accepted)
         assert {sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE) for sock in accepted} == {60}
+
+
+async def test_no_new_data_overtakes_what_a_connection_has_left_over(monkeypatch):
+    """With TLS, both the decryption and the protocol end the turn."""
+    monkeypatch.setattr(scheduler, "SLICE_S", -1.0)  # one task in each turn
+    events = []
+
+    class Transport(asyncio.Transport):
+        def is_closing(self):
+            return False
+
+        def pause_reading(self):
+            pass
+
+        def resume_reading(self):
+            asyncio.get_running_loop().call_soon(events.append, "new data")
+
+    reader = SocketReader(Transport())
+    reader.end_turn()
+    reader.end_turn(partial(events.append, "left over"))
+    await until(lambda: len(events) == 2)
+    assert events == ["left over", "new data"]
