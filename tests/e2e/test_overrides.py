@@ -82,6 +82,7 @@ def test_a_region_drains_everywhere_and_comes_back(whole):
 def test_one_service_alone_moves(whole):
     box, _ = whole
     princeton = "128.112.0.0/24"
+    box.wait_ready()  # another test may just have started the servers of eu-west again
     assert box.region_of(princeton, "api.example.com") == box.region_of(princeton) == "us-east"
     say(box, "api.example.com@us-*", "down")
     until(lambda: box.region_of(princeton, "api.example.com") == "eu-west", 5, "api elsewhere")

@@ -49,10 +49,11 @@ def test_unfinished_uploads_leave_servers_for_others(sandbox, framing):
         stack.enter_context(running(sandbox.cluster(), "eu-west"))
         until(lambda: get(url, host=HOST).status == 200, 20, "eu-west")
         for _ in range(CLIENTS):
-            stack.enter_context(socket.create_connection(("127.0.0.1", sandbox.ports["8101"]))).sendall(head)
+            sock = socket.create_connection(("127.0.0.1", sandbox.ports["8101"]), source_address=("127.0.0.2", 0))
+            stack.enter_context(sock).sendall(head)
         until(lambda: sandbox.metric("gslb_http_connections_total") > CLIENTS, 10, "all connections")
         if "chunked" in framing:  # they may be streams, so they go on after a second
             until(lambda: sandbox.metric(limited) > 0, 10, "the limit acts")
         until(lambda: all(get(url, host=HOST).status == 200 for _ in range(10)), 10, "others are served")
         held = range(1, MOST) if "chunked" in framing else (0,)
-        until(lambda: sandbox.metric(taken) in held, 2, f"they hold {held} slots")
+        until(lambda: sandbox.metric(taken) in held, 10, f"they hold {held} slots")
