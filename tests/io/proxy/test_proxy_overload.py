@@ -207,7 +207,7 @@ async def test_a_probe_overtakes_clients_and_an_imitation_does_not(has_tls, star
         imitation = asyncio.ensure_future(probe(port, has_tls=has_tls, token="gslb-0"))
         await until(lambda: scheduler.client_hellos.queue or scheduler.requests)
         real = asyncio.ensure_future(probe(port, has_tls=has_tls))
-        await until(lambda: real.done() or len(scheduler.client_hellos.queue) > 1 or len(scheduler.requests) > 1)
+        await until(lambda: real.done() or len(scheduler.client_hellos.queue) + len(scheduler.requests) > 1)
         assert (real.done(), imitation.done()) == (True, False)
     assert real.result().ok
     assert (await imitation).ok
