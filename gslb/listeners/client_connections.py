@@ -64,7 +64,7 @@ class ClientConnections:
         self._attributed: set[ClientConnection] = set()  # of proxies, but counted for a client
         self._forwarders: set[Address] = set()  # edges and other regions
         self._ranking: deque[ClientConnection] = deque()  # in the order of eviction
-        self._evictions_until_ranking = 0
+        self._additions_until_ranking = 0
 
     def __len__(self) -> int:
         """The number of connections, without those in the overflow area."""
@@ -96,6 +96,7 @@ class ClientConnections:
         client = self.client_of(address)
         scope = self._lacks_room(client)
         if scope is None:
+            self._additions_until_ranking -= 1  # or the ranking of an earlier shortage would be used for the next
             self._insert(connection, client)
             return None
         evicted = self._evict(scope, client, now)
@@ -206,9 +207,9 @@ class ClientConnections:
         return None
 
     def _next_in_ranking(self, client: bytes, now: float) -> ClientConnection | None:
-        if self._evictions_until_ranking <= 0:
+        if self._additions_until_ranking <= 0:
             self._rank()
-        self._evictions_until_ranking -= 1
+        self._additions_until_ranking -= 1
         is_over_share = exceeds_share(len(self._of_client.get(client, ())), max(1, self.capacity - len(self._clients)))
         while self._ranking:
             connection = self._ranking.popleft()
@@ -228,4 +229,4 @@ class ClientConnections:
             if (since := connection.waits_since) is not None
         ]
         self._ranking = deque(candidate.work for candidate in eviction_order(candidates))
-        self._evictions_until_ranking = len(self._clients) // RANKINGS_PER_CAPACITY
+        self._additions_until_ranking = len(self._clients) // RANKINGS_PER_CAPACITY

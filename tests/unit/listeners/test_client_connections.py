@@ -85,6 +85,15 @@ def test_a_connection_that_was_used_since_the_ranking_stays(clients):
     assert add(clients, Connection(NOW)) is known[2]
 
 
+def test_a_later_shortage_gets_a_new_ranking(clients):
+    fill(clients, idle(90))
+    add(clients, Connection(NOW))
+    for one in tuple(clients):
+        clients.remove(one)
+    known = fill(clients, idle(90))
+    assert add(clients, Connection(NOW)) is known[0]
+
+
 def test_a_flood_of_idle_connections_closes_its_own(clients):
     others = fill(clients, idle(5), OTHER)
     closed = [add(clients, Connection(NOW), ONE) for _ in range(1000)]
