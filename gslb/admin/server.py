@@ -16,13 +16,13 @@ import logging
 import socket
 import ssl
 import time
-from collections import Counter
 from collections.abc import Callable
 
 from aiohttp import web
 from aiohttp.http import HttpProcessingError
 
 from gslb.admin.handlers import Handler
+from gslb.balancing.limits.fair_share import Evictable, eviction_order
 from gslb.balancing.own_address import is_loopback
 from gslb.http.client_address import NOBODY, client_of, parse_address
 from gslb.listeners.acceptor import ListeningSocket
@@ -133,11 +133,11 @@ class AdminServer:
         """Closes the idle connections that are too many. Requests that are served have limits of their own."""
         since, clients = self._idle_since, self._clients
         idle = [one for one in since if one not in self._requests or not self._requests[one].content.is_eof()]
-        held = Counter(clients[one] for one in idle)
-        idle.sort(key=lambda one: (-held[clients[one]], since[one]))
-        for connection in idle[: max(0, len(idle) + 1 - CONNECTIONS_MAX)]:
-            if now - since[connection] >= GRACE_S and connection.transport is not None:
-                connection.transport.abort()
+        ranking = eviction_order(Evictable(one, clients[one], since[one]) for one in idle)
+        for candidate in ranking[: max(0, len(idle) + 1 - CONNECTIONS_MAX)]:
+            transport = candidate.work.transport
+            if now - candidate.since >= GRACE_S and transport is not None:
+                transport.abort()
 
     @web.middleware
     async def _track(self, request: web.Request, handler: Handler) -> web.StreamResponse:

@@ -1,4 +1,8 @@
-"""A set of TCP connections that finds the one to close when a resource is scarce, in constant time. Pure."""
+"""A set of TCP connections that finds the one to close when a resource is scarce, in constant time. Pure.
+
+The rule is that of `fair_share.eviction_order`. DNS connections report each change of their state, so they need no
+ranking.
+"""
 
 from __future__ import annotations
 

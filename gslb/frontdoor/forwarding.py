@@ -15,7 +15,7 @@ from http import HTTPStatus
 from typing import cast
 
 from gslb.errors import HttpError
-from gslb.frontdoor.modes import REDIRECT_AFTER_S, SAFE, ForwardLimit, is_forwarded, survives_redirect
+from gslb.frontdoor.modes import SAFE, ForwardLimit, is_forwarded, survives_redirect
 from gslb.frontdoor.redirects import PreparedRedirect, Redirects, ServiceHost, checked, edge_self_report
 from gslb.http import region_hop
 from gslb.http.client_address import NOBODY, parse_address
@@ -48,7 +48,6 @@ class ForwardingProxy(Proxy):
     ) -> None:  # fmt: skip
         """Needs a running event loop. See Proxy and `steer`."""
         self.limit = ForwardLimit(world.plan.forwarding.max_rate)
-        self.is_overloaded = False
         self.world = World(world.plan, Status())
         self._lost: set[str] = set()  # the regions that are down, and not by an order
         super().__init__(
@@ -83,7 +82,6 @@ class ForwardingProxy(Proxy):
 
     def _tick(self) -> None:
         super()._tick()
-        self.is_overloaded = self.runtime.scheduler.requests.delay_s > REDIRECT_AFTER_S
         for pool in self.pools.values() if self._lost else ():
             for name in self._lost.intersection(pool.state.suspects):
                 pool.state.trust(name)  # health checks find out when it is back: no pool has to try, too
@@ -193,13 +191,9 @@ class ForwardingStream(Stream):
         if self._guard.restricts_clients and self._is_restricted(None):
             return False
         self._admitted = request.number
-        if proxy.is_overloaded:
-            limit = BuiltinLimit.WORKER_CPU
-        elif not proxy.limit.admits(self._runtime.now):
-            limit = BuiltinLimit.FORWARD_RATE
-        else:
+        if not proxy.limit.max_rate or proxy.limit.admits(self._runtime.now):
             return True
-        self._runtime.limit_log.reached(limit)
+        self._runtime.limit_log.reached(BuiltinLimit.FORWARD_RATE)
         return not self._shed(target, data, end)
 
     def _shed(self, target: bytes, data: bytes, end: int) -> bool:

@@ -52,6 +52,7 @@ class FrontDoor(RedirectServer):
             world, self.redirects, counters, clock=clock, wall_clock=wall_clock,
             default_buffer_bytes=default_buffer_bytes,
         )  # fmt: skip
+        self.limit_log = self.proxy.runtime.limit_log
         self.share_clients(self.clients)
         self.swap(world, locator, counters)
 
@@ -62,8 +63,9 @@ class FrontDoor(RedirectServer):
         if not self.redirects.still_valid(world, locator):
             self.redirects = Redirects(world, locator, counters)
         self.proxy.steer(world, self.redirects, counters)
-        timeouts = world.plan.forwarding.balancer.timeouts
-        self.head_s, self.keepalive_s = timeouts.head_s, timeouts.keepalive_s
+        balancer = world.plan.forwarding.balancer
+        self.head_s, self.keepalive_s = balancer.timeouts.head_s, balancer.timeouts.keepalive_s
+        self.head_bytes_max = balancer.buffers.head_bytes
         self.trusted = parse_networks(world.plan.trusted_proxies)
         self.real_ip_header = world.plan.real_ip_header
         self.cell_302 = counters.index("gslb_frontdoor_requests_total", code=302)

@@ -15,7 +15,6 @@ from gslb.http.signed_urls import UNSIGNED_QUERY, is_presigned
 from gslb.model import FrontDoorMode
 
 SAFE = frozenset({b"GET", b"HEAD"})
-REDIRECT_AFTER_S = 5.0  # while requests wait this long for a worker's CPU time, it redirects those that survive it
 
 _OF_SCRIPTS = rb"origin:|authorization:|upgrade:|sec-fetch-mode:(?![ \t]*+(?:%b)[ \t]*+\r)"
 _is_no_navigation = re.compile(rb"\n(?i:" + _OF_SCRIPTS % b"navigate" + rb")").search

@@ -12,9 +12,13 @@ from typing import NamedTuple, NoReturn
 
 from gslb.errors import HttpError
 
-TARGET_BYTES_MAX = 8_192
-FIELDS_MAX = 128
-HEAD_BYTES_MAX = 32_768
+HEAD_BYTES_MAX = 32_768  # by default; `buffers.head` raises it, and with it the next two
+TARGET_SHARE = 4  # of a head's limit, as with nginx's large_client_header_buffers
+BYTES_PER_FIELD = 256
+TARGET_BYTES_MAX = HEAD_BYTES_MAX // TARGET_SHARE
+FIELDS_MAX = HEAD_BYTES_MAX // BYTES_PER_FIELD
+TOO_LARGE = frozenset({"head_too_large", "target_too_long", "too_many_fields"})  # the reasons of these limits
+LINE_BYTES_BESIDE_TARGET = 64
 PLAIN_HEAD_BYTES_MAX = 8_192
 LENGTH_DIGITS_MAX = 15  # 10^15 bytes: beyond any body, far below where a server's integer overflows
 CHUNKED = -1  # the length of a chunked body
@@ -26,7 +30,6 @@ _TOKEN_CHARACTERS = rb"!#$%&'*+\-.^_`|~0-9A-Za-z"
 TOKEN = rb"[" + _TOKEN_CHARACTERS + rb"]++"
 _VALUE = rb":[^\x00-\x08\x0a-\x1f\x7f]*+\r\n"
 FIELD = rb"(?:" + TOKEN + _VALUE + rb")"
-FIELDS = FIELD + b"{0," + str(FIELDS_MAX).encode() + b"}"
 # Visible ASCII without "#" (no fragments); "%" must begin a valid escape other than %00.
 _STRICT_TARGET = rb"[\x21\x22\x24\x26-\x7e]*+(?:%(?!00)[0-9A-Fa-f]{2}[\x21\x22\x24\x26-\x7e]*+)*"
 # The same for the path. Many clients send queries with a bare "%" or with raw UTF-8; nginx forwards them, too.
@@ -200,14 +203,15 @@ def parse_request(
         _check_partial(data, head_bytes_max, scanned)
         return None
     if end > head_bytes_max:
-        _too_large(data)
+        _too_large(data, head_bytes_max)
     head = data[:end]
     line, _, rest = head.partition(b"\r\n")
-    method, target, minor = _request_line(line)
+    method, target, minor = _request_line(line, head_bytes_max // TARGET_SHARE)
     if _FIELD_LINES(rest, 0, len(rest) - 2) is None:
         _diagnose_fields(rest)
-    if rest.count(b"\n") > FIELDS_MAX + 1:
-        raise bad_request("too_many_fields", f"more than {FIELDS_MAX} header fields", 431)
+    fields_max = head_bytes_max // BYTES_PER_FIELD
+    if rest.count(b"\n") > fields_max + 1:
+        raise bad_request("too_many_fields", f"more than {fields_max} header fields", 431)
     return _classify(method, target, minor, request_specials(head), end, scheme)
 
 
@@ -215,8 +219,8 @@ def _check_partial(data: bytes, head_bytes_max: int, scanned: int) -> None:
     """Refuses at once what can never become a valid head, instead of waiting for the timeout."""
     _check_bytes(data, max(0, scanned - 1))
     line_end = data.find(b"\r\n")
-    if len(data) > head_bytes_max or (line_end < 0 and len(data) > TARGET_BYTES_MAX + 64):
-        _too_large(data)
+    if len(data) > head_bytes_max or (line_end < 0 and len(data) > _line_bytes_max(head_bytes_max)):
+        _too_large(data, head_bytes_max)
 
 
 def _check_bytes(data: bytes, start: int = 0) -> None:
@@ -227,14 +231,18 @@ def _check_bytes(data: bytes, start: int = 0) -> None:
         raise bad_request("control_byte", "a control byte in the head")
 
 
-def _too_large(data: bytes) -> NoReturn:
+def _line_bytes_max(head_bytes_max: int) -> int:
+    return head_bytes_max // TARGET_SHARE + LINE_BYTES_BESIDE_TARGET
+
+
+def _too_large(data: bytes, head_bytes_max: int) -> NoReturn:
     """Raises 414 if the request line is too long, else 431 (RFC 9110 §15.5.15, RFC 6585 §5)."""
-    if not 0 <= data.find(b"\r\n") <= TARGET_BYTES_MAX + 64:
+    if not 0 <= data.find(b"\r\n") <= _line_bytes_max(head_bytes_max):
         raise bad_request("target_too_long", "the request target is too long", 414)
     raise bad_request("head_too_large", "the request head is too large", 431)
 
 
-def _request_line(line: bytes) -> tuple[bytes, bytes, int]:
+def _request_line(line: bytes, target_bytes_max: int) -> tuple[bytes, bytes, int]:
     _check_bytes(line)
     match = _REQUEST_LINE(line)
     if match is None:
@@ -244,7 +252,7 @@ def _request_line(line: bytes) -> tuple[bytes, bytes, int]:
     method, target, major, minor = match.groups()
     if major != b"1":
         raise bad_request("bad_version", "only HTTP/1.0 and HTTP/1.1 are supported", 505)
-    if len(target) > TARGET_BYTES_MAX:
+    if len(target) > target_bytes_max:
         raise bad_request("target_too_long", "the request target is too long", 414)
     if method in (b"TRACE", b"CONNECT"):
         raise bad_request("method_not_allowed", "TRACE and CONNECT are not allowed", 405)

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections import OrderedDict, deque
 from collections.abc import Callable, Iterator, Sequence
+from ipaddress import ip_address
 from typing import Literal, Protocol
 
 from gslb.balancing.limits.fair_share import Evictable, eviction_order, exceeds_share
@@ -23,9 +24,14 @@ PROBES_MAX = 32  # connections of health probes beyond the capacity
 FORWARDERS_MAX = 4_096
 NEW_S = 2.0  # a client over its share can't displace connections of others that are younger: they may be in a handshake
 LOOKED_AT_MAX = 64  # connections of one client among which an idle one is looked for
-RANKINGS_PER_CAPACITY = 16  # ranking takes a pass over all connections, so it is repeated only after many new ones
+# A ranking takes a pass over all connections, so it is used for a number of evictions and for a time that both grow
+# with the number of connections. With 10,000 it is used for 625 evictions or 0.2 s.
+CONNECTIONS_PER_EVICTION = 16
+RANKING_S_PER_CONNECTION = 20e-6
 
 PROXY = b""  # in place of a client: the connection carries requests of many clients
+# From these come the connections of a proxy on this host. 0.0.0.0 is a peer without an address.
+THIS_HOST = frozenset({ip_address("127.0.0.1"), ip_address("::1"), NOBODY})
 
 Scope = Literal["worker", "client"]  # what had no room: the worker, or the limit that is configured for each client
 
@@ -64,7 +70,8 @@ class ClientConnections:
         self._attributed: set[ClientConnection] = set()  # of proxies, but counted for a client
         self._forwarders: set[Address] = set()  # edges and other regions
         self._ranking: deque[ClientConnection] = deque()  # in the order of eviction
-        self._additions_until_ranking = 0
+        self._ranking_evictions_left = 0
+        self._ranking_expires_at = 0.0
 
     def __len__(self) -> int:
         """The number of connections, without those in the overflow area."""
@@ -96,7 +103,6 @@ class ClientConnections:
         client = self.client_of(address)
         scope = self._lacks_room(client)
         if scope is None:
-            self._additions_until_ranking -= 1  # or the ranking of an earlier shortage would be used for the next
             self._insert(connection, client)
             return None
         evicted = self._evict(scope, client, now)
@@ -177,8 +183,7 @@ class ClientConnections:
 
     def client_of(self, address: Address) -> bytes:
         """Whose connection comes from this address; PROXY if it may be anybody's."""
-        is_this_host = address.is_loopback or address.is_unspecified  # 0.0.0.0: a peer without an address
-        if is_this_host or (self.trusted and is_trusted(address, self.trusted)):
+        if address in THIS_HOST or (self.trusted and is_trusted(address, self.trusted)):
             return PROXY
         return PROXY if self._forwarders and address in self._forwarders else client_of(address)
 
@@ -207,9 +212,9 @@ class ClientConnections:
         return None
 
     def _next_in_ranking(self, client: bytes, now: float) -> ClientConnection | None:
-        if self._additions_until_ranking <= 0:
-            self._rank()
-        self._additions_until_ranking -= 1
+        if self._ranking_evictions_left <= 0 or now > self._ranking_expires_at:
+            self._rank(now)
+        self._ranking_evictions_left -= 1
         is_over_share = exceeds_share(len(self._of_client.get(client, ())), max(1, self.capacity - len(self._clients)))
         while self._ranking:
             connection = self._ranking.popleft()
@@ -222,11 +227,12 @@ class ClientConnections:
             return connection
         return None
 
-    def _rank(self) -> None:
+    def _rank(self, now: float) -> None:
         candidates = [
             Evictable(connection, client, since)
             for connection, client in self._clients.items()
             if (since := connection.waits_since) is not None
         ]
         self._ranking = deque(candidate.work for candidate in eviction_order(candidates))
-        self._additions_until_ranking = len(self._clients) // RANKINGS_PER_CAPACITY
+        self._ranking_evictions_left = len(self._clients) // CONNECTIONS_PER_EVICTION
+        self._ranking_expires_at = now + len(self._clients) * RANKING_S_PER_CONNECTION

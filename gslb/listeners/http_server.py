@@ -19,11 +19,12 @@ from typing import cast
 from gslb.errors import HttpError
 from gslb.http.client_address import NOBODY, parse_address
 from gslb.http.own_responses import ERRORS
-from gslb.http.request_head import EMPTY_LINES, HEAD_BYTES_MAX, RequestHead, bad_request, parse_request
+from gslb.http.request_head import EMPTY_LINES, HEAD_BYTES_MAX, TOO_LARGE, RequestHead, bad_request, parse_request
 from gslb.limit_log import LimitLog
 from gslb.listeners.client_connections import ClientConnections
 from gslb.listeners.client_socket import LINGER_S, LINGER_TOTAL_S, ClientSocket, peer_address
 from gslb.listeners.socket_reader import LONG_READ_BYTES
+from gslb.model import BuiltinLimit
 from gslb.requestlogs.access_lines import AccessLines
 from gslb.requestlogs.request_log import RequestLog
 
@@ -184,8 +185,10 @@ class HttpConnection(asyncio.Protocol, ABC):
         except HttpError as error:
             if self.h2c is not None and data.startswith(b"PRI * HTTP/2.0\r\n"):
                 self._switch(self.h2c(), data)
-            else:
-                self._refuse(error, data)
+                return
+            if error.reason in TOO_LARGE:
+                runtime.limit_log.reached(BuiltinLimit.REQUEST_HEAD, client=str(self.address), reason=error.reason)
+            self._refuse(error, data)
             return
         if scanned <= 1 < len(data):  # the head begins; one byte may be half of an empty line
             self.deadline = runtime.head_deadline

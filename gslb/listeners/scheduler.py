@@ -23,7 +23,7 @@ SLICE_S = 0.004  # the time that one queue gets in a turn
 TASKS_PER_TURN_MAX = 128
 TASKS_PER_TURN_MIN = 16
 TURN_S = 0.01
-OVERLOADED_S = 10.0  # after such a wait, work is refused
+OVERLOADED_S = 30.0  # after such a wait, work is refused; many clients give up by then
 
 Task = Callable[[], None]
 

@@ -19,11 +19,22 @@ from gslb.listeners.scheduler import Task
 # The callers limit the time of a handshake, and `SocketReader.close` that of a shutdown.
 NO_TIMEOUT_S = 86_400.0
 READ_BYTES = 16_384  # for one step; while that waits in a queue, the rest stays in the kernel
+HANDSHAKE_RECORD = 22
+RECORD_HEADER_BYTES = 5
+RECORD_BYTES_MAX = 16_384
 
 _read_buffer = memoryview(bytearray(READ_BYTES))  # of one connection at a time
 
 # What `loop.start_tls` makes. It can't be used here, since it gives the protocol its data at once.
 _SSLProtocol: Any = uvloop.loop.SSLProtocol  # type: ignore[attr-defined]  # missing from uvloop's stubs
+
+
+def is_partial_record(data: bytes) -> bool:
+    """Whether `data` is the beginning of a TLS record of the handshake, without its end (RFC 8446 §5.1)."""
+    if data[0] != HANDSHAKE_RECORD:
+        return False
+    length = int.from_bytes(data[3:RECORD_HEADER_BYTES])
+    return length <= RECORD_BYTES_MAX and len(data) < RECORD_HEADER_BYTES + length
 
 
 class TlsHandshake(asyncio.BufferedProtocol, ABC):
@@ -59,6 +70,8 @@ class TlsHandshake(asyncio.BufferedProtocol, ABC):
 
     def buffer_updated(self, nbytes: int) -> None:
         self._received += _read_buffer[:nbytes]
+        if self._tls is None and not self.is_queued and is_partial_record(self._received):
+            return  # there is no work yet: the connection is stalled, and may be closed for others
         self.transport.pause_reading()
         self._submit_step()
 

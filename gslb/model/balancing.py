@@ -336,8 +336,13 @@ class Timeouts:
 
 @dataclass(frozen=True, slots=True)
 class Buffers:
-    """Memory for the bodies of requests and responses: see docs/proxy.md."""
+    """Memory for requests and responses: see docs/proxy.md."""
 
+    head_bytes: Annotated[
+        Size, SizeRange("32KiB", "128KiB"), Hint("size, 32KiB to 128KiB", "`32KiB`"),
+        doc("the largest request head; its target may take a quarter, and it may have a field for each 256 bytes",
+            name="head"),
+    ] = 32_768
     body_bytes: Annotated[
         Size, SizeRange("1KiB", "64MiB"), Hint("size, 1KiB to 64MiB", "`1MiB`"),
         doc("a request body up to this size is buffered before its request goes to a server", name="body"),
@@ -391,7 +396,6 @@ class Balancer:
     strict_targets: bool = False  # whether a query must be valid, too, not only the path
     via: bool = False  # whether servers get a Via field
     admins: tuple[tuple[str, int], ...] = ()  # where admin APIs of nodes listen: no server can be there
-    max_head_bytes: int = 32_768
     limits: Limits = field(default_factory=Limits)
     stragglers: RegionFailoverRule = field(default_factory=RegionFailoverRule)
     was: str = ""  # the region's former name

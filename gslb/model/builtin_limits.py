@@ -42,6 +42,11 @@ class BuiltinLimit(Enum):
         "balancer.buffers.memory",
         "edge.frontdoor.buffers.memory",
     )
+    REQUEST_HEAD = (
+        "the head of a request is too large, its target is too long, or it has too many fields",
+        "balancer.buffers.head",
+        "edge.frontdoor.buffers.head",
+    )
     BUFFERED_BODY = (
         "a chunked request body is too large to be buffered: its server gets it without a Content-Length",
         "balancer.buffers.body",
@@ -68,7 +73,7 @@ class BuiltinLimit(Enum):
         "",
     )
     WORKER_CPU = (
-        "requests or handshakes wait too long for the worker's CPU time: new ones are refused or redirected",
+        "requests or handshakes wait too long for the worker's CPU time: new ones are refused",
         "balancer.workers",
         "edge.workers",
     )

@@ -17,7 +17,7 @@ from gslb.http.forwarding import is_plain, plain_suffix
 from gslb.http.own_responses import ERRORS
 from gslb.http.probe_token import has_token
 from gslb.http.proxy_protocol import ConnectionAddresses
-from gslb.http.request_head import CHUNKED, PLAIN_LINE, PLAIN_REQUEST, RequestHead
+from gslb.http.request_head import CHUNKED, PLAIN_HEAD_BYTES_MAX, PLAIN_LINE, PLAIN_REQUEST, RequestHead
 from gslb.listeners.http_server import (
     BUSY,
     CLOSED,
@@ -103,13 +103,13 @@ class Connection(HttpConnection):
             fields
             and data.endswith(fields)
             and (line := PLAIN_LINE(data, 0, end - len(fields))) is not None
-            and end <= runtime.plain_head_max
+            and end <= PLAIN_HEAD_BYTES_MAX
         ):  # usually only the target differs from the last request, which was plain
             request.method, target = line.groups()
             request.message = b"%b%b%x\r\n\r\n" % (data[:-2], self._suffix, number)
         else:
             match = PLAIN_REQUEST(data)
-            if match is None or (end := match.end()) > runtime.plain_head_max:
+            if match is None or (end := match.end()) > PLAIN_HEAD_BYTES_MAX:
                 self._parse(data)
                 return
             request.method, target, host, length = match.groups()

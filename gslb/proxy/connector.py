@@ -89,7 +89,7 @@ class Connector:
         self._runtime.scheduler.connects.submit(partial(self._start, dial, opened))
 
     def _start(self, dial: _Dial, opened: Callable[[], None]) -> None:
-        if self._is_closed or dial.is_abandoned:
+        if self._is_closed:
             dial.cancel()
             return
         task = self._runtime.loop.create_task(self._connect(dial, opened))

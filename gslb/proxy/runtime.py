@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from gslb.causes.failed_requests import FailureTable
 from gslb.http.client_address import NOBODY, client_end, is_trusted, parse_address, parse_networks
 from gslb.http.forwarding import Peer
-from gslb.http.request_head import PLAIN_HEAD_BYTES_MAX, Field
+from gslb.http.request_head import Field
 from gslb.listeners.http_server import HttpConnection, HttpServer
 from gslb.listeners.scheduler import get_scheduler
 from gslb.metrics import CODES
@@ -24,7 +24,6 @@ class Runtime(HttpServer):
     """One worker's; only its event loop uses it."""
 
     balancer: Balancer
-    plain_head_max: int
     default_host: bytes  # used for an HTTP/1.0 request without a Host
     upgrades: frozenset[bytes]
 
@@ -45,8 +44,7 @@ class Runtime(HttpServer):
         self.balancer = balancer
         timeouts = balancer.timeouts
         self.head_s, self.keepalive_s, self.idle_s = timeouts.head_s, timeouts.keepalive_s, timeouts.idle_s
-        self.head_bytes_max = balancer.max_head_bytes
-        self.plain_head_max = min(PLAIN_HEAD_BYTES_MAX, balancer.max_head_bytes)
+        self.head_bytes_max = balancer.buffers.head_bytes
         region = plan.regions.get(balancer.region)
         self.default_host = region.authority.encode() if region is not None else b"localhost"
         self.upgrades = frozenset(token.encode() for token in balancer.upgrades)

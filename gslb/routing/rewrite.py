@@ -107,7 +107,7 @@ class TargetRewrite:
         if mark:
             made += ("&" if "?" in made else "?") + query
         result = made.encode("latin-1")
-        if not is_target(result) or result[:1] != b"/" or len(result) > TARGET_BYTES_MAX:
+        if not is_target(result) or result[:1] != b"/" or len(result) > len(target) + TARGET_BYTES_MAX:
             raise HttpError("the route's rewrite makes no valid target", blame="us", status=500, reason="bad_rewrite")
         return result
 

@@ -16,6 +16,7 @@ from tests.support.sandbox import FORK_SERVER, Sandbox, free_port, running, unti
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
 MANY = 1_100
+CAPACITY_MAX = 448  # of a worker with 1,024 descriptors
 REQUEST = b"GET / HTTP/1.1\r\nHost: www.example.com\r\n\r\n"
 SELF_REPORT = REQUEST.replace(b"/ ", b"/.well-known/gslb ", 1)
 
@@ -75,7 +76,10 @@ def answer(box, listener, source, request=REQUEST):
     [("http", b""), ("http", b"GET / HTTP/1.1\r\nHo"), ("tls", b""), ("tls", b"\x16\x03\x01"), ("proxy", b"PROXY ")],
 )
 def test_idle_connections_take_no_region_out(region, listener, sent):
+    closed = 'gslb_limit_reached_total{key="LimitNOFILE",limit="open_files"}'
+    closed_before = region.metric(closed)
     with holding(region.ports[listener], MANY, sent):
+        until(lambda: region.metric(closed) - closed_before >= MANY - CAPACITY_MAX, 30, "the worker has seen all")
         until(lambda: "as many client connections as fit" in str(region.status("9471")["problems"]), 5, "it says so")
         for number in range(2, 6):
             for kind in ("http", "tls"):

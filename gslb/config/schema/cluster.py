@@ -122,7 +122,7 @@ class FrontDoorSection(Section):
         None, description="the requests that each worker forwards in a second; beyond that, it redirects those that "
         "survive it: see docs/frontdoor.md; default: no limit",
     )
-    buffers: Buffers = Field(Buffers(), description="memory for the bodies of forwarded requests and their responses")
+    buffers: Buffers = Field(Buffers(), description="memory for requests and their responses")
     timeouts: Timeouts | None = Field(
         None, description="of forwarded requests; default: a little longer than the longest ones of the regions"
     )

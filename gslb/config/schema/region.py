@@ -158,7 +158,7 @@ class BalancerSection(Section):
         "its responses, unless it has `gzip_proxied any`"
     )
     timeouts: Timeouts = Field(Timeouts(), description="timeouts of a request")
-    buffers: Buffers = Field(Buffers(), description="memory for the bodies of requests and responses")
+    buffers: Buffers = Field(Buffers(), description="memory for requests and responses")
     routes: Annotated[tuple[RouteSection, ...], MaxLen(ROUTES_MAX)] = Field(
         (), description="which pool gets which requests: the first match applies; without any, the only pool gets all"
     )

@@ -64,6 +64,7 @@ class Listeners:
                     count, serve, clock=time.monotonic, wall_clock=self._context.unix_s
                 )
                 self._doors[listener.address].clients = self.clients
+                self._doors[listener.address].limit_log = self._limits.limit_log
         self.swap(plan)
         for listener, sock in zip(self._context.listeners, sockets, strict=True):
             sock.listen(BACKLOG)  # a new address after a restart in place: see `open_group`
@@ -121,6 +122,7 @@ class Listeners:
                 self._acceptors[address].allow(listener.proxy_networks)
             if address in self._doors and listener.redirect:
                 self._doors[address].swap(listener.redirect, hosts, hop_secrets(plan))
+                self._doors[address].head_bytes_max = (plan.balancer or plan.forwarding.balancer).buffers.head_bytes
 
     def log_to(self, log: RequestLog[AccessLines] | None) -> None:
         """Logs redirects to HTTPS there."""

@@ -18,14 +18,16 @@ from gslb.balancing.server_stats import TOOK_US
 from gslb.http.client_address import NOBODY, parse_address
 from gslb.http.proxy_protocol import ConnectionAddresses, encode
 from gslb.http.request import Request
+from gslb.limit_log import LimitLog
 from gslb.listeners.acceptor import ListeningSocket
 from gslb.listeners.client_connections import ClientConnections
 from gslb.listeners.proxy_protocol_acceptor import ProxyProtocolAcceptor
-from gslb.model import Listener, Plan, Server, Timeouts
+from gslb.model import BuiltinLimit, Listener, Plan, Server, Timeouts
 from gslb.proxy.connector import refuse_admin
 from gslb.proxy.pool import ProxyPool
 from gslb.proxy.tcp.relay import Relay
 from gslb.telemetry import MICROSECONDS, Counters
+from gslb.units import host_port
 
 SWEEP_INTERVAL_S = 0.25
 _STATUS_LINE = b"HTTP/1.1 200"  # an established connection is recorded like this response,
@@ -41,6 +43,7 @@ class Forwarder:
         self.loop = asyncio.get_running_loop()
         self.sessions: set[TcpSession] = set()
         self.clients = ClientConnections()  # the connections of all listeners of the worker
+        self.limit_log = LimitLog()
         self.listeners: dict[str, TcpListener] = {}
         self.timeouts = Timeouts()
         self.admins: tuple[HostPort, ...] = ()  # see Balancer
@@ -51,6 +54,7 @@ class Forwarder:
     def swap(self, plan: Plan, counters: Counters) -> None:
         """Uses a Plan for new connections from now on."""
         self._counters = counters
+        self.limit_log.configure(counters, at_edge=False)
         if plan.balancer is not None:
             self.timeouts = plan.balancer.timeouts
             self.admins = plan.balancer.admins
@@ -193,6 +197,7 @@ class TcpSession:
                 return sock, ""
         except TimeoutError:
             reason = "connect_timeout"
+            forwarder.limit_log.reached(BuiltinLimit.CONNECT_TIMEOUT, server=host_port(server.host, server.port))
         except OSError:
             pass
         except asyncio.CancelledError:
@@ -242,6 +247,7 @@ class TcpSession:
         if relay.active:
             relay.active, self._deadline = False, now + self._forwarder.timeouts.tunnel_s
         elif now > self._deadline:
+            self._forwarder.limit_log.reached(BuiltinLimit.TUNNEL_TIMEOUT, client=self._source, pool=self.pool_name)
             relay.abort()
 
     def _count(self, relay: Relay) -> None:

@@ -13,6 +13,7 @@ import pytest
 from gslb.listeners.http2.connection import Http2Connection
 from gslb.model import Plan, Pool, Status, World
 from gslb.proxy.proxy import Proxy
+from tests.support.certificates import Authority
 from tests.support.counters import local_counters
 from tests.support.proxy_harness import OK, Backend, Handler, RunningProxy, answer_ok, plan_of, pool_of
 
@@ -55,6 +56,15 @@ async def http2(start) -> AsyncIterator[Callable[..., Awaitable[RunningProxy]]]:
     yield run
     for listener in listeners:
         listener.close()
+
+
+@pytest.fixture(scope="session")
+def context(tmp_path_factory) -> ssl.SSLContext:
+    """The TLS context of a server at 127.0.0.1."""
+    issued = Authority(tmp_path_factory.mktemp("keys")).issue("127.0.0.1")
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(issued.certificate, issued.key)
+    return context
 
 
 @pytest.fixture

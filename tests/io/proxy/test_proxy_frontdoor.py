@@ -369,11 +369,26 @@ async def test_beyond_the_limit_it_redirects_what_survives_that(cluster):
         assert cluster.counters.read("gslb_frontdoor_over_limit_total", result=result) == count
 
 
-async def test_an_overloaded_worker_redirects_what_survives_that(cluster, monkeypatch):
-    monkeypatch.setattr("gslb.frontdoor.forwarding.REDIRECT_AFTER_S", -1.0)
+LARGE_HEADS = {
+    "a long target": ((), {"target": "/" + "a" * 30_000}, 414),
+    "a Kerberos ticket": (("X-Ticket: " + "a" * 64_000,), {}, 431),
+    "many fields": (tuple(f"X-{number}: a" for number in range(400)), {}, 431),
+}
+
+
+@pytest.mark.parametrize(("fields", "options", "status"), LARGE_HEADS.values(), ids=LARGE_HEADS)
+async def test_a_large_head_is_refused_with_the_key_that_lets_it_through(fields, options, status, cluster):
     await cluster.run(door={"mode": "proxy"})
-    assert (await cluster.who(), await cluster.who("GET", TOKEN)) == (302, "eu")
-    assert cluster.counters.read("gslb_limit_reached_total", limit="worker_cpu", key="edge.workers") == 2
+    assert await cluster.who("GET", *fields, **options) == status
+    key = "edge.frontdoor.buffers.head"
+    assert cluster.counters.read("gslb_limit_reached_total", limit="request_head", key=key) == 1
+
+
+@pytest.mark.parametrize(("fields", "options", "_"), LARGE_HEADS.values(), ids=LARGE_HEADS)
+async def test_a_large_head_is_forwarded_if_the_buffers_allow_it(fields, options, _, cluster):
+    buffers = {"buffers": {"head": "128KiB"}}
+    await cluster.run(door={"mode": "proxy", **buffers}, balancer=buffers)
+    assert await cluster.who("GET", *fields, **options) == "eu"
 
 
 async def test_a_client_cannot_raise_its_priority_through_an_edge_that_is_a_trusted_proxy(cluster, monkeypatch):

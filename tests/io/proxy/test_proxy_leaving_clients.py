@@ -13,21 +13,12 @@ import pytest
 
 from gslb.model import Queue
 from gslb.proxy.upstream_request import QUEUED, SLOW_SERVER
-from tests.support.certificates import Authority
 from tests.support.proxy_harness import OK, one_response, plan_of, pool_of, read_head, until
 
 pytestmark = pytest.mark.quick_clock
 
 GET = b"GET / HTTP/1.1\r\nHost: a\r\n\r\n"
 POST = b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 50000000\r\n\r\n"
-
-
-@pytest.fixture(scope="module")
-def context(tmp_path_factory):
-    issued = Authority(tmp_path_factory.mktemp("keys")).issue("127.0.0.1")
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.load_cert_chain(issued.certificate, issued.key)
-    return context
 
 
 @pytest.fixture(params=["http", "https"])

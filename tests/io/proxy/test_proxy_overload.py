@@ -15,7 +15,6 @@ import pytest
 from gslb.health.probing.prober import Prober
 from gslb.health.probing.probes import ProbeTarget
 from gslb.health.region_check import RegionCheck
-from gslb.http.client_address import client_of
 from gslb.listeners.acceptor import ProtocolServer
 from gslb.listeners.handshakes import BEGUN_MAX, Handshakes
 from gslb.listeners.http2 import multiplexer
@@ -24,7 +23,6 @@ from gslb.listeners.socket_reader import closed_by_peer
 from gslb.listeners.tls_handshake import READ_BYTES
 from gslb.model import Connections, Limits, Route, ServerTls, Shedding, Timeouts
 from gslb.proxy.upstream_request import CONNECTING, WAITING
-from tests.support.certificates import Authority
 from tests.support.http2_client import Http2Client
 from tests.support.proxy_harness import OK, one_response, parsed, plan_of, pool_of, read_head, talk, until
 
@@ -41,14 +39,6 @@ def many_descriptors():
     resource.setrlimit(resource.RLIMIT_NOFILE, (before[1], before[1]))
     yield
     resource.setrlimit(resource.RLIMIT_NOFILE, before)
-
-
-@pytest.fixture(scope="module")
-def context(tmp_path_factory):
-    issued = Authority(tmp_path_factory.mktemp("keys")).issue("127.0.0.1")
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.load_cert_chain(issued.certificate, issued.key)
-    return context
 
 
 @pytest.fixture
@@ -117,15 +107,69 @@ async def test_stalled_handshakes_delay_no_other(start, backend, listen, context
     await until(lambda: not running.proxy.runtime.clients)
 
 
+async def test_an_incomplete_hello_is_stalled_also_while_handshakes_are_queued(start, backend, listen, context):
+    running = await start(plan_of(pool_of([await backend()])))
+    port, clients = await listen(running, context), running.proxy.runtime.clients
+    with stopped(get_scheduler().client_hellos.queue), socket.create_connection(("127.0.0.1", port)) as sock:
+        sock.sendall(b"\x16\x03\x01")
+        await until(lambda: any(one._received for one in clients))
+        assert [one.waits_since is None for one in clients] == [False]
+
+
+@contextlib.asynccontextmanager
+async def far_away(port, count):
+    """A relay to `port` with a round trip of 150 ms. It holds answers back until `count` connections have got one."""
+    loop, all_answered, answered, writers = asyncio.get_running_loop(), asyncio.Event(), set(), []
+
+    async def copy(reader, writer, *, is_answer):
+        while data := await reader.read(65_536):
+            if is_answer:
+                answered.add(reader)
+                if len(answered) >= count:
+                    all_answered.set()
+                await all_answered.wait()
+            await asyncio.sleep(0.075)
+            if not writer.is_closing():
+                writer.write(data)
+
+    async def relay(client_reader, client_writer):
+        reader, writer = await asyncio.open_connection("127.0.0.1", port)
+        writers.extend((client_writer, writer))
+        copies = copy(client_reader, writer, is_answer=False), copy(reader, client_writer, is_answer=True)
+        await asyncio.gather(*copies, return_exceptions=True)
+
+    relays = set()
+    server = await asyncio.start_server(
+        lambda *ends: relays.add(loop.create_task(relay(*ends))), "127.0.0.1", 0, backlog=count
+    )
+    yield server.sockets[0].getsockname()[1]
+    server.close()
+    for writer in writers:
+        writer.transport.abort()
+    await asyncio.gather(*relays)
+
+
+async def test_handshakes_with_distant_clients_run_at_the_same_time(start, backend, listen, context):
+    running = await start(plan_of(pool_of([await backend()])))
+    async with far_away(await listen(running, context), 100) as port:
+        assert await asyncio.gather(*(get_over_tls(port) for _ in range(100))) == [200] * 100
+
+
+async def test_handshakes_with_a_distant_server_run_at_the_same_time(start, backend, context):
+    async with far_away((await backend(tls=context)).port, 100) as port:
+        running = await start(plan_of(replace(pool_of([port]), tls=UNVERIFIED)))
+        replies = await asyncio.gather(*(talk(running.port, GET) for _ in range(100)))
+    assert {parsed(reply).status for reply in replies} == {200}
+
+
 async def test_a_flood_of_hellos_delays_only_its_own_client(start, backend, listen, context, monkeypatch):
     running = await start(plan_of(pool_of([await backend()])))
     clients, hellos, begun = running.proxy.runtime.clients, get_scheduler().client_hellos, []
-    clients.client_of = client_of  # as if the clients were on other hosts
     port = await listen(running, context)
     monkeypatch.setattr(context, "sni_callback", lambda _, name, __: begun.append(name))
     monkeypatch.setattr("gslb.listeners.acceptor.LONG_TURN_S", math.inf)  # each socket gets its transport at once
     with stopped(hellos.queue):
-        flood = [asyncio.ensure_future(get_over_tls(port)) for _ in range(20)]
+        flood = [asyncio.ensure_future(get_over_tls(port, "127.0.0.3")) for _ in range(20)]
         await until(lambda: sum(one.waits_since is None for one in clients) == 20)
         other = asyncio.ensure_future(get_over_tls(port, "127.0.0.2", "other"))
         await until(lambda: hellos.delay_s(OTHER_CLIENT) > 0)
@@ -164,7 +208,7 @@ async def test_a_queued_handshake_holds_little_memory(start, backend, listen, co
     running = await start(plan_of(pool_of([await backend()])))
     port = await listen(running, context)
     with stopped(get_scheduler().client_hellos.queue), socket.create_connection(("127.0.0.1", port)) as sock:
-        sock.sendall(b"\x16" + bytes(60_000))
+        sock.sendall(b"\x16\x03\x01\x00\x01" + bytes(60_000))
         await until(lambda: get_scheduler().client_hellos.queue)
         [handshake] = running.proxy.runtime.clients
         assert len(handshake._received) <= READ_BYTES
@@ -256,8 +300,9 @@ async def test_a_congested_worker_serves_requests_with_bodies_and_pipelined_ones
 
 
 @pytest.mark.quick_clock
-@pytest.mark.parametrize(("wait_s", "status"), [(1.0, 200), (10.5, 503)])
-async def test_overload_makes_us_slower_and_then_we_shed_load(wait_s, status, start, backend):
+@pytest.mark.parametrize(("wait_s", "status"), [(1.0, 200), (5.5, 503)])
+async def test_overload_makes_us_slower_and_then_we_shed_load(wait_s, status, start, backend, monkeypatch):
+    monkeypatch.setattr("gslb.proxy.connection.OVERLOADED_S", 5.0)
     running = await start(plan_of(pool_of([await backend()]), timeouts=Timeouts(head_s=0.5)))
     congest(running)
     with stopped(get_scheduler().requests):

@@ -20,8 +20,8 @@ class Connection:
         raise AssertionError("the core closes nothing itself")
 
 
-def add(clients, connection, address=HERE):
-    return clients.add(connection, ip_address(address), NOW)
+def add(clients, connection, address=HERE, now=NOW):
+    return clients.add(connection, ip_address(address), now)
 
 
 def fill(clients, connections, address=HERE):
@@ -91,7 +91,14 @@ def test_a_later_shortage_gets_a_new_ranking(clients):
     for one in tuple(clients):
         clients.remove(one)
     known = fill(clients, idle(90))
-    assert add(clients, Connection(NOW)) is known[0]
+    assert add(clients, Connection(NOW), now=NOW + 0.01) is known[0]
+
+
+def test_connections_that_became_idle_after_the_ranking_make_room(clients):
+    known = fill(clients, busy(90))
+    assert add(clients, Connection(NOW)) is None
+    known[7].waits_since = NOW
+    assert add(clients, Connection(NOW), now=NOW + 0.01) is known[7]
 
 
 def test_a_flood_of_idle_connections_closes_its_own(clients):
@@ -143,7 +150,7 @@ def test_a_configured_limit_always_applies(clients, reports):
     assert reports == [("client", ONE, False), ("client", ONE, True)]
 
 
-@pytest.mark.parametrize("address", ["127.0.0.9", "::1", "0.0.0.0", "203.0.113.7", EDGE])
+@pytest.mark.parametrize("address", [HERE, "::1", "0.0.0.0", "203.0.113.7", EDGE])
 def test_this_host_proxies_and_edges_are_not_one_client(clients, address):
     clients.client_max = 2
     clients.trusted = parse_networks(["203.0.113.0/24"])

@@ -69,7 +69,7 @@ def test_targets(rewrite, target, made):
 
 def test_a_target_that_is_none_is_our_fault():
     with pytest.raises(HttpError) as caught:
-        TargetRewrite(Rewrite(regex="/old/(.*)", substitute=r"/\1"), "").of(b"/old/" + b"%41" * 2_731)
+        TargetRewrite(Rewrite(regex="/old/(.*)", substitute=r"/\1\1\1"), "").of(b"/old/" + b"%41" * 2_000)
     assert TargetRewrite(Rewrite(regex="(.*)/x", substitute=r"\1"), "").of(b"/a/x") == b"/a"
     with pytest.raises(HttpError) as caught:
         TargetRewrite(Rewrite(regex="/a(.*)", substitute=r"\1"), "").of(b"/ab")
