@@ -38,6 +38,7 @@ class ResourceGuard:
     def __init__(self, runtime: Runtime, workers: int) -> None:
         """`workers`: how many the node has; they share the slots of pools."""
         self.memory = BufferMemory()
+        self.restricts_clients = False  # whether `refusing_limit` has to be asked for every request
         self._runtime = runtime
         self._workers = workers
         self._checked_at = 0.0
@@ -48,11 +49,6 @@ class ResourceGuard:
         self._large_holders_until = 0.0
 
     # ------------------------------------------------------------ new requests
-    @property
-    def restricts_clients(self) -> bool:
-        """Whether `refusing_limit` has to be asked for every request."""
-        return bool(self._restricted or self._large_holders)
-
     def refusing_limit(self, client: bytes, pool: ProxyPool | None) -> BuiltinLimit | None:
         """The limit that refuses a new request of this client, if there is one."""
         if client in self._large_holders and self.memory.is_scarce:
@@ -119,6 +115,7 @@ class ResourceGuard:
         for pool, candidates in _by_limited_pool(waiting).items():
             self._free_slots(pool, candidates, now)
         self._free_memory(waiting, holders, now)
+        self.restricts_clients = bool(self._restricted or self._large_holders)
 
     def _free_slots(self, pool: ProxyPool, waiting: list[Evictable[Connection]], now: float) -> None:
         stalled = [candidate for candidate in waiting if candidate.since <= now]

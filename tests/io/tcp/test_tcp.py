@@ -385,6 +385,8 @@ async def test_idle_connections_are_closed(start, server):
     assert running.forwarder.active == 1
     session.sweep(time.monotonic() + 3601)
     assert running.forwarder.active == 0
+    key = "balancer.timeouts.tunnel"
+    assert running.counters.read("gslb_limit_reached_total", limit="tunnel_timeout", key=key) == 1
     with contextlib.suppress(ConnectionResetError):
         assert await asyncio.wait_for(reader.read(), 60) == b""
 
