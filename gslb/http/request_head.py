@@ -100,7 +100,8 @@ _FIELD_LINES = re.compile(FIELD + b"*").fullmatch
 _FIELD_LINE = re.compile(FIELD).fullmatch
 EMPTY_LINES = re.compile(rb"(?:\r\n)+").match  # empty lines before a request are ignored (RFC 9112 §2.2)
 _TOKENS = re.compile(rb"[ \t]*+(?:" + TOKEN + rb"[ \t]*+)?(?:,[ \t]*+(?:" + TOKEN + rb"[ \t]*+)?)*").fullmatch
-_NO_HEAD = re.compile(rb"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f]|(?<!\r)\n|\r(?![\n]|\Z)").search
+# A control byte that is no part of a CRLF. It begins with a character class, which is found much faster.
+_NO_HEAD = re.compile(rb"[\x00-\x08\x0a-\x1f\x7f](?<!\r\n)(?!(?<=\r)(?:\n|\Z))").search
 
 ALLOWED_METHODS = b"GET, HEAD, POST, PUT, PATCH, DELETE, OPTIONS"
 # Fields that frame or route a message. Spellings with underscores, which CGI-like servers take for the same field, are

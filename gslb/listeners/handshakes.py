@@ -62,6 +62,7 @@ class Handshakes:
         `head_s`: the most time for a handshake.
         """
         self.clients = clients
+        self.in_progress: ClientConnections | None = None  # limits those that have the memory of a handshake
         self.head_s = head_s
         self.limit_log = LimitLog()
         self.serves: Callable[[ssl.SSLObject, str], bool] = lambda *_: True  # see TlsTerminator
@@ -181,7 +182,13 @@ class _ClientHandshake(TlsHandshake):
     def _start(self) -> None:
         if closed_by_peer((self.transport,)):  # the client has given up while it waited in the queue
             self.abort()
-        else:
+            return
+        in_progress, surplus = self._handshakes.in_progress, None
+        if in_progress is not None and not self._is_probe:
+            surplus = in_progress.add(self, self._address, time.monotonic(), may_overflow=False)
+        if surplus is not None:
+            surplus.abort()
+        if surplus is not self:
             super()._start()
 
     def _enqueue(self, step: Task, data: bytes) -> None:
@@ -211,3 +218,5 @@ class _ClientHandshake(TlsHandshake):
     def _end(self) -> None:
         self._timer.cancel()
         self._handshakes.clients.remove(self)
+        if self._handshakes.in_progress is not None:
+            self._handshakes.in_progress.remove(self)

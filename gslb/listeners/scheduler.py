@@ -9,6 +9,7 @@ the heartbeat and probes stay prompt.
 from __future__ import annotations
 
 import asyncio
+import math
 import time
 from collections import deque
 from collections.abc import Callable
@@ -24,6 +25,8 @@ TASKS_PER_TURN_MAX = 128
 TASKS_PER_TURN_MIN = 16
 TURN_S = 0.01
 OVERLOADED_S = 30.0  # after such a wait, work is refused; many clients give up by then
+LARGE_READ_BYTES = 8_192  # thousands of such reads in one turn would take seconds
+TRANSFERS_S = 0.1  # see TurnWatch
 
 Task = Callable[[], None]
 
@@ -114,6 +117,32 @@ class FairQueue:
         else:
             del self._of_client[client]
         task()
+
+
+class TurnWatch:
+    """Notices while it lasts that a turn spends too much time on transfers.
+
+    Thousands of sockets can become readable at the same moment, and the event loop reads all of them in one turn.
+    """
+
+    __slots__ = ("_ends_at", "_on_overrun")
+
+    def __init__(self, on_overrun: Task) -> None:
+        """`on_overrun` is called at most once in a turn, TRANSFERS_S after its first large read."""
+        self._on_overrun = on_overrun
+        self._ends_at = 0.0  # 0: this turn has had no large read
+
+    def note_large_read(self) -> None:
+        now = time.monotonic()
+        if not self._ends_at:
+            self._ends_at = now + TRANSFERS_S
+            asyncio.get_running_loop().call_soon(self._reset)
+        elif now > self._ends_at:
+            self._ends_at = math.inf
+            self._on_overrun()
+
+    def _reset(self) -> None:
+        self._ends_at = 0.0
 
 
 class Scheduler:

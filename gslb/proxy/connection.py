@@ -30,7 +30,7 @@ from gslb.listeners.http_server import (
     TUNNEL,
     HttpConnection,
 )
-from gslb.listeners.scheduler import OVERLOADED_S
+from gslb.listeners.scheduler import LARGE_READ_BYTES, OVERLOADED_S
 from gslb.listeners.socket_reader import LONG_READ_BYTES, SLOW_SINK, unacknowledged_bytes
 from gslb.model import BuiltinLimit
 from gslb.proxy.response_writer import ResponseWriter
@@ -168,6 +168,16 @@ class Connection(HttpConnection):
         runtime.received -= len(data)  # it is counted again
         self.data_received(data, has_waited=True)
 
+    def queue_transfer(self) -> None:
+        """Reads the bodies of the current request, or the data of the tunnel, only after other work has had a turn."""
+        request = self.request
+        if request.is_check:
+            return
+        if self.phase == TUNNEL or (self.phase == BUSY and request.body_left):
+            self.socket.end_turn()
+        if request.upstream is not None:
+            request.upstream.end_turn()
+
     def _shed(self, reason: str, data: bytes) -> None:
         """Answers with one of `own_responses.ERRORS` without parsing the request, and closes the connection."""
         status, detail = ERRORS[reason]
@@ -237,6 +247,8 @@ class Connection(HttpConnection):
 
     def _body(self, data: bytes) -> None:
         self._body_bytes += len(data)
+        if len(data) > LARGE_READ_BYTES:
+            self.runtime.turn.note_large_read()
         try:
             pieces, rest = self.stream.split_body(data)
         except HttpError as error:

@@ -22,7 +22,7 @@ from gslb.balancing.sessions.stickiness import StickTable
 from gslb.causes.failed_requests import FailureCounts
 from gslb.listeners.client_socket import DRAIN_IDLE_S
 from gslb.listeners.http_server import BUSY, IDLE, TUNNEL
-from gslb.listeners.scheduler import TASKS_PER_TURN_MAX
+from gslb.listeners.scheduler import TASKS_PER_TURN_MAX, TurnWatch
 from gslb.listeners.socket_reader import closed_by_peer
 from gslb.model import Balancer, Connections, Plan, Pool, ServerTls, Status, World
 from gslb.proxy.connection import CLIENT_LEFT, Connection
@@ -93,6 +93,7 @@ class Proxy:
         self._loads_due = 0.0
         self._is_late = False  # the last sweep; one alone may have waited for another process
         self._congested_until = 0.0
+        runtime.turn = TurnWatch(self._queue_transfers)
         self._default_buffer_bytes = default_buffer_bytes
         self.guard = ResourceGuard(runtime, workers)
         self.limiter = Limiter(clock, workers, others, runtime.loop.call_later)
@@ -267,6 +268,13 @@ class Proxy:
             self._congested_until = now + CONGESTED_S
         runtime.is_congested = now < self._congested_until or runtime.clients.has_overflow
         self.limiter.tick(now, max(late_s, scheduler.requests.delay_s))
+
+    def _queue_transfers(self) -> None:
+        """Ends a turn that is too long: the transfers that it has not read yet wait in a run queue."""
+        self.runtime.is_congested = True
+        self._congested_until = max(self._congested_until, self.runtime.clock() + CONGESTED_S)
+        for connection in self.connections:
+            connection.queue_transfer()
 
     def _tick(self) -> None:
         """Sets the deadlines for everything that starts before the next sweep."""

@@ -12,7 +12,7 @@ from gslb.http.client_address import NOBODY, client_end, is_trusted, parse_addre
 from gslb.http.forwarding import Peer
 from gslb.http.request_head import Field
 from gslb.listeners.http_server import HttpConnection, HttpServer
-from gslb.listeners.scheduler import get_scheduler
+from gslb.listeners.scheduler import TurnWatch, get_scheduler
 from gslb.metrics import CODES
 from gslb.model import Address, Balancer, Plan
 from gslb.requestlogs.access_lines import AccessLines
@@ -26,6 +26,7 @@ class Runtime(HttpServer):
     balancer: Balancer
     default_host: bytes  # used for an HTTP/1.0 request without a Host
     upgrades: frozenset[bytes]
+    turn: TurnWatch  # set by the Proxy
 
     def __init__(
         self, clock: Callable[[], float], wall_clock: Callable[[], float], wake: Callable[[int], None]

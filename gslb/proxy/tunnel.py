@@ -16,6 +16,7 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 from gslb.http.websocket import CLOSE, frame_end, frames_end
+from gslb.listeners.scheduler import LARGE_READ_BYTES
 from gslb.listeners.socket_reader import LONG_READ_BYTES, SLOW_SINK, SocketReader
 from gslb.proxy.upstream import Upstream
 
@@ -127,6 +128,8 @@ class TunnelEnd(asyncio.Protocol):
         client = self.tunnel.client
         client.deadline = client.runtime.tunnel_deadline
         client.runtime.sent += len(data)
+        if len(data) > LARGE_READ_BYTES:
+            client.runtime.turn.note_large_read()
         if client.runtime.is_congested:
             self.reader.end_turn()
         self.other.transport.write(data)
@@ -162,6 +165,8 @@ class ClientEnd(TunnelEnd):
         runtime = client.runtime
         client.deadline = runtime.tunnel_deadline
         runtime.received += len(data)
+        if len(data) > LARGE_READ_BYTES:
+            runtime.turn.note_large_read()
         if runtime.is_congested:
             self.reader.end_turn()
         self.other.transport.write(data)
@@ -185,6 +190,8 @@ class WebSocketEnd(TunnelEnd):
         runtime.sent += size
         if self._next or not 1 < size < 128 or data[1] + 2 != size:  # most often, it is one short frame
             self._follow(data)
+            if size > LARGE_READ_BYTES:
+                runtime.turn.note_large_read()
         if runtime.is_congested:
             self.reader.end_turn()
         self.other.transport.write(data)

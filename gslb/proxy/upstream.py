@@ -25,7 +25,7 @@ from gslb.http.response_head import (
     bad_response,
     parse_response,
 )
-from gslb.listeners.scheduler import get_scheduler
+from gslb.listeners.scheduler import LARGE_READ_BYTES, get_scheduler
 from gslb.listeners.socket_reader import LONG_READ_BYTES, SocketReader
 from gslb.model import Connections, ServerTls
 from gslb.proxy.protocols import UpstreamProtocol, needs_alternative
@@ -266,6 +266,8 @@ class Upstream(SocketReader, asyncio.Protocol):
             request.writer.plain(data[:end], end)
             self._start_body(request, length, data[end:])
             return
+        if length > LARGE_READ_BYTES:
+            request.runtime.turn.note_large_read()
         request.writer.plain(data, end)
         self.phase, self.request, self.fresh = IDLE, None, False
         if self.paused:
@@ -332,6 +334,8 @@ class Upstream(SocketReader, asyncio.Protocol):
         """Forwards a part of the body without copying it."""
         request.deadline = request.runtime.idle_deadline
         rest, took = b"", len(data)
+        if took > LARGE_READ_BYTES:
+            request.runtime.turn.note_large_read()
         if took > CODED_BYTES_MAX and request.writer.compresses:
             data, rest = data[:CODED_BYTES_MAX], data[CODED_BYTES_MAX:]
         pieces: Sequence[bytes | memoryview] = (data,)

@@ -15,7 +15,9 @@ from gslb.telemetry import Counters
 
 SPARE_SHARE = 8  # an eighth of the descriptors is for links, logs, name lookups and the pipes of TCP connections
 BUFFER_SHARE = 4  # a quarter of the host's memory is for the buffers of all workers
-CONNECTION_BYTES = 32_768  # `buffers.memory` allows one connection for each of these: TLS needs about as much
+# uvloop's buffer of 256 KiB, and what OpenSSL allocates for a message that announces 128 KiB, before it has come.
+HANDSHAKE_BYTES = 416 * 1024
+HANDSHAKES_MIN = 16
 MEMORY_ASSUMED_BYTES = 4 << 30  # if /proc can't be read
 
 
@@ -39,7 +41,7 @@ def default_buffer_bytes(workers: int) -> int:
 
 
 class ClientLimits:
-    """The limits of one worker. `clients` has its connections."""
+    """The limits of one worker. `clients` has its connections, and `handshakes` those in a TLS handshake."""
 
     def __init__(self, row: Row, workers: int) -> None:
         self._row = row
@@ -47,6 +49,8 @@ class ClientLimits:
         self.default_buffer_bytes = default_buffer_bytes(workers)
         self.clients = ClientConnections(self._by_descriptors)
         self.clients.on_limit = self._report
+        self.handshakes = ClientConnections()
+        self.handshakes.on_limit = self._report_handshake
         self._counters = Counters(row.cells, {})
         self.limit_log = LimitLog()
 
@@ -54,11 +58,17 @@ class ClientLimits:
         self._counters = Counters(self._row.cells, plan.counters)
         self.limit_log.configure(self._counters, at_edge=plan.balancer is None)
         balancer = plan.balancer or plan.forwarding.balancer
-        by_memory = (balancer.buffers.memory_bytes or self.default_buffer_bytes) // CONNECTION_BYTES
-        self.clients.capacity = min(self._by_descriptors, by_memory)
+        memory_bytes = balancer.buffers.memory_bytes or self.default_buffer_bytes
+        # Each connection may hold a whole head. With TLS, an idle one needs about as much as the smallest.
+        self.clients.capacity = min(self._by_descriptors, memory_bytes // balancer.buffers.head_bytes)
+        self.handshakes.capacity = max(HANDSHAKES_MIN, memory_bytes // HANDSHAKE_BYTES)
         self.clients.client_max = balancer.client_connections
         self.clients.trusted = parse_networks((plan.balancer or plan).trusted_proxies)
+        self.handshakes.trusted = self.clients.trusted
         self.clients.probe_tokens = plan.probe_tokens
+
+    def _report_handshake(self, _scope: Scope, address: Address, _is_refused: bool) -> None:
+        self.limit_log.reached(BuiltinLimit.BUFFER_MEMORY, client=str(address), handshakes=len(self.handshakes))
 
     def _report(self, scope: Scope, address: Address, is_refused: bool) -> None:
         """A connection was closed or refused."""

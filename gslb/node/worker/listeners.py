@@ -81,6 +81,7 @@ class Listeners:
         if side is None and listener.http2:
             serve = with_h2c(serve)
         handshakes = Handshakes(serve, self.clients, scheme=listener.scheme, context=context, head_s=head_s)
+        handshakes.in_progress = self._limits.handshakes
         handshakes.limit_log = self._limits.limit_log
         if side is not None:
             handshakes.serves = side.serves

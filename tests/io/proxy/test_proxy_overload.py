@@ -16,6 +16,7 @@ from gslb.health.probing.prober import Prober
 from gslb.health.probing.probes import ProbeTarget
 from gslb.health.region_check import RegionCheck
 from gslb.listeners.acceptor import ProtocolServer
+from gslb.listeners.client_connections import ClientConnections
 from gslb.listeners.handshakes import BEGUN_MAX, Handshakes
 from gslb.listeners.http2 import multiplexer
 from gslb.listeners.scheduler import RunQueue, get_scheduler
@@ -46,11 +47,12 @@ async def listen():
     """Opens a listener as a worker does; returns its port."""
     servers = []
 
-    async def open_listener(running, context=None, head_s=60.0):
+    async def open_listener(running, context=None, head_s=60.0, in_progress=None):
         clients = running.proxy.runtime.clients
         clients.probe_tokens = (TOKEN.encode(),)
         scheme = b"http" if context is None else b"https"
         handshakes = Handshakes(running.proxy.protocol, clients, scheme=scheme, context=context, head_s=head_s)
+        handshakes.in_progress = in_progress
         sock = socket.create_server(("127.0.0.1", 0))
         servers.append(ProtocolServer(handshakes.protocol, handshakes.take_accepted))
         await servers[-1].start(sock, 4096)
@@ -114,6 +116,19 @@ async def test_an_incomplete_hello_is_stalled_also_while_handshakes_are_queued(s
         sock.sendall(b"\x16\x03\x01")
         await until(lambda: any(one._received for one in clients))
         assert [one.waits_since is None for one in clients] == [False]
+
+
+async def test_stalled_handshakes_get_limited_memory_and_others_are_served(start, backend, listen, context):
+    running, in_progress = await start(plan_of(pool_of([await backend()]))), ClientConnections(10)
+    port, closed = await listen(running, context, in_progress=in_progress), []
+    in_progress.on_limit = lambda *_: closed.append(1)
+    with contextlib.ExitStack() as stack:
+        for _ in range(50):
+            sock = stack.enter_context(socket.create_connection(("127.0.0.1", port), source_address=("127.0.0.3", 0)))
+            sock.sendall(b"\x16\x03\x01\x00\x04\x01\x02\x00\x00")  # announces a hello of 128 KiB
+        await until(lambda: len(closed) == 41 and len(running.proxy.runtime.clients) == 9)
+        assert [await get_over_tls(port, "127.0.0.2") for _ in range(20)] == [200] * 20
+    await until(lambda: not in_progress)
 
 
 @contextlib.asynccontextmanager
@@ -311,6 +326,24 @@ async def test_overload_makes_us_slower_and_then_we_shed_load(wait_s, status, st
         await asyncio.sleep(wait_s)
     assert parsed(await reply).status == status
     assert running.count("gslb_limit_reached_total", limit="worker_cpu", key="balancer.workers") == (status == 503)
+
+
+async def test_responses_that_all_come_at_once_are_read_in_several_turns(start, monkeypatch):
+    monkeypatch.setattr("gslb.listeners.scheduler.TRANSFERS_S", -1.0)  # the second large read is too late
+    count, loop, body = 100, asyncio.get_running_loop(), bytes(20_000)
+    with socket.create_server(("127.0.0.1", 0), backlog=count) as listening, contextlib.ExitStack() as stack:
+        listening.setblocking(False)
+        running = await start(plan_of(pool_of([listening.getsockname()[1]])))
+        replies = [asyncio.ensure_future(talk(running.port, GET)) for _ in range(count)]
+        accepted = [stack.enter_context((await loop.sock_accept(listening))[0]) for _ in range(count)]
+        await until(lambda: all(one.request.phase == WAITING for one in running.proxy.connections))
+        transfers = get_scheduler().transfers
+        with stopped(transfers):
+            for sock in accepted:
+                sock.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%b" % (len(body), body))
+            await until(lambda: len(transfers) >= count - 2)
+            assert sum(one.request.phase == WAITING for one in running.proxy.connections) == count - 2
+        assert all(reply.endswith(body) for reply in await asyncio.gather(*replies))
 
 
 async def test_two_late_sweeps_make_the_worker_congested_for_a_while(start, backend):
