@@ -2,7 +2,10 @@
 
 Control needs its file descriptors to probe, and decides failover. So when there are too many idle connections, the
 client that has the most loses its oldest one: however many somebody holds, the next one is served. A connection is idle
-until the whole body of its request has arrived.
+until the whole body of its request has arrived, and again while its client has to read the response.
+
+Control's event loop must stay prompt, too. So each connection is read in small pieces, at most one in a turn, and the
+rest of a body is not parsed once its request is answered.
 
 With TLS, clients on this host may still use HTTP: `gslb` commands and health checks need no certificate. So the first
 byte of a connection tells which protocol it has.
@@ -17,8 +20,9 @@ import socket
 import ssl
 import time
 from collections.abc import Callable
+from typing import Any, cast
 
-from aiohttp import web
+from aiohttp import hdrs, web
 from aiohttp.http import HttpProcessingError
 
 from gslb.admin.handlers import Handler
@@ -28,10 +32,13 @@ from gslb.http.client_address import NOBODY, client_of, parse_address
 from gslb.listeners.acceptor import ListeningSocket
 from gslb.listeners.client_connections import ClientConnections
 from gslb.listeners.handshakes import Handshakes
+from gslb.listeners.scheduler import get_scheduler
 
 CONNECTIONS_MAX = 64  # idle connections, besides those younger than GRACE_S; and as many whose handshake isn't over
 GRACE_S = 0.01  # a new connection may take this long to send its request
 IDLE_MAX_S = 15.0  # the longest wait for a request head, for the next request, and for a client that doesn't read
+READ_BYTES = 1_024  # of one connection in a turn of the event loop; most requests are smaller
+LINGER_S = 2.0  # how long the rest of a body is discarded: closing at once could reset the connection before the answer
 SHUTDOWN_S = 1.0  # how long requests may still run when the server stops
 BACKLOG = 64
 HANDSHAKE = b"\x16"  # the first byte of TLS (RFC 8446 §5.1)
@@ -50,6 +57,15 @@ def _is_our_fault(record: logging.LogRecord) -> bool:
 log = logging.getLogger("gslb.admin.http")
 log.addFilter(_is_our_fault)
 
+_read_buffer = memoryview(bytearray(READ_BYTES))  # of one connection at a time
+
+
+async def _discard_unread_body(request: web.Request, response: web.StreamResponse) -> None:
+    """Ends the connection after a response that doesn't wait for the whole body. aiohttp would parse the rest."""
+    if not request.content.is_eof():
+        response.headers[hdrs.CONNECTION] = "close"
+        request.protocol.close()  # it still sends this response, and drops what it receives
+
 
 class AdminServer:
     """`app` on the listening socket `sock`, which it closes at the end."""
@@ -59,16 +75,16 @@ class AdminServer:
     ) -> None:
         """`tls` returns the context for new connections; None for HTTP."""
         app.middlewares.insert(0, self._track)
+        app.on_response_prepare.append(_discard_unread_body)
         self._runner = web.AppRunner(
             app, access_log=None, logger=log, keepalive_timeout=IDLE_MAX_S, shutdown_timeout=SHUTDOWN_S,
+            lingering_time=LINGER_S,
             auto_decompress=False,  # the parser would do it before anybody is authenticated
         )  # fmt: skip
         self._sock, self._tls = sock, tls
         self._listener: ListeningSocket | None = None
         self._opening = ClientConnections(CONNECTIONS_MAX)
-        self._requests: dict[web.RequestHandler, web.Request] = {}
-        self._clients: dict[web.RequestHandler, bytes] = {}
-        self._idle_since: dict[web.RequestHandler, float] = {}  # also of those that are being served
+        self._connections: dict[web.RequestHandler, _Connection] = {}
 
     async def start(self) -> None:
         """Serves until `close`."""
@@ -116,40 +132,122 @@ class AdminServer:
         scheme = b"http" if context is None else b"https"
         Handshakes(self._serve, self._opening, scheme=scheme, context=context, head_s=IDLE_MAX_S).begin(sock, source)
 
-    def _serve(self, _scheme: bytes, source: str) -> web.RequestHandler:
-        """The protocol of a new connection. Makes room for it."""
-        server, now = self._runner.server, asyncio.get_running_loop().time()
-        assert server is not None
-        alive = set(server.connections)
-        self._idle_since = {one: at for one, at in self._idle_since.items() if one in alive or now - at < GRACE_S}
-        self._clients = {one: self._clients[one] for one in self._idle_since}
-        self._make_room(now)
-        new = server()
-        self._idle_since[new] = now
-        self._clients[new] = client_of(parse_address(source) or NOBODY)
-        return new
+    def _serve(self, _scheme: bytes, source: str) -> asyncio.Protocol:
+        """The protocol of a new connection."""
+        assert self._runner.server is not None
+        client = client_of(parse_address(source) or NOBODY)
+        connection = _Connection(self._runner.server(), client, self._add, self._remove)
+        return cast("asyncio.Protocol", connection)  # transports take a BufferedProtocol as well
 
-    def _make_room(self, now: float) -> None:
+    def _add(self, new: _Connection) -> None:
         """Closes the idle connections that are too many. Requests that are served have limits of their own."""
-        since, clients = self._idle_since, self._clients
-        idle = [one for one in since if one not in self._requests or not self._requests[one].content.is_eof()]
-        ranking = eviction_order(Evictable(one, clients[one], since[one]) for one in idle)
-        for candidate in ranking[: max(0, len(idle) + 1 - CONNECTIONS_MAX)]:
-            transport = candidate.work.transport
-            if now - candidate.since >= GRACE_S and transport is not None:
-                transport.abort()
+        idle = [Evictable(one, one.client, one.idle_since) for one in self._connections.values() if one.is_idle]
+        for candidate in eviction_order(idle)[: max(0, len(idle) + 1 - CONNECTIONS_MAX)]:
+            if new.opened_at - candidate.work.opened_at >= GRACE_S:
+                self._remove(candidate.work)
+                candidate.work.transport.abort()
+        self._connections[new.handler] = new
+
+    def _remove(self, connection: _Connection) -> None:
+        self._connections.pop(connection.handler, None)
 
     @web.middleware
     async def _track(self, request: web.Request, handler: Handler) -> web.StreamResponse:
         """Knows which connections have a request."""
-        connection = request.protocol
-        self._requests[connection] = request
+        connection = self._connections.get(request.protocol)
+        if connection is None:  # it was closed in the meantime
+            return await handler(request)
+        connection.request = request
         try:
             return await handler(request)
         finally:
-            del self._requests[connection]
-            if connection in self._idle_since:
-                self._idle_since[connection] = asyncio.get_running_loop().time()
+            connection.request = None
+            connection.idle_since = asyncio.get_running_loop().time()
+
+
+class _Connection(asyncio.BufferedProtocol):
+    """Passes the bytes of a connection to aiohttp's `handler`, READ_BYTES at a time.
+
+    The event loop would pass megabytes at once, which take seconds to parse if they are chunks of one byte.
+    """
+
+    def __init__(
+        self,
+        handler: web.RequestHandler,
+        client: bytes,
+        on_made: Callable[[_Connection], None],
+        on_lost: Callable[[_Connection], None],
+    ) -> None:
+        self.handler = handler
+        self.client = client
+        self.request: web.Request | None = None
+        self._on_made, self._on_lost = on_made, on_lost
+
+    @property
+    def is_idle(self) -> bool:
+        return self.request is None or not self.request.content.is_eof()
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self.transport = cast("asyncio.Transport", transport)
+        self.opened_at = self.idle_since = asyncio.get_running_loop().time()
+        self._paced = _PacedTransport(self.transport)
+        self._on_made(self)
+        self.handler.connection_made(cast("asyncio.Transport", self._paced))
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._on_lost(self)
+        self.handler.connection_lost(exc)
+
+    def get_buffer(self, sizehint: int) -> memoryview:
+        return _read_buffer
+
+    def buffer_updated(self, nbytes: int) -> None:
+        if nbytes == READ_BYTES:  # there may be more
+            self._paced.wait_for_turn()
+        self.handler.data_received(bytes(_read_buffer[:nbytes]))
+
+    def pause_writing(self) -> None:
+        self.handler.pause_writing()
+
+    def resume_writing(self) -> None:
+        self.handler.resume_writing()
+
+
+class _PacedTransport:
+    """The transport that aiohttp gets. It reads only if aiohttp has room, and if it is this connection's turn."""
+
+    def __init__(self, transport: asyncio.Transport) -> None:
+        self._transport = transport
+        self._is_full = False
+        self._is_queued = False
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._transport, name)
+
+    def pause_reading(self) -> None:
+        self._is_full = True
+        self._update()
+
+    def resume_reading(self) -> None:
+        self._is_full = False
+        self._update()
+
+    def wait_for_turn(self) -> None:
+        self._is_queued = True
+        self._update()
+        get_scheduler().transfers.submit(self._take_turn)
+
+    def _take_turn(self) -> None:
+        self._is_queued = False
+        self._update()
+
+    def _update(self) -> None:
+        if self._transport.is_closing():
+            return
+        if self._is_full or self._is_queued:
+            self._transport.pause_reading()
+        else:
+            self._transport.resume_reading()
 
 
 class _FirstByte:

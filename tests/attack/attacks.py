@@ -79,6 +79,8 @@ _FORWARDED = b"Forwarded: " + b"for=1," * 5_000 + b"\r\nX-Forwarded-For: " + b"1
 _SIGN_IN = b"POST /v1/session HTTP/1.1\r\nHost: 127.0.0.1\r\n"  # everybody may send this
 _ZEROS = gzip.compress(bytes(8 << 20))
 _COMPRESSED = _SIGN_IN + b"Content-Encoding: gzip\r\nContent-Length: %d\r\n\r\n%b" % (len(_ZEROS), _ZEROS)
+_HEALTH = b"GET /healthz HTTP/1.1\r\nHost: 127.0.0.1\r\n"
+_TINY_CHUNKS = _HEALTH + b"Transfer-Encoding: chunked\r\n\r\n" + b"1\r\na\r\n" * 400_000
 
 # ---------------------------------------------------------------- HTTP/2
 _WHOLE, _HEAD_ENDS = 5, 4  # flags
@@ -213,6 +215,8 @@ ATTACKS: dict[str, Attack] = {
     "admin: idle connections": Attack("account", "idle", "9470", b"GET /"),
     "admin: bodies that never come": Attack("client", "idle", "9470", _SIGN_IN + b"Content-Length: 100\r\n\r\n"),
     "admin: compressed bodies": Attack("client", "tcp", "9470", b"", _COMPRESSED),
+    "admin: chunks of one byte": Attack("client", "idle", "9470", _TINY_CHUNKS, connections=60),
+    "admin: pipelined requests, nothing read": Attack("client", "idle", "9470", (_HEALTH + b"\r\n") * 2_000),
     "admin: malformed requests": Attack("client", "tcp", "9470", b"GET / HTTP/1.1\r\nno colon\r\n\r\n"),
     "admin: requests": Attack("account", "tcp", "9470", b"", b"GET /status HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n"),
 }

@@ -2,6 +2,7 @@
 
 import contextlib
 import resource
+import select
 import socket
 import ssl
 
@@ -114,3 +115,17 @@ def test_an_edge_answers_others_by_http_and_dns(region):
             assert answer(region, "door", source) == b"HTTP/1.1 302 Found"
             for ask in (dns.query.tcp, dns.query.udp):
                 assert ask(query, "127.0.0.1", 5, region.ports["5300"], source=source).answer
+
+
+def test_in_a_single_process_dns_leaves_the_front_door_its_descriptors(small):
+    """The front door may use seven eighths of the 1,024, so DNS must stay below the last eighth."""
+    small.edit("gslb.yaml", "workers: 1", "workers: 0")
+    cluster = small.cluster()
+    cluster.launch = launch
+    query = dns.message.make_query("example.com", "SOA")
+    with running(cluster, "edge-1"):
+        until(lambda: dns.query.tcp(query, small.dns[0], 9, small.dns[1]).answer, 40, "the edge answers")
+        with holding(small.dns[1], 128) as held:
+            assert dns.query.tcp(query, small.dns[0], 9, small.dns[1]).answer  # so all of them are accepted
+            closed, _, _ = select.select(held, [], [], 0)
+            assert 0 < len(closed) < len(held)

@@ -287,12 +287,12 @@ async def test_requests_at_one_time_are_bounded(own, monkeypatch):
     ids=lambda data: repr(data)[:30],
 )  # fmt: skip
 async def test_junk_is_survived(api, junk):
-    reader, writer = await asyncio.open_connection("127.0.0.1", api.port)
-    writer.write(junk)
-    if writer.can_write_eof():
-        writer.write_eof()
-    answer = await asyncio.wait_for(reader.read(), 60)
-    writer.close()
+    loop = asyncio.get_running_loop()
+    with socket.create_connection(("127.0.0.1", api.port)) as sock:  # a stream drops an answer that a reset follows
+        sock.setblocking(False)
+        await loop.sock_sendall(sock, junk)
+        sock.shutdown(socket.SHUT_WR)
+        answer = await asyncio.wait_for(loop.sock_recv(sock, 1 << 20), 60)
     assert answer[:9] in {b"HTTP/1.1 ", b"HTTP/1.0 ", b"", b"HTTP/9.9 "}
     assert b"200" not in answer[:12]
     assert b"Traceback" not in answer

@@ -16,6 +16,8 @@ from tests.support.certificates import Authority
 HALF = b"GET / HTTP/1.1\r\nHost: x\r\n"
 WHOLE = HALF + b"\r\n"
 NO_BODY = b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\n"
+CHUNKED = b"POST / HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n"
+TINY_CHUNK = b"1\r\na\r\n"
 
 
 @pytest.fixture
@@ -175,6 +177,109 @@ async def test_a_connection_that_is_still_opening_ends_with_the_server():
         assert (await said(sock.getsockname())).startswith(b"HTTP/1.1 404 ")  # so the first one is accepted, too
         await server.close()
         assert await asyncio.wait_for(silent.read(), admin.IDLE_MAX_S / 2) == b""
+
+
+# ---------------------------------------------------------------- work in each turn of the event loop
+@pytest.fixture(params=["http", "https"])
+async def serve(request, tmp_path):
+    """Starts a server with one handler. Returns a function that connects to it and sends data."""
+    context, options = None, {}
+    if request.param == "https":
+        authority = Authority(tmp_path)
+        issued = authority.issue("127.0.0.1")
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        context.load_cert_chain(issued.certificate, issued.key)
+        options = {"ssl": ssl.create_default_context(cafile=str(authority.file))}
+
+    async with contextlib.AsyncExitStack() as stack:
+
+        async def start(handler):
+            app = web.Application()
+            app.router.add_route("*", "/", handler)
+            sock = socket.create_server(("127.0.0.1", 0))
+            server = AdminServer(app, sock, lambda: context)
+            await server.start()
+            stack.push_async_callback(server.close)
+
+            async def connect(data):
+                reader, writer = await connected(sock.getsockname(), data, **options)
+                stack.callback(writer.transport.abort)
+                return reader, writer
+
+            return connect
+
+        yield start
+
+
+async def test_a_large_body_of_tiny_chunks_arrives_whole_but_little_of_it_in_each_turn(serve):
+    sizes = []
+
+    async def count(request):
+        sizes.extend([len(data) async for data in request.content.iter_any()])  # what was parsed since the last turn
+        return web.Response(text="counted")
+
+    connect = await serve(count)
+    reader, _ = await connect(CHUNKED + TINY_CHUNK * 50_000 + b"0\r\n\r\n")
+    await asyncio.wait_for(reader.readuntil(b"counted"), 60)
+    assert sum(sizes) == 50_000
+    assert max(sizes) < 1_000
+
+
+async def test_the_rest_of_a_body_is_not_parsed_after_the_response(serve):
+    bodies = []
+
+    async def refuse(request):
+        bodies.append(request.content)
+        raise web.HTTPUnauthorized
+
+    connect = await serve(refuse)
+    reader, writer = await connect(CHUNKED)
+    head = await asyncio.wait_for(reader.readuntil(b"\r\n\r\n"), 60)
+    writer.write(TINY_CHUNK * 100 + b"0\r\n\r\n" + WHOLE.replace(b"\r\n\r\n", b"\r\nConnection: close\r\n\r\n"))
+    with contextlib.suppress(ConnectionError):
+        await asyncio.wait_for(reader.read(), 60)
+    assert [body.total_bytes for body in bodies] == [0]
+    assert head.startswith(b"HTTP/1.1 401 ")
+    assert b"\r\nConnection: close\r\n" in head
+
+
+async def test_pipelined_requests_are_all_answered(serve):
+    """They fill aiohttp's queue, so it pauses and resumes reading, too."""
+
+    async def echo(request):
+        return web.Response(text=f"<{request.query_string}>")
+
+    connect = await serve(echo)
+    reader, _ = await connect(b"".join(WHOLE.replace(b"/", b"/?%d" % number, 1) for number in range(500)))
+    for number in range(500):
+        assert (await asyncio.wait_for(reader.readuntil(b">"), 60)).endswith(b"<%d>" % number)
+
+
+async def test_pipelined_requests_do_not_renew_the_grace_of_a_new_connection(serve, monkeypatch):
+    monkeypatch.setattr(admin, "CONNECTIONS_MAX", 2)
+    monkeypatch.setattr(admin, "GRACE_S", 0.2)
+    loop = asyncio.get_running_loop()
+    handlers = set()
+
+    async def note(request):
+        handlers.add(request.protocol)
+        return web.Response()
+
+    connect = await serve(note)
+    held = [await connect(b"") for _ in range(2)]
+
+    async def ask_all():
+        for reader, writer in held:
+            writer.write(WHOLE)
+            await asyncio.wait_for(reader.readuntil(b"\r\n\r\n"), 60)
+
+    await ask_all()
+    grace_ends_at = loop.time() + 1.1 * admin.GRACE_S
+    while loop.time() < grace_ends_at:
+        await ask_all()
+    held = [await connect(b"")]
+    await ask_all()
+    assert sum(handler.transport is not None for handler in handlers) == admin.CONNECTIONS_MAX
 
 
 # ---------------------------------------------------------------- TLS

@@ -34,6 +34,17 @@ def client_connections_max() -> int:
     return max(1, (descriptors * (SPARE_SHARE - 1) // SPARE_SHARE - used) // 2)
 
 
+def dns_connections_max(*, shares_process: bool) -> int:
+    """For how many DNS clients over TCP there are descriptors.
+
+    `shares_process`: with a front door, which may use all but the spare ones. Half of those are left for control.
+    """
+    if not shares_process:
+        return client_connections_max()
+    descriptors, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+    return max(1, descriptors // SPARE_SHARE // 2)
+
+
 def default_buffer_bytes(workers: int) -> int:
     """The default of `buffers.memory`."""
     total_bytes = min((supply.total for supply in memory_supplies()), default=MEMORY_ASSUMED_BYTES)

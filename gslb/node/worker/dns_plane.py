@@ -18,7 +18,7 @@ from gslb.model import Plan, World
 from gslb.node.runtime.context import NodeContext
 from gslb.node.runtime.messages import DnsUpdateAnswer, Message, NewTables, RecentNetworks
 from gslb.node.runtime.shared_memory import Row
-from gslb.node.worker.client_limits import client_connections_max
+from gslb.node.worker.client_limits import dns_connections_max
 from gslb.node.worker.data_plane import DataPlane
 from gslb.node.worker.geo_locator import GeoLocator
 from gslb.node.worker.update_relay import UpdateRelay
@@ -82,7 +82,8 @@ class DnsPlane(DataPlane):
             responder, world.plan, self.send, self._context.unix_s, self._transfers.answer
         )
         sockets, index = self._context.sockets, self._index
-        self._connections = TcpConnections(client_connections_max(), self._limit_log)
+        shares_process = self._context.workers == 0 and bool(self._context.listeners)
+        self._connections = TcpConnections(dns_connections_max(shares_process=shares_process), self._limit_log)
         for udp, tcp in zip(sockets.of_worker("dns_udp", index), sockets.of_worker("dns_tcp", index), strict=True):
             self._serve(responder, relay, udp, tcp)
 
