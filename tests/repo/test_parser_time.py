@@ -80,7 +80,8 @@ from gslb.state import session_records, store
 from gslb.state.senders import Senders
 from gslb.state.signatures import Signer
 from tests.repo.test_tidy import behaves, dotted, held_as_core, source
-from tests.support.cpu_time import LIMIT_S, cpu_s, grows_too_fast
+from tests.support import cpu_time
+from tests.support.cpu_time import LIMIT_S, grows_too_fast
 
 SLOW_S = 0.001  # of CPU time for a quarter of the largest input: only then it is measured how the time grows
 REPEATED = (b"\t", b",", b", ", b"a", b"9", b'"', b"[", b"%41", b"a=b;", b"\0", b"\xff")
@@ -467,8 +468,8 @@ def slow_input(reader: Reader) -> bytes | None:
     """The begin and the end of an input for which the time grows faster than its size."""
     read = partial(attempt, reader.read)
     for make in attacks(reader):
-        taken_s = cpu_s(partial(read, make(reader.largest // 4)))
-        if taken_s < SLOW_S or taken_s < min(LIMIT_S, 5 * cpu_s(partial(read, make(reader.largest // 16)))):
+        taken_s = cpu_time.cpu_s(partial(read, make(reader.largest // 4)))
+        if taken_s < SLOW_S or taken_s < min(LIMIT_S, 5 * cpu_time.cpu_s(partial(read, make(reader.largest // 16)))):
             continue  # fast, or linear at first sight
         if grows_too_fast(make, read, reader.largest // 8):
             found = make(reader.largest)
@@ -482,12 +483,31 @@ def test_a_reader_takes_linear_time(name: str) -> None:
     assert slow_input(READERS[name]) is None
 
 
-def test_a_slow_reader_is_found() -> None:
-    def copy_the_rest(data: bytes) -> None:
-        while data:
-            data = data[1:]
+@pytest.mark.parametrize(("power", "is_slow"), [(1, False), (2, True)], ids=["linear", "quadratic"])
+@pytest.mark.parametrize("largest_s", [0.05, 0.5], ids=["fast machine", "slow machine"])
+def test_a_slow_reader_is_found(monkeypatch, power: int, is_slow: bool, largest_s: float) -> None:
+    """The reader only counts its time: how a real one grows depends on the caches and the speed of the machine."""
+    largest, used_s = 65_536, 0.0
 
-    assert slow_input(Reader(copy_the_rest, 65_536, (b"a",)))
+    def read(data: bytes) -> None:
+        nonlocal used_s
+        used_s += largest_s * (len(data) / largest) ** power
+
+    def counted_s(function: Callable[[], object], limit_s: float = LIMIT_S) -> float:
+        before_s = used_s
+        function()
+        return min(used_s - before_s, limit_s)
+
+    monkeypatch.setattr(cpu_time, "cpu_s", counted_s)
+    assert (slow_input(Reader(read, largest, (b"a",))) is not None) == is_slow
+
+
+def test_a_call_that_never_ends_is_stopped_at_the_limit() -> None:
+    def spin() -> None:
+        while True:
+            pass
+
+    assert cpu_time.cpu_s(spin) == LIMIT_S
 
 
 def test_an_answer_that_comes_in_pieces_is_not_parsed_again_for_each() -> None:
