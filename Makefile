@@ -4,11 +4,13 @@ SHELL := /bin/bash
 PYTHON ?=  # the interpreter of .venv; .ci/venv chooses one
 BIN := .venv/bin
 PIP := $(BIN)/python -m pip --disable-pip-version-check --quiet
+# Debian has nginx and other servers there, which are not in an ordinary user's PATH.
+export PATH := $(PATH):/usr/sbin:/sbin
 unexport PYTHONDONTWRITEBYTECODE  # without cached bytecode the tests need a fifth more CPU time
 
 # Both environment targets write to .venv.
 .NOTPARALLEL:
-.PHONY: help .venv demo check test lint guards image screenshots bench judge sessions clients drill-report soak attack combinations differential failover-load apps fuzz fuzz-codec lock newest clean
+.PHONY: help .venv demo check test test-all lint guards image screenshots bench judge sessions clients drill-report soak attack combinations differential failover-load apps fuzz fuzz-codec lock newest clean
 
 help:  ## list the targets
 	@grep -hE '^[a-z.-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## */\t/' | expand -t 10
@@ -41,18 +43,21 @@ lint: .venv/.tools  ## run ruff, mypy --strict and the import contracts
 	$(BIN)/mypy
 	$(BIN)/lint-imports
 
-test: .venv/.tools  ## run all tests; PYTEST="-k dns" runs some
-	.ci/apt redis-server:redis-server dig:bind9-dnsutils curl:curl ip:iproute2 ps:procps \
-		nginx:nginx haproxy:haproxy wrk:wrk promtool:prometheus prometheus-alertmanager:prometheus-alertmanager \
-		taskset:util-linux chromium:chromium \
-		nsd:nsd knotd:knot kdig:knot-dnsutils named-compilezone:bind9-utils unbound:unbound nft:nftables \
-		certbot:certbot lego:lego pebble:pebble /usr/share/doc/knot-module-geoip:knot-module-geoip \
-		/usr/lib/python3/dist-packages/certbot_dns_rfc2136:python3-certbot-dns-rfc2136
-	$(BIN)/pytest --forks 8 $(PYTEST)
+# A worker takes whole files, so that their tests share a cluster. One that crashes isn't replaced: no test runs twice.
+IN_PARALLEL = --dist loadfile --no-loadscope-reorder --max-worker-restart 0 --numprocesses
+# Most tests of `make test` compute, and most of the others wait. There are port ranges for eight workers.
+workers = $(shell n=$$(($$(nproc) + $(1))); echo $$((n < 8 ? n : 8)))
+
+test: .venv/.tools  ## run the tests that need nothing outside .venv, as any user; PYTEST="-k dns" runs some
+	$(BIN)/pytest --basic $(IN_PARALLEL) $(call workers,1) $(PYTEST)
+
+test-all: .venv/.tools  ## run all tests, also those that need other programs, root or real time; lists what it had to skip
+	@.ci/apt $$($(BIN)/python -m tests.support.needs) || true
+	$(BIN)/pytest $(IN_PARALLEL) $(call workers,3) $(PYTEST)
 
 guards: .venv/.tools  ## remove each guard from a copy of the code: a test must fail
 	.ci/apt redis-server:redis-server
-	$(BIN)/pytest --forks 3 -m guards tests/repo/test_guards.py
+	$(BIN)/pytest --numprocesses 3 --require-programs -m guards tests/repo/test_guards.py
 
 image: .venv/.tools  ## build the image without Docker, on a Debian of its own, and ask it
 	.ci/apt buildah:buildah mmdebstrap:mmdebstrap
@@ -135,7 +140,7 @@ lock:  ## lock the newest release of each package, with its hashes, in requireme
 newest:  ## run lint and the tests with the newest release of each package, in .cache/newest
 	PYTHON="$(PYTHON)" .ci/venv .cache/newest
 	.cache/newest/bin/python -m pip --quiet install --upgrade --upgrade-strategy eager --editable '.[build,test,lint]'
-	$(MAKE) --assume-old=.venv/.tools BIN=.cache/newest/bin lint test
+	$(MAKE) --assume-old=.venv/.tools BIN=.cache/newest/bin lint test-all
 
 clean:  ## remove .venv and all generated files
 	rm -rf .venv .gslb build dist *.egg-info .coverage .cache

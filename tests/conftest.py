@@ -4,8 +4,11 @@ Hypothesis has no time limits, as slow runs only show a busy machine. It tries 3
 and others in each run: that takes half a minute less. `make guards` must find each fault in one run, and tries 80.
 """
 
+import contextlib
 import gc
 import os
+import resource
+import signal
 import socket
 
 import pytest
@@ -14,16 +17,22 @@ from hypothesis import HealthCheck, Phase, settings
 gc.disable()  # during collection, which frees nothing
 # No test needs a public authority. OpenSSL reads the system's in 60 ms, for each context: aiohttp makes two at import.
 os.environ["SSL_CERT_FILE"] = os.devnull
+# Many systems begin with 1,024 open files. A process of pytest keeps hundreds, such as the reservations of ports.
+_, OPEN_FILES_MAX = resource.getrlimit(resource.RLIMIT_NOFILE)
+resource.setrlimit(resource.RLIMIT_NOFILE, (min(OPEN_FILES_MAX, 65_536), OPEN_FILES_MAX))
 
 PATIENT = settings(deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.register_profile("gslb", PATIENT, max_examples=30)
 settings.register_profile("guards", PATIENT, max_examples=80, phases=[Phase.explicit, Phase.generate])
 settings.load_profile("gslb")
 
+LONGEST = ("tests/chaos/", "tests/size/")
+worker_pids: list[int] = []
+
 
 def pytest_configure(config):
-    """Starts one fork server for all processes of `--forks`: one for each would take 13 CPU seconds more."""
-    if not config.option.forks:
+    """Starts one fork server for all workers of xdist: one for each would take two CPU seconds more for each."""
+    if not config.getoption("numprocesses", None) or hasattr(config, "workerinput"):
         return
     from tests.support import fork_server
 
@@ -36,10 +45,29 @@ def pytest_configure(config):
     config.add_cleanup(lambda: (server.kill(), server.wait()))
 
 
+def pytest_xdist_newgateway(gateway):
+    """Gives each worker a session of its own, as each node has: Linux divides the CPUs among sessions first."""
+    worker_pids.append(gateway.remote_exec("import os; os.setsid(); channel.send(os.getpid())").receive())
+
+
+def pytest_keyboard_interrupt(excinfo):
+    """Ctrl-C doesn't reach other sessions, and the workers must stop their clusters."""
+    for pid in worker_pids if excinfo.type is KeyboardInterrupt else ():  # -x raises a subclass
+        with contextlib.suppress(ProcessLookupError):
+            os.killpg(pid, signal.SIGINT)
+
+
+def pytest_collection_modifyitems(items):
+    """The longest files go first, so that no worker is left alone with one at the end."""
+    items.sort(key=lambda item: not item.nodeid.startswith(LONGEST))
+
+
 @pytest.fixture(scope="session", autouse=True)
-def shared_cache(tmp_path_factory):
+def shared_cache(request, tmp_path_factory):
     """The nodes of all tests share one cache of prefix tables, as they take seconds to build."""
-    os.environ["CACHE_DIRECTORY"] = str(tmp_path_factory.getbasetemp() / "cache")
+    own = tmp_path_factory.getbasetemp()
+    of_the_run = own.parent if hasattr(request.config, "workerinput") else own
+    os.environ["CACHE_DIRECTORY"] = str(of_the_run / "cache")
 
 
 @pytest.fixture

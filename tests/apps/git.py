@@ -11,7 +11,6 @@ from pathlib import Path
 
 from tests.apps.application import Application, Entry
 from tests.support.default_cluster import Site, program, wait_for_port
-from tests.support.reference_proxies import executable
 from tests.support.sandbox import free_port
 
 LIGHTTPD = """
@@ -33,7 +32,7 @@ def server(site: Site, folder: Path) -> Iterator[int]:
     backend = subprocess.check_output(["git", "--exec-path"], text=True).strip() + "/git-http-backend"
     config = folder / "lighttpd.conf"
     config.write_text(LIGHTTPD.format(host=site.server_host, port=port, folder=folder, backend=backend))
-    with program([executable("lighttpd"), "-D", "-f", config], folder / "log"):
+    with program(["lighttpd", "-D", "-f", config], folder / "log"):
         wait_for_port(site.server_host, port)
         yield port
 

@@ -74,6 +74,7 @@ DNSPERF = "  Queries completed:    4000 (100.00%)\n  Response codes:       {code
 WRK = "  {requests} requests in 2.00s, 1MB read\n{trouble}"
 
 
+@pytest.mark.needs("taskset")
 @pytest.mark.parametrize("codes", ["NOERROR 3999 (99.98%), SERVFAIL 1 (0.02%)", "REFUSED 4000 (100.00%)"])
 def test_wrong_dns_answers_are_no_measurement(tmp_path, monkeypatch, codes):
     program(tmp_path, "dnsperf", DNSPERF.format(codes=codes))
@@ -82,6 +83,7 @@ def test_wrong_dns_answers_are_no_measurement(tmp_path, monkeypatch, codes):
         load.dnsperf([os.getpid()], 1, tmp_path / "q", 2)
 
 
+@pytest.mark.needs("taskset")
 @pytest.mark.parametrize("trouble", ["  Non-2xx or 3xx responses: 1", "  Socket errors: connect 0, read 1"])
 def test_wrong_http_answers_are_no_measurement(tmp_path, monkeypatch, trouble):
     program(tmp_path, "wrk", WRK.format(requests=100, trouble=trouble))
@@ -95,6 +97,7 @@ requests: 90 total, 92 started, 90 done, 90 succeeded, {} failed, 0 errored, 0 t
 status codes: 90 2xx, {} 3xx, 0 4xx, 0 5xx"""
 
 
+@pytest.mark.needs("taskset")
 @pytest.mark.parametrize("trouble", [("http/1.1", 0, 0), ("h2", 10, 0), ("h2", 0, 10)])
 def test_only_right_answers_by_http2_are_a_measurement(tmp_path, monkeypatch, trouble):
     monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
@@ -117,6 +120,7 @@ def test_the_load_has_cores_of_its_own_while_half_of_them_are_left(count, layout
     assert [tuple(map(cores.listed, one)) for one in cores.layouts(list(range(count)))] == layouts
 
 
+@pytest.mark.needs("taskset")
 def test_a_run_is_cpu_time_over_answers(tmp_path, monkeypatch):
     program(tmp_path, "wrk", WRK.format(requests=5000, trouble=""))
     monkeypatch.setenv("PATH", str(tmp_path), prepend=":")

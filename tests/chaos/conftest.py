@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-import os
 import re
-import subprocess
 import time
 from collections.abc import Callable, Iterator
 
@@ -32,14 +30,9 @@ def stays(holds: Callable[[], bool], seconds: float, what: str, *, after: Callab
 
 @contextlib.contextmanager
 def network_of(hosts: Hosts) -> Iterator[None]:
-    """Makes the network of the hosts, and removes it and them; skips the test where that can't be done."""
-    if os.geteuid() != 0:
-        pytest.skip("only root makes network namespaces")
+    """Makes the network of the hosts, and removes it and them."""
     try:
-        try:
-            hosts.up()
-        except subprocess.CalledProcessError as error:
-            pytest.skip(f"this kernel gives no network namespaces: {error.stderr!r}")
+        hosts.up()
         yield
     finally:
         hosts.down()

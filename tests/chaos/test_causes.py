@@ -31,7 +31,11 @@ from tests.support.constants import constants_environment
 from tests.support.network import ip
 from tests.support.sandbox import until
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow]
+pytestmark = [
+    pytest.mark.e2e,
+    pytest.mark.slow,
+    pytest.mark.needs("namespaces", "ip", "redis-server", "mount", "redis-cli"),
+]
 
 REGIONS = ("eu-west", "us-east", "ap-south")
 NODES = ("edge-1", "edge-2", *REGIONS)

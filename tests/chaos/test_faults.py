@@ -15,7 +15,7 @@ from tests.chaos.conftest import BOTH_EU, BOTH_US, LOST_S, stays
 from tests.chaos.hosts import NEW_YORK
 from tests.support.sandbox import until
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow]
+pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.needs("namespaces", "ip", "redis-server")]
 
 
 def saw_down(hosts, edge):
@@ -116,14 +116,12 @@ def fill(folder):
     return True
 
 
+@pytest.mark.needs("mount")
 def test_a_full_disk_stops_nothing_and_leaves_the_last_good_state_whole(hosts):
     """The state directory of an edge is a full, tiny file system. The edge restarts with it while it is cut off."""
     folder = hosts.folder / "state/edge-1"
     hosts.kill("edge-1")
-    mounted = subprocess.run(["mount", "-t", "tmpfs", "-o", "size=2m", "none", str(folder)], capture_output=True,
-                             check=False)  # fmt: skip
-    if mounted.returncode != 0:
-        pytest.skip("this kernel mounts no tmpfs")
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=2m", "none", str(folder)], check=True)
     try:
         hosts.node("edge-1")
         until(lambda: '"eu-west":"up"' in (folder / "last-good").read_text(), 40, "it has saved what is good")

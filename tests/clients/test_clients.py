@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from tests.clients.driver import products
-from tests.clients.internet import SERVERS, Plan, missing
+from tests.clients.internet import Plan
 from tests.clients.measure import measure
 from tests.clients.report import Cell, Row, Visit, as_json, as_markdown, cells, comparison, from_json
 from tests.clients.shapes import SHAPES, Verdict
@@ -16,7 +16,7 @@ ROW = Row("dark", "gslb", {"go": Cell((4.0, 9.0, math.inf), (1, 2, 30), (1, 1, 1
 
 @pytest.mark.e2e
 @pytest.mark.slow
-@pytest.mark.skipif(bool(missing(SERVERS)), reason=f"install {', '.join(missing(SERVERS))}")
+@pytest.mark.needs("namespaces", "ip", "nft", "nginx", "nsd", "unbound", "curl", "dig")
 def test_clients_of_a_region_that_goes_dark_are_served_by_the_next_one():
     plan = Plan(("python",), clients=2, limit_s=2.0, lead_s=0.0, spread_s=3.0, patience_s=60.0)
     [row] = measure(plan, {"gslb": products()["gslb"]}, "dark", ttl_s=2)

@@ -26,6 +26,7 @@ def test_every_pair_is_in_a_combination_unless_it_is_refused():
     assert set(all_pairs()) - set().union(*map(pairs_of, found)) == {refused}
 
 
+@pytest.mark.needs("curl", "haproxy")
 @pytest.mark.e2e
 @pytest.mark.slow
 def test_a_combination_that_is_accepted_works(site):
@@ -34,6 +35,7 @@ def test_a_combination_that_is_accepted_works(site):
     Trial(files).run()
 
 
+@pytest.mark.needs("curl", "haproxy")
 @pytest.mark.e2e
 @pytest.mark.slow
 def test_regions_serve_although_their_url_leads_to_the_redirect_to_https(site):

@@ -43,6 +43,7 @@ def grant(server, region: str, *asks: tuple[RateLimit, QuotaRequest]) -> list[tu
     return asyncio.run(ask())
 
 
+@pytest.mark.needs("redis-server")
 @settings(max_examples=25)
 @given(
     st.sampled_from([BUCKET, WINDOW]),
@@ -65,6 +66,7 @@ def test_it_gives_what_the_python_would(server, limit, moves):
         assert delay == pytest.approx(wait, abs=0.001 if limit is BUCKET else 3.0 + ended - began), (ask, given_now)
 
 
+@pytest.mark.needs("redis-server")
 def test_regions_limits_and_keys_are_apart(server):
     ask = QuotaRequest("api", b"a", 30, 0, 0)
     slow, changed = (RateLimit("api", "client_ip", 1, 3600.0, burst, scope="shared") for burst in (30, 20))
@@ -75,6 +77,7 @@ def test_regions_limits_and_keys_are_apart(server):
     assert grant(server, "one", (changed, ask)) == [(20, 0.0)]
 
 
+@pytest.mark.needs("redis-server")
 def test_a_bucket_fills_by_redis_s_clock_and_expires(server):
     fast = RateLimit("fast", "all", 1_000, 1.0, 100, scope="shared")
     assert grant(server, "clock", (fast, QuotaRequest("fast", b"", 100, 0, 0))) == [(100, 0.0)]
@@ -88,6 +91,7 @@ def test_a_bucket_fills_by_redis_s_clock_and_expires(server):
         time.sleep(0.02)
 
 
+@pytest.mark.needs("redis-server")
 @pytest.mark.parametrize("limit", [BUCKET, WINDOW], ids=lambda limit: limit.algorithm)
 def test_what_another_program_left_there_is_replaced(server, limit):
     region, one = f"odd-{limit.algorithm}", QuotaRequest("api", b"x", 30, 0, 0)
@@ -103,6 +107,7 @@ def test_what_another_program_left_there_is_replaced(server, limit):
         assert grant(server, region, (limit, one)) == [(30, 0.0)], odd
 
 
+@pytest.mark.needs("redis-server")
 async def test_two_nodes_admit_no_more_than_the_bound(server):
     """Two nodes of two workers each, as fast as they can, through one Redis."""
     limit = RateLimit("both", "all", 200, 1.0, 50, scope="shared", slice=10)

@@ -18,6 +18,7 @@ from tests.support.redis_server import SIGNER, RedisServer, reports_in
 
 PAYLOADS = {"region": {"region": "eu", "state": "up"}, "view": {"regions": {"eu": "up", "us": "down"}}}
 PATIENT_S = 30.0  # the time limit is no promise of a store: tests/io/test_redis_store.py is for it
+NEEDS_REDIS = pytest.mark.needs("redis-server")
 _clusters = itertools.count()
 
 
@@ -27,7 +28,7 @@ def server():
         yield running
 
 
-@pytest.fixture(params=["memory", "redis", "unix", "fakeredis"])
+@pytest.fixture(params=["memory", "fakeredis", *(pytest.param(way, marks=NEEDS_REDIS) for way in ("redis", "unix"))])
 def make(request):
     """Makes a new, empty store."""
     if request.param == "memory":

@@ -8,13 +8,10 @@ import pytest
 from cryptography import x509
 
 from tests.support.dynamic_updates import SECRET, take_updates, texts
-from tests.support.pebble import Pebble, missing_tools
+from tests.support.pebble import Pebble
 from tests.support.sandbox import ROOT, Sandbox, running, until
 
-pytestmark = [
-    pytest.mark.e2e, pytest.mark.slow,
-    pytest.mark.skipif(bool(missing_tools()), reason=missing_tools()),
-]  # fmt: skip
+pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.needs("pebble", "certbot", "certbot-dns-rfc2136", "lego")]
 NAMES = ["*.example.com", "example.com"]
 
 

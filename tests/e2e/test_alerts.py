@@ -71,6 +71,7 @@ def firing(box):
     return {one["rule"] for one in box.status()["alerts"] if one["state"] == "firing"}
 
 
+@pytest.mark.needs("prometheus-alertmanager")
 def test_a_lost_region_is_told_once_and_once_that_it_is_back(cluster, manager):
     box, members, hook = cluster
     before = len(hook.of("region_lost"))
@@ -97,6 +98,7 @@ def test_a_lost_region_is_told_once_and_once_that_it_is_back(cluster, manager):
     until(lambda: "process_replaced" in firing(box), 5, "the control that died is worth a word, too")
 
 
+@pytest.mark.needs("prometheus-alertmanager")
 def test_what_is_silenced_is_told_when_the_silence_ends_if_it_still_fires(cluster):
     box, members, hook = cluster
     before = len(hook.of("region_lost"))
@@ -118,6 +120,7 @@ def test_what_is_silenced_is_told_when_the_silence_ends_if_it_still_fires(cluste
     until(lambda: hook.of("region_lost")[-1] == ("resolved", "us-east"), 5, "that, too, is told in the end")
 
 
+@pytest.mark.needs("prometheus-alertmanager")
 def test_a_silence_of_a_rule_that_is_none_is_refused(cluster):
     box, _, _ = cluster
     done = box.gslb("alerts", "silence", "regoin_lost", "--node", box.admin)
@@ -125,6 +128,7 @@ def test_a_silence_of_a_rule_that_is_none_is_refused(cluster):
     assert "known: region_lost" in done.stdout
 
 
+@pytest.mark.needs("redis-server")
 def test_of_two_edges_one_tells_and_the_other_if_that_one_is_gone_and_a_silence_holds_on_both(tmp_path):
     hook, box = Hook(), SmallSandbox(tmp_path)
     box.constants["alerts.deduplication.STEP_S"] = 60  # no node sends because the one before it is slow

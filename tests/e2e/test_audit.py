@@ -19,12 +19,9 @@ from click.testing import CliRunner, Result
 from gslb.cli.main import cli
 from tests.support.network import Network, inside
 from tests.support.reference_dns import nsd, unbound
-from tests.support.reference_proxies import executable
 from tests.support.sandbox import until
 
-pytestmark = [
-    pytest.mark.e2e, pytest.mark.skipif(not all(map(executable, ("nsd", "unbound"))), reason="install nsd and unbound"),
-]  # fmt: skip
+pytestmark = [pytest.mark.e2e, pytest.mark.needs("nsd", "unbound", "ip", "namespaces")]
 
 ADDRESSES = {
     "parent": "192.0.2.1", "resolver": "192.0.2.2", "operator": "192.0.2.3", "ns1": "192.0.2.53",

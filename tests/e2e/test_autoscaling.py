@@ -237,6 +237,7 @@ def add_node(box, cluster, redis):
     return f"http://127.0.0.1:{ports[1]}"
 
 
+@pytest.mark.needs("redis-server")
 def test_two_nodes_of_a_region_start_one_server_and_both_use_it(box, cloud):
     def registered(url):
         rows = json.loads(get(f"{url}/servers").body)["servers"]

@@ -13,14 +13,11 @@ import pytest
 
 from tests.support.certificates import Authority
 from tests.support.constants import NO_PREFIX_TABLES
-from tests.support.reference_proxies import executable, haproxy_at, nginx_at
+from tests.support.reference_proxies import haproxy_at, nginx_at
 from tests.support.sample_edits import one_worker, sees_all_up, short_ttls, without_ap_south
 from tests.support.sandbox import ROOT, free_port, running, until
 
-pytestmark = [
-    pytest.mark.e2e,
-    pytest.mark.skipif(not (executable("nginx") and executable("haproxy")), reason="nginx or HAProxy is not installed"),
-]
+pytestmark = [pytest.mark.e2e, pytest.mark.needs("nginx", "haproxy", "chromium", "curl")]
 CLIENT = "127.0.0.9"
 REGIONS = {"eu-west": ("127.0.0.2", "9471", "9001"), "us-east": ("127.0.0.3", "9472", "9011")}
 

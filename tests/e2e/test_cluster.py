@@ -22,6 +22,7 @@ def dig(box, *words):
     return out.stdout
 
 
+@pytest.mark.needs("dig")
 @pytest.mark.parametrize(
     ("subnet", "address"),
     [("141.20.0.0/24", "192.0.2.10"), ("143.107.0.0/24", "198.51.100.10"), ("133.11.0.0/24", "203.0.113.10")],
@@ -36,11 +37,13 @@ def test_dig_as_a_client_of_a_country(shared, subnet, address):
     assert 0 < scope <= 32
 
 
+@pytest.mark.needs("dig")
 def test_dig_over_tcp_and_for_aaaa(shared):
     box, _ = shared
     assert "2001:db8:1::10" in dig(box, "+tcp", "www.example.com", "AAAA", "+subnet=141.20.0.0/24")
 
 
+@pytest.mark.needs("dig")
 def test_dig_soa_ns_mx_txt_caa_and_glue(shared):
     box, _ = shared
     assert "example.com." in dig(box, "+short", "example.com", "SOA")
@@ -50,23 +53,27 @@ def test_dig_soa_ns_mx_txt_caa_and_glue(shared):
         assert dig(box, "+short", "example.com", kind).strip()
 
 
+@pytest.mark.needs("dig")
 def test_other_types_on_a_steered_name_are_nodata_with_soa(shared):
     box, _ = shared
     out = dig(box, "www.example.com", "TXT")
     assert "status: NOERROR" in out and "ANSWER: 0" in out and "SOA" in out
 
 
+@pytest.mark.needs("dig")
 def test_outside_our_zones_is_refused(shared):
     box, _ = shared
     assert "status: REFUSED" in dig(box, "www.example.net", "A")
 
 
+@pytest.mark.needs("dig")
 def test_an_unknown_name_is_nxdomain_with_soa(shared):
     box, _ = shared
     out = dig(box, "nope.nope.www.example.com", "A")
     assert "status: NXDOMAIN" in out and "SOA" in out
 
 
+@pytest.mark.needs("dig")
 def test_dig_subnet_zero_and_badvers(shared):
     box, _ = shared
     out = dig(box, "www.example.com", "A", "+subnet=0")
@@ -87,6 +94,7 @@ def test_dnspython_hears_the_same_over_udp_and_tcp(shared):
     assert str(udp.question[0].name) == "wWw.ExAmPlE.cOm."
 
 
+@pytest.mark.needs("curl")
 def test_curl_follows_the_front_door_to_a_backend(shared):
     box, _ = shared
     out = subprocess.run(
@@ -99,6 +107,7 @@ def test_curl_follows_the_front_door_to_a_backend(shared):
     assert said["forwarded_for"] == "127.0.0.1"
 
 
+@pytest.mark.needs("curl")
 def test_curl_sees_302_for_get_the_region_for_post_and_421_for_an_unknown_host(shared):
     box, _ = shared
 

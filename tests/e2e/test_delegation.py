@@ -21,14 +21,10 @@ from click.testing import CliRunner, Result
 from gslb.cli.main import cli
 from tests.support.network import Network, inside
 from tests.support.reference_dns import nsd, unbound
-from tests.support.reference_proxies import executable
 from tests.support.sandbox import ROOT, until
 from tests.support.small_geo import small_geo
 
-pytestmark = [
-    pytest.mark.e2e, pytest.mark.slow,
-    pytest.mark.skipif(not all(map(executable, ("nsd", "unbound", "dig"))), reason="install nsd, unbound and dig"),
-]  # fmt: skip
+pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.needs("nsd", "unbound", "dig", "ip", "namespaces")]
 
 ADDRESSES = {
     "parent": "192.0.2.1", "resolver": "192.0.2.2", "operator": "192.0.2.3", "edge-1": "192.0.2.53",

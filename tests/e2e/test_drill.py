@@ -90,6 +90,7 @@ def test_a_region_that_loses_its_servers_is_drilled_and_leaves_nothing_behind(bo
     assert json.loads(box.gslb_here("drill", "--history", "--json").stdout)[-1]["kind"] == "servers"
 
 
+@pytest.mark.needs("redis-server")
 def test_without_health_checks_it_fails(box):
     """The proof that it measures gslb and not itself: nothing is told to the nodes but by the network."""
     box.edit("gslb.yaml", "\nprobe: {", "\nprobe: {fall: 100, ")

@@ -6,7 +6,6 @@ What the page shows below a command must be in its output, at once or after a wh
 import contextlib
 import os
 import re
-import shutil
 import subprocess
 from pathlib import Path
 
@@ -17,11 +16,7 @@ from tests.support.forked_gslb import forked_gslb
 from tests.support.sandbox import ROOT, free_port, until
 from tests.support.small_geo import small_geo
 
-PROGRAMS = ("redis-server", "dig", "curl")
-pytestmark = [
-    pytest.mark.e2e, pytest.mark.slow,
-    pytest.mark.skipif(not all(map(shutil.which, PROGRAMS)), reason=f"install {', '.join(PROGRAMS)}"),
-]  # fmt: skip
+pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.needs("redis-server", "dig", "curl")]
 BLOCK = re.compile(r"^```(yaml|console)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 PORT = re.compile(r"\b[5-9]\d{3}\b")
 END = "=== exit code"

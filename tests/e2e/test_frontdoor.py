@@ -4,7 +4,6 @@ import asyncio
 import contextlib
 import hashlib
 import json
-import shutil
 import subprocess
 
 import pytest
@@ -13,10 +12,10 @@ from aiohttp import web
 from tests.support.browser import Browser
 from tests.support.certificates import Authority
 from tests.support.constants import NO_PREFIX_TABLES
-from tests.support.reference_proxies import executable, nginx_at
+from tests.support.reference_proxies import nginx_at
 from tests.support.sandbox import Sandbox, free_port, running, until
 
-pytestmark = [pytest.mark.e2e, pytest.mark.skipif(not executable("nginx"), reason="nginx is not installed")]
+pytestmark = [pytest.mark.e2e, pytest.mark.needs("nginx", "curl")]
 
 API, SHOP, CLIENT = "api.example.com", "shop.example.com", "127.0.0.77"
 UPLOAD = bytes(at % 251 for at in range(1_000_000))
@@ -167,7 +166,7 @@ async def deployment(tmp_path):
         yield made
 
 
-@pytest.mark.skipif(shutil.which("chromium") is None, reason="install chromium")
+@pytest.mark.needs("chromium")
 async def test_a_page_in_a_browser_works_on_while_its_region_is_lost(deployment, tmp_path):
     """The page has one frame for each listener, which calls another origin there."""
     listeners = "http", "https", "h2"

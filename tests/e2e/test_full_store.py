@@ -11,7 +11,7 @@ from gslb.state.store import NODES_MAX, REPORT_MAX_BYTES
 from tests.support.redis_server import RedisServer
 from tests.support.sandbox import running, until
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow]
+pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.needs("redis-server")]
 CONTROL_MAX_BYTES = 200 << 20
 SHARE = 4  # the test writes a quarter of the reports that control would read, and counts its growth four times
 START_S, READ_S = 40.0, 120.0  # on a busy machine

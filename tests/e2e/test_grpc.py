@@ -204,6 +204,7 @@ def test_a_restart_ends_no_call(regions, door, node):
     assert set(seen) <= {"eu-1", "eu-2"}
 
 
+@pytest.mark.needs("curl")
 @pytest.mark.parametrize(("host", "status"), [("own.example.com", "421"), ("other.example.com", "200")])
 def test_a_host_with_its_own_certificate_needs_its_own_connection(regions, host, status):
     """curl is the browser that has a connection with the wildcard's certificate."""

@@ -15,7 +15,7 @@ from tests.support.sandbox import running, until
 from tests.support.small_sandbox import SmallSandbox
 from tests.support.wrong_clock import set_clock_of
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow]
+pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.needs("redis-server")]
 EDGES = ("edge-1", "edge-2")
 REQUESTS = 20
 

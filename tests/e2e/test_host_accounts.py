@@ -17,11 +17,11 @@ import pytest
 
 from gslb.admin import client, unix_socket
 from gslb.node.runtime.sockets import open_unix
-from tests.support.accounts import NOBODY, as_account, gslb_as, needs_root
+from tests.support.accounts import NOBODY, as_account, gslb_as
 from tests.support.reference_proxies import nginx_at
 from tests.support.sandbox import free_port, running, until
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow, needs_root]
+pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.needs("root")]
 
 GROUP = 64_321  # of nobody here
 ORDER = {"target": "eu-west", "action": "down", "author": "ada"}
@@ -79,6 +79,7 @@ def test_a_member_of_the_group_commands_the_node_in_its_own_name(edge):
     assert [one["author"] for one in box.status()["overrides"]] == ["uid 12345 for root"]
 
 
+@pytest.mark.needs("nginx")
 def test_a_proxy_on_the_host_opens_nothing_to_the_world(edge, tmp_path):
     box, _, _ = edge
     port = free_port()

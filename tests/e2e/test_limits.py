@@ -61,6 +61,7 @@ def test_two_workers_share_a_limit(sandbox):
         check_limit(sandbox, "local", "node")
 
 
+@pytest.mark.needs("redis-server")
 def test_a_shared_limit_holds_by_redis_and_without_it_for_the_node(sandbox):
     region(sandbox, "shared")
     by_redis = 'gslb_limit_slices_total{limit="all",source="redis"}'

@@ -17,14 +17,9 @@ from click.testing import CliRunner
 from gslb import packaged_data
 from gslb.cli.main import cli
 from tests.support.reference_dns import nsd
-from tests.support.reference_proxies import executable
 from tests.support.sandbox import ROOT, free_port, until
 
-GEOIP = list(Path("/usr/lib").glob("*/knot/modules-*/geoip.so"))
-pytestmark = [
-    pytest.mark.e2e,
-    pytest.mark.skipif(not (GEOIP and executable("knotd") and executable("nsd")), reason="install Knot and NSD"),
-]
+pytestmark = [pytest.mark.e2e, pytest.mark.needs("knotd", "knot-geoip", "nsd")]
 
 EXPORT = ROOT / "tests/support/route53_export.json"
 OLD = """$ORIGIN example.com.
@@ -246,6 +241,7 @@ api A 192.0.2.80
 """
 
 
+@pytest.mark.needs("dig")
 def test_a_zone_transfer_can_be_imported_and_answers_the_same(old, tmp_path):
     old.start(RICH, steered=BY_WEIGHT.replace("www", "unused"), mode="weighted")
     transfer = subprocess.run(

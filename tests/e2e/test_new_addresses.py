@@ -12,7 +12,7 @@ import pytest
 from tests.support.network import Network, inside, ip
 from tests.support.sandbox import free_port, until
 
-pytestmark = [pytest.mark.e2e]
+pytestmark = [pytest.mark.e2e, pytest.mark.needs("ip", "namespaces", "ipv6"), pytest.mark.slow]
 
 EARLY = "198.51.100.53"  # in the configuration, while another machine has it
 

@@ -13,6 +13,7 @@ pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 NODES = {"edge-1": "9470", "eu-west": "9471", "us-east": "9472"}
 
 
+@pytest.mark.needs("redis-server")
 def test_a_node_with_another_cookie_key_is_named_and_a_rolling_reload_is_not(tmp_path):
     hook, box = Hook(), SmallSandbox(tmp_path)
     box.constants["node.monitor.node_monitor.COMPARE_S"] = 0.3
@@ -63,6 +64,7 @@ def test_a_node_with_another_cookie_key_is_named_and_a_rolling_reload_is_not(tmp
     hook.server_close()
 
 
+@pytest.mark.needs("namespaces", "mount")
 def test_a_disk_that_is_nearly_full_is_an_alert_until_there_is_room(tmp_path):
     """The state directory is a real, small file system."""
     box = SmallSandbox(tmp_path)
@@ -71,9 +73,7 @@ def test_a_disk_that_is_nearly_full_is_an_alert_until_there_is_room(tmp_path):
     box.edit("gslb.yaml", "\nservices:", "\nalerts: {rules: {running_out: {for: 1s, keep: 1s}}}\nservices:")
     folder = box.folder / "run/state/edge-1"
     folder.mkdir(parents=True)
-    mount = ["mount", "-t", "tmpfs", "-o", "size=32m", "none", str(folder)]
-    if subprocess.run(mount, capture_output=True, check=False).returncode != 0:
-        pytest.skip("mounting a file system needs root")
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=32m", "none", str(folder)], check=True)
 
     def texts():
         return [one["text"] for one in box.status()["alerts"] if one["rule"] == "running_out" and "disk" in one["text"]]

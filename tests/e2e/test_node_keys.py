@@ -21,7 +21,7 @@ from tests.support.redis_server import RedisServer
 from tests.support.sandbox import running, until
 from tests.support.small_sandbox import SmallSandbox
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow]
+pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.needs("redis-server")]
 SHARED = "0123456789abcdef" * 4
 NODES = ("edge-1", "edge-2", "eu-west", "us-east", "ap-south")
 START_S, HEARD_S = 60.0, 30.0  # on a busy machine

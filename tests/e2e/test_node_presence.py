@@ -12,7 +12,7 @@ from tests.support.redis_server import RedisServer
 from tests.support.sandbox import running, until
 from tests.support.small_sandbox import wait_for_nodes
 
-pytestmark = [pytest.mark.e2e]
+pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
 
 def history(box):
@@ -24,6 +24,7 @@ def causes(box):
     return {one["rule"]: one for one in get(f"{box.admin}/cluster").json()["causes"] if one["place"] == "edge-2"}
 
 
+@pytest.mark.needs("redis-server")
 def test_an_edge_that_is_stopped_is_a_cause_and_an_event(small):
     small.add_edge("edge-2")
     edges = "edge-1", "edge-2"
@@ -45,7 +46,7 @@ def test_an_edge_that_is_stopped_is_a_cause_and_an_event(small):
         assert re.search(rf"edge-2 stops: no new clients.* by {operator()}", history(small))
 
 
-@pytest.mark.slow
+@pytest.mark.needs("redis-server")
 def test_after_redis_was_added_the_edge_that_still_runs_without_it_is_named(small):
     """A reload, then a restart, as one does it: the second edge starts with the old files, as the first one tries."""
     other = f"http://127.0.0.1:{small.add_edge('edge-2')['admin']}"

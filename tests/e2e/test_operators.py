@@ -91,6 +91,7 @@ def test_a_browser_that_would_not_keep_the_cookie_is_told_so(edge):
     assert (status, "only over HTTPS" in said["error"], cookie) == (403, True, "")
 
 
+@pytest.mark.needs("curl")
 def test_who_is_removed_from_the_files_is_out_at_the_next_request(edge):
     box, tokens = edge
     assert asked(box, "GET", "/status", token=tokens["bob"], **AFAR)[0] == 200

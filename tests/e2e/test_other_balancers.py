@@ -12,15 +12,12 @@ import pytest
 from gslb.demo.clients import ask, get
 from tests.support.certificates import Authority
 from tests.support.dns_server import DnsServer
-from tests.support.reference_proxies import executable, nginx_at, reference_proxy
+from tests.support.reference_proxies import nginx_at, reference_proxy
 from tests.support.sample_edits import alert_rule, sees_all_up, short_ttls
 from tests.support.sandbox import free_port, running, until
 from tests.support.small_sandbox import SmallSandbox
 
-pytestmark = [
-    pytest.mark.e2e,
-    pytest.mark.skipif(not (executable("nginx") and executable("haproxy")), reason="nginx or HAProxy is not installed"),
-]
+pytestmark = [pytest.mark.e2e, pytest.mark.needs("nginx", "haproxy")]
 
 BERLIN, NEW_YORK, MUMBAI = "141.20.0.0/24", "128.122.0.0/24", "103.21.124.0/24"
 OURS, NGINX, HAPROXY = "192.0.2.10", "127.0.0.2", "127.0.0.3"
@@ -110,6 +107,7 @@ def test_regions_with_other_balancers(tmp_path):
         until(lambda: answer(MUMBAI) == [HAPROXY], 3, "its end")
 
 
+@pytest.mark.needs("dig")
 def test_a_target_with_a_host_name(small):
     port, first, second, name = free_port(), "127.0.0.4", "127.0.0.5", "lb.us.example.net"
     (small.config / "us-east.yaml").write_text(region_file("us-east", 38.9, -77.4, first, port, name))
@@ -156,6 +154,7 @@ def test_a_target_with_a_host_name(small):
             until(lambda: answer()[0] == [OURS], 5, "DNS moves away when its check fails")
 
 
+@pytest.mark.needs("ipv6")
 def test_a_region_without_ipv4_keeps_its_ipv6_clients(small):
     port, dead = free_port(), "127.0.9.1"
     text = region_file("us-east", 38.9, -77.4, dead, port).replace(f'"{dead}"', f'"{dead}", "::1"')

@@ -28,7 +28,7 @@ def whole(tmp_path_factory):
 
 @pytest.fixture(autouse=True)
 def cleared(request):
-    """Nothing that one test has said is left for the next."""
+    """The next test finds no override, and all regions up."""
     yield
     if "whole" in request.fixturenames:
         box, _ = request.getfixturevalue("whole")
@@ -37,6 +37,7 @@ def cleared(request):
             for port, action in itertools.product(("9470", "9471", "9472", "9473"), ("auto", "weight")):
                 with contextlib.suppress(client.NodeRefused):  # a node that doesn't know the target
                     say(box, target, action, port)
+        box.wait_ready(30)
 
 
 def say(box, target, action, port="9470", **words):
@@ -82,7 +83,6 @@ def test_a_region_drains_everywhere_and_comes_back(whole):
 def test_one_service_alone_moves(whole):
     box, _ = whole
     princeton = "128.112.0.0/24"
-    box.wait_ready()  # another test may just have started the servers of eu-west again
     assert box.region_of(princeton, "api.example.com") == box.region_of(princeton) == "us-east"
     say(box, "api.example.com@us-*", "down")
     until(lambda: box.region_of(princeton, "api.example.com") == "eu-west", 5, "api elsewhere")
@@ -100,6 +100,7 @@ def test_what_is_forced_up_is_used_whatever_health_says(whole):
         until(lambda: box.region_of() == "eu-west", 5, "forced up")
     finally:
         say(box, "eu-west", "auto")
+        until(lambda: region_state(box) == "down", 5, "the override to end")  # else its "up" would end the next wait
         cluster.start("eu-west-backends")
     until(lambda: region_state(box) == "up", 30, "eu-west up by itself")
 
@@ -170,6 +171,7 @@ def test_what_can_not_be_meant_is_told(whole, words, status, text):
     assert box.status()["overrides"] == []
 
 
+@pytest.mark.needs("redis-server")
 def test_one_node_is_told_and_tells_the_others_and_remembers(small):
     with RedisServer() as redis, running(small.cluster(redis.url)) as cluster:
         small.wait_ready()

@@ -5,7 +5,6 @@ import contextlib
 import json
 import os
 import re
-import shutil
 import signal
 import subprocess
 import sys
@@ -23,9 +22,12 @@ from tests.support.sample_edits import one_worker
 from tests.support.sandbox import FORK_SERVER, Sandbox, patience, running, until
 
 pytestmark = [
-    pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(300), pytest.mark.asyncio(loop_scope="module"),
-    pytest.mark.skipif(shutil.which("chromium") is None, reason="install chromium"),
-]  # fmt: skip
+    pytest.mark.e2e,
+    pytest.mark.slow,
+    pytest.mark.timeout(300),
+    pytest.mark.asyncio(loop_scope="module"),
+    pytest.mark.needs("chromium"),
+]
 
 PHONE, DESK = 375, 1440
 VIEWS = ("now", "service/www.example.com", "region/us-east", "switchboard/drain/us-east", "time/now/900")

@@ -16,7 +16,7 @@ from tests.support.sandbox import running, until
 from tests.support.small_geo import small_geo
 from tests.support.small_sandbox import SmallSandbox
 
-pytestmark = [pytest.mark.e2e]
+pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
 
 @pytest.fixture

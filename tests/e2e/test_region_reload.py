@@ -17,7 +17,7 @@ from tests.support.redis_server import RedisServer
 from tests.support.sandbox import free_port, running, until
 from tests.support.small_sandbox import SmallSandbox, wait_for_nodes
 
-pytestmark = [pytest.mark.e2e]
+pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
 TRIAL_S = 4
 PAUSE_S = 0.3  # between requests to a node: servers that are lost are so for seconds
@@ -115,6 +115,7 @@ def regions(shared_regions):
         yield shared_regions
 
 
+@pytest.mark.needs("redis-server")
 def test_a_typo_in_a_check_reaches_no_client(regions):
     before = regions.files(NODES[0])["version"]
     regions.edit(*TYPO)
@@ -133,6 +134,7 @@ def test_a_typo_in_a_check_reaches_no_client(regions):
         assert regions.files(node)["refused"] == ""
 
 
+@pytest.mark.needs("redis-server")
 def test_a_mistake_in_one_region_stops_the_change_in_all(regions):
     box = regions.box
     good = (box.config / "ap-south.yaml").read_text()
@@ -159,6 +161,7 @@ def test_a_mistake_in_one_region_stops_the_change_in_all(regions):
     assert [regions.reload(node).returncode for node in NODES] == [0, 0, 0]
 
 
+@pytest.mark.needs("redis-server")
 def test_one_node_of_a_region_goes_first_and_one_region_before_the_others(regions):
     old, users, waits = regions.files(NODES[0])["version"], [[]], set()
     regions.edit("interval: 1s", "interval: 900ms")
@@ -180,6 +183,7 @@ def test_one_node_of_a_region_goes_first_and_one_region_before_the_others(region
     assert ("eu-west/second", "eu-west/demo tries these files next until …") in waits
 
 
+@pytest.mark.needs("redis-server")
 def test_an_operator_can_accept_a_mistake_for_one_region_at_most(tmp_path):
     first, *others = NODES
     with RedisServer() as redis, Regions(tmp_path, redis, 3600).running() as regions, regions.clients(others):

@@ -19,6 +19,7 @@ from tests.support.small_sandbox import SmallSandbox
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
 
+@pytest.mark.needs("redis-server")
 def test_all_edges_answer_with_the_same_last_good_regions_if_all_are_lost(tmp_path):
     """Before the edges start again, eu-west and us-east were up for an hour; ap-south is up for some seconds only."""
     small = SmallSandbox(tmp_path, ap_south=True)

@@ -19,7 +19,7 @@ import pytest
 from gslb.demo.clients import get
 from tests.support.sandbox import free_port, running, until
 
-pytestmark = [pytest.mark.e2e]
+pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
 
 class Region:
@@ -495,17 +495,12 @@ def test_a_corrupt_database_is_set_aside_and_told_and_a_lost_one_is_made_anew(st
     assert region.registry()["rows"] == 2
 
 
+@pytest.mark.needs("namespaces", "mount")
 def test_a_full_disk_refuses_changes_and_stops_no_traffic(small):
     """The state directory is a real, tiny file system."""
     folder = small.folder / "run/state/eu-west-demo"
     folder.mkdir(parents=True)
-    mounted = subprocess.run(["mount", "-t", "tmpfs", "-o", "size=1m", "none", str(folder)], capture_output=True,
-                             check=False)  # fmt: skip
-    if mounted.returncode != 0:
-        pytest.skip(
-            "mounting a file system needs root; tests/unit/state/test_server_registry.py bounds the pages "
-            "instead"
-        )
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=1m", "none", str(folder)], check=True)
     try:
         with serving(equal_weights(small)) as (region, cluster):
             assert region.register()[0] == 201

@@ -100,6 +100,7 @@ def descriptors_of(pid):
     return Counter(one for one in names if not one.startswith("/proc/"))
 
 
+@pytest.mark.needs("wrk")
 @pytest.mark.parametrize("region", [2], indirect=True, ids=["two workers"])
 def test_restarts_under_load_lose_no_request_and_no_download_and_leave_no_descriptor(region, download):
     (box, pid, port), (server, answer) = region, download
@@ -182,6 +183,7 @@ def test_wrong_files_refuse_a_restart_and_old_workers_end_after_the_time_that_th
     assert_totals_begin_at_zero(box)
 
 
+@pytest.mark.needs("ss")
 def test_a_node_that_listens_on_one_address_can_listen_on_all_and_back(small):
     """The node itself is no other program that has the address, and under load no client notices the change."""
 

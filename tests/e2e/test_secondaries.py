@@ -13,13 +13,9 @@ from tests.support.constants import NO_PREFIX_TABLES
 from tests.support.dynamic_updates import nsupdate, take_updates
 from tests.support.redis_server import RedisServer
 from tests.support.reference_dns import knot_secondary, nsd_secondary
-from tests.support.reference_proxies import executable
 from tests.support.sandbox import Sandbox, free_port, running, until
 
-pytestmark = [
-    pytest.mark.e2e, pytest.mark.slow,
-    pytest.mark.skipif(not all(map(executable, ("nsd", "knotd", "nsupdate"))), reason="install nsd, knot and nsupdate"),
-]  # fmt: skip
+pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.needs("nsd", "knotd", "nsupdate", "redis-server")]
 KEY = "secondary.example"
 
 

@@ -12,7 +12,7 @@ from tests.support.redis_server import RedisServer
 from tests.support.sample_edits import alert_rule
 from tests.support.sandbox import free_port, running, until
 
-pytestmark = [pytest.mark.e2e]
+pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
 API, WEB = "api.example.com", "www.example.com"
 OURS, OTHER = "192.0.2.10", "127.0.0.2"
@@ -120,6 +120,7 @@ def test_a_dead_service_leaves_its_region_alone(small, sites):
         assert {one.rpartition(" ")[2] for one in counted} == {"0.0"}, "there were only checks, and no client"
 
 
+@pytest.mark.needs("redis-server")
 def test_observers_agree_and_failback_decides_when_the_service_returns(small, sites):
     ours, _ = sites
     small.ports["edge-2"] = small.add_edge("edge-2")["admin"]

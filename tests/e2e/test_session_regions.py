@@ -207,6 +207,7 @@ def test_a_region_with_a_new_name_keeps_its_users_and_its_drain(sandbox, shops):
         assert get(f"http://127.0.0.1:{sandbox.ports['8101']}/.well-known/gslb").json()["region"] == "dublin"
 
 
+@pytest.mark.needs("redis-server")
 def test_a_region_with_a_wrong_clock_logs_nobody_out(sandbox, shops, tmp_path):
     """A session lasts an hour. Of three nodes, two know what time it is."""
     clock = tmp_path / "clock"

@@ -76,6 +76,7 @@ def ready(sandbox, port: int) -> None:
     until(lambda: all(one["ready"] for one in sandbox.status("9471")["processes"]), 20, "two workers")
 
 
+@pytest.mark.needs("redis-server")
 def test_a_cookie_that_one_worker_saw_being_set_is_known_to_the_other(sandbox, servers):
     port = region(sandbox, "by: 'learned:SID'")
     sandbox.constants |= PATIENT
@@ -117,6 +118,7 @@ def test_our_cookie_outlives_a_restart_of_the_node_and_the_first_key_of_its_clus
         assert stay()
 
 
+@pytest.mark.needs("redis-server")
 def test_users_keep_their_servers_when_all_but_redis_is_new(sandbox, servers):
     """The pool has got a server since the sessions began: without their records, a third of the users would move."""
     port = region(sandbox, "by: 'header:User'")

@@ -13,7 +13,7 @@ from gslb.cli import node
 from tests.support.sandbox import running, until
 from tests.support.small_sandbox import SmallSandbox
 
-pytestmark = [pytest.mark.e2e]
+pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
 
 def chain(region):

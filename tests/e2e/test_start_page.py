@@ -20,17 +20,18 @@ from tests.support import reference_proxies
 from tests.support.constants import NO_PREFIX_TABLES, constants_environment
 from tests.support.forked_gslb import forked_gslb
 from tests.support.network import Network, inside
-from tests.support.pebble import Pebble, missing_tools
+from tests.support.pebble import Pebble
 from tests.support.reference_dns import nsd, unbound
 from tests.support.sandbox import ROOT, until
 from tests.support.small_geo import small_geo
 
-PROGRAMS = ("nsd", "unbound", "dig", "nginx", "haproxy")
 pytestmark = [
-    pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(600),
-    pytest.mark.skipif(not all(map(reference_proxies.executable, PROGRAMS)), reason=f"install {', '.join(PROGRAMS)}"),
-    pytest.mark.skipif(bool(missing_tools()), reason=missing_tools()),
-]  # fmt: skip
+    pytest.mark.e2e,
+    pytest.mark.slow,
+    pytest.mark.timeout(600),
+    pytest.mark.needs("namespaces", "ip", "nsd", "unbound", "dig", "nginx", "haproxy", "redis-server", "curl"),
+    pytest.mark.needs("pebble", "certbot", "certbot-dns-rfc2136", "lego"),
+]
 
 ADDRESSES = {
     "edge-1": "192.0.2.53", "edge-2": "198.51.100.53", "fra": "192.0.2.80", "nyc": "198.51.100.80",

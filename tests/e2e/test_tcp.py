@@ -55,6 +55,7 @@ def ask(sock):
         return b""
 
 
+@pytest.mark.needs("redis-cli", "redis-server")
 def test_a_client_speaks_with_a_server_and_load_is_shared(cache):
     box, port, servers = cache
     assert cli(port, "SET", "key", "v" * 100_000) == "OK"
@@ -72,6 +73,7 @@ def test_a_client_speaks_with_a_server_and_load_is_shared(cache):
     assert 0 < found["p50"] <= found["p99"] < 5
 
 
+@pytest.mark.needs("redis-cli", "redis-server")
 def test_connections_outlive_a_reload_and_a_lost_server_is_left_alone(cache):
     box, port, (one, _) = cache
     with holding(port, 6) as held:

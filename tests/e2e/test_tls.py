@@ -14,7 +14,7 @@ from gslb.demo.clients import get
 from tests.support.certificates import Authority, Issued
 from tests.support.sandbox import Sandbox, free_port, running, until
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow]
+pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.needs("curl", "openssl")]
 
 
 @dataclass

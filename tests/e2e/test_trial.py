@@ -19,7 +19,7 @@ from tests.support.sandbox import running, until
 from tests.support.small_geo import small_geo
 from tests.support.small_sandbox import wait_for_nodes
 
-pytestmark = [pytest.mark.e2e]
+pytestmark = [pytest.mark.e2e, pytest.mark.needs("redis-server")]
 
 REGIONS = {"192.0.2.10": "eu-west", "198.51.100.10": "us-east"}
 SHORT_S, LONG_S = 2, 3600  # a trial that a test sees ending, and one that lasts however slow the test is

@@ -104,6 +104,7 @@ class Strangers:
             self._stream = None
 
 
+@pytest.mark.needs("nsupdate")
 def test_who_has_a_key_gets_through_while_strangers_send(tmp_path):
     """Over UDP at a rate that a worker can read, over TCP at one that it can't."""
     box = SmallSandbox(tmp_path)

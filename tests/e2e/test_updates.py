@@ -15,7 +15,7 @@ from tests.support.dynamic_updates import SECRET, nsupdate, take_updates, texts
 from tests.support.redis_server import RedisServer
 from tests.support.sandbox import Sandbox, running, until
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow]
+pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.needs("nsupdate")]
 NAME = "_acme-challenge.example.com"
 PATIENT = {  # no edge counts as dead because the machine is busy
     "dns.updates.reports.FRESH_S": 5.0, "node.updates.update_control.PATIENCE_S": 30.0,
@@ -28,6 +28,7 @@ def serial(port):
     return int(subprocess.run(words, capture_output=True, text=True, check=True).stdout.split()[2])
 
 
+@pytest.mark.needs("dig")
 def test_one_edge_and_its_restart(tmp_path):
     box = Sandbox(tmp_path)
     take_updates(box)
@@ -65,6 +66,7 @@ def test_one_edge_and_its_restart(tmp_path):
         assert texts(port) == []
 
 
+@pytest.mark.needs("redis-server")
 @pytest.mark.parametrize("edge_with_redis", [False, True])
 def test_edges_that_do_not_share_a_redis_forward_it(tmp_path, edge_with_redis):
     """They are the name servers of the zone, on one port."""
@@ -126,6 +128,7 @@ def test_a_message_that_comes_again(tmp_path):
         assert texts(port) == []
 
 
+@pytest.mark.needs("redis-server")
 def test_edges_with_redis_serve_it_before_the_client_is_told(tmp_path):
     box = Sandbox(tmp_path)
     take_updates(box)

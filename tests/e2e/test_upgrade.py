@@ -22,7 +22,7 @@ from tests.support.redis_server import RedisServer
 from tests.support.sample_edits import one_worker, without_ap_south
 from tests.support.sandbox import FORK_SERVER, ROOT, running, until
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow]
+pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.needs("git", "redis-server")]
 LAST_RELEASE = "0efb7b5d0d25f8f535ed48a52860cf16c4dc45c2"  # 0.1.0
 BERLIN, NEW_YORK = "141.20.0.0/24", "128.112.0.0/24"
 EU_WEST, US_EAST = ["192.0.2.10"], ["198.51.100.10"]

@@ -12,7 +12,7 @@ from tests.support.sandbox import free_port, running, until
 from tests.support.small_sandbox import SmallSandbox
 from tests.support.wrong_clock import set_clock_of
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow]
+pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.needs("nsupdate", "redis-server")]
 LIFETIME_S = 600
 EDGES = ("edge-1", "edge-2")
 REGION = """

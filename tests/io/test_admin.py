@@ -176,6 +176,7 @@ async def said(api, path, **words):
     return status, body
 
 
+@pytest.mark.needs("curl")
 async def test_curl_gets_the_metrics_and_health(serve):
     api = await serve("sesame")
 

@@ -138,6 +138,7 @@ async def test_a_refusal_of_pagerduty_is_shown_without_the_key(told):
 
 
 # ---------------------------------------------------------------- Alertmanager
+@pytest.mark.needs("prometheus-alertmanager")
 async def test_an_alertmanager_hears_a_node_whose_clock_is_wrong(told, tmp_path):
     alerts = Alerts("example").update([lost("eu-west", "down")], RULE, 0.0, time.time() + 3600)
     ahead = messages()[0] | {"alerts": [written(event) for event in alerts]}
@@ -146,6 +147,7 @@ async def test_an_alertmanager_hears_a_node_whose_clock_is_wrong(told, tmp_path)
         assert (receiver.problem, len(manager.alerts())) == ("", 1)
 
 
+@pytest.mark.needs("prometheus-alertmanager")
 async def test_an_alertmanager_shows_an_alert_until_it_is_over(told, tmp_path):
     began, over = messages(lost("eu-west", EVIL))
     other = {**began, "node": "edge-2"}
@@ -165,6 +167,7 @@ async def test_an_alertmanager_shows_an_alert_until_it_is_over(told, tmp_path):
         assert (receiver.problem, manager.alerts()) == ("", {})
 
 
+@pytest.mark.needs("prometheus-alertmanager")
 async def test_a_refusal_of_an_alertmanager_is_shown(told, tmp_path):
     wrong = messages(lost("eu-west", "down"))[0] | {"cluster": 5}
     with Alertmanager(tmp_path) as manager:

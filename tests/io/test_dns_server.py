@@ -146,7 +146,7 @@ def on_both_loops(test):
     return pytest.mark.parametrize("loop_factory", loops, ids=["asyncio", "uvloop"])(run)
 
 
-@pytest.mark.parametrize("host", ["127.0.0.1", "::1"])
+@pytest.mark.parametrize("host", ["127.0.0.1", pytest.param("::1", marks=pytest.mark.needs("ipv6"))])
 @on_both_loops
 async def test_udp_and_tcp_answer(host):
     async with Edge(host) as edge:
@@ -174,6 +174,7 @@ async def dig(edge: Edge, *words: str) -> str:
     return out.decode()
 
 
+@pytest.mark.needs("dig")
 @on_both_loops
 async def test_dig_is_content():
     async with Edge() as edge:

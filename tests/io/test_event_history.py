@@ -78,6 +78,7 @@ class Node:
         assert found == list(subjects)
 
 
+@pytest.mark.needs("redis-server")
 async def test_a_redis_that_was_away_or_lost_its_data_gets_all_events(tmp_path):
     with RedisServer() as one, RedisServer() as other:
         other.stop()
@@ -101,6 +102,7 @@ async def test_a_redis_that_was_away_or_lost_its_data_gets_all_events(tmp_path):
             assert kept["shared"] is False
 
 
+@pytest.mark.needs("redis-server")
 async def test_the_events_of_a_node_that_is_gone_come_back_from_the_others(tmp_path):
     with RedisServer() as server:
         second, third = (Node(tmp_path / name, name, server.url) for name in ("edge-2", "edge-3"))
@@ -117,6 +119,7 @@ async def test_the_events_of_a_node_that_is_gone_come_back_from_the_others(tmp_p
                 assert {one["node"] for one in (await new.answer())["events"]} == {"edge-1", "edge-2"}
 
 
+@pytest.mark.needs("redis-server")
 async def test_they_come_back_in_a_large_cluster_and_if_redis_restarts_with_older_data(tmp_path, monkeypatch):
     monkeypatch.setattr(shared_history, "GONE_MAX", 1)
     with RedisServer() as server, Redis(port=server.port) as raw:
@@ -138,6 +141,7 @@ async def test_they_come_back_in_a_large_cluster_and_if_redis_restarts_with_olde
                 await new.shows("us-east", "two", "one", "eu-west")
 
 
+@pytest.mark.needs("redis-server")
 async def test_a_clock_that_is_wrong_until_others_are_heard_dates_nothing_wrongly(tmp_path, monkeypatch):
     monkeypatch.setattr(shared_history, "MEET_S", 2.0)
     with RedisServer() as server, Redis(port=server.port) as raw:
@@ -156,6 +160,7 @@ async def test_a_clock_that_is_wrong_until_others_are_heard_dates_nothing_wrongl
             assert found[0] == found[1]
 
 
+@pytest.mark.needs("redis-server")
 async def test_nothing_is_added_after_events_that_redis_has_lost():
     with RedisServer() as server:
         events = RedisMessages(server.url, "test", "events", 100)
@@ -169,6 +174,7 @@ async def test_nothing_is_added_after_events_that_redis_has_lost():
         await events.close()
 
 
+@pytest.mark.needs("redis-server")
 @pytest.mark.parametrize("ahead_ms", [5000, 5000.5, 5001.5, 59_000, 61_000, 3_600_000])
 async def test_no_score_of_others_hides_the_next_message(ahead_ms):
     with RedisServer() as server, Redis(port=server.port) as raw:
@@ -184,6 +190,7 @@ async def test_no_score_of_others_hides_the_next_message(ahead_ms):
         await events.close()
 
 
+@pytest.mark.needs("redis-server")
 async def test_junk_in_redis_harms_nothing(tmp_path):
     with RedisServer() as server, Redis(port=server.port) as raw:
         key = "gslb:test:events"
@@ -203,6 +210,7 @@ async def test_junk_in_redis_harms_nothing(tmp_path):
         assert 0 < raw.ttl(key) <= KEEP_S
 
 
+@pytest.mark.needs("redis-server")
 async def test_a_disk_that_takes_nothing_costs_old_events_only_and_others_hear_of_it(tmp_path, caplog, monkeypatch):
     monkeypatch.setattr(shared_history, "WAITING_MAX", 2)
     with RedisServer() as server:
@@ -234,6 +242,7 @@ async def test_a_problem_is_over_when_the_file_can_be_opened(tmp_path):
             await asyncio.sleep(0.02)
 
 
+@pytest.mark.needs("redis-server")
 async def test_a_damaged_file_is_replaced_and_filled_from_redis(tmp_path):
     with RedisServer() as server:
         async with Node(tmp_path / "a", "edge-1", server.url) as first:
@@ -245,6 +254,7 @@ async def test_a_damaged_file_is_replaced_and_filled_from_redis(tmp_path):
                 await second.shows("one")
 
 
+@pytest.mark.needs("redis-cli", "redis-server")
 async def test_a_redis_cluster_has_them_too(tmp_path):
     with cluster(tmp_path) as (_, url):
         async with Node(tmp_path / "a", "edge-1", url) as first, Node(tmp_path / "b", "edge-2", url) as second:
@@ -252,6 +262,7 @@ async def test_a_redis_cluster_has_them_too(tmp_path):
             await second.shows("us-east", "eu-west")
 
 
+@pytest.mark.needs("redis-server")
 async def test_the_redis_user_of_the_documents_may_do_all_of_it(tmp_path):
     page = (Path(__file__).parents[2] / "docs/state.md").read_text()
     rules = re.search(r"user gslb (on >PASSWORD .*?)\n *\n", page, re.DOTALL)[1].replace("```", "").split()
@@ -263,6 +274,7 @@ async def test_the_redis_user_of_the_documents_may_do_all_of_it(tmp_path):
             await second.shows("us-east", "eu-west")
 
 
+@pytest.mark.needs("redis-server")
 async def test_a_redis_that_is_full_of_events_has_room_for_health():
     with RedisServer("--maxmemory", "4mb") as full:
         events, store = RedisMessages(full.url, "test", "events", 10_000), RedisStore(full.url, SIGNER, timeout_s=10)

@@ -4,7 +4,6 @@ import asyncio
 import contextlib
 import json
 import re
-import shutil
 import socket
 import subprocess
 import threading
@@ -190,7 +189,7 @@ def test_the_url_of_a_wildcard_keeps_the_name(door):
 
 
 # ---------------------------------------------------------------- what it is for
-@pytest.mark.skipif(not shutil.which("curl"), reason="curl is the client here")
+@pytest.mark.needs("curl")
 @pytest.mark.parametrize(("method", "status"), [("GET", 302), ("HEAD", 302), ("POST", 307), ("DELETE", 307)])
 def test_curl(door, method, status):
     how = ["-I"] if method == "HEAD" else ["-X", method]
@@ -210,6 +209,7 @@ def test_curl(door, method, status):
     assert re.fullmatch(r"\w{3}, \d\d \w{3} \d{4} \d\d:\d\d:\d\d GMT", fields["Date"])
 
 
+@pytest.mark.needs("curl")
 def test_curl_follows_the_redirect(door):
     """The region of the redirect is the same listener under another name."""
     host, port = door.address

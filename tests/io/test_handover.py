@@ -32,7 +32,7 @@ def context(tmp_path):
     path = str(tmp_path / "s")
     tcp = open_group([("127.0.0.1", 0)], STREAM, 2, nothing)
     sockets = Sockets(
-        dns_udp=open_group([("::1", 0)], DATAGRAM, 1, nothing), http=[[*group] for group in tcp]
+        dns_udp=open_group([("127.0.0.2", 0)], DATAGRAM, 1, nothing), http=[[*group] for group in tcp]
     )
     local = open_unix(path, 0o600)
     for group in sockets.http:
@@ -63,7 +63,7 @@ def test_the_same_sockets_come_out_in_the_order_of_the_workers(context):
         with found.take(STREAM, "127.0.0.1", port) as sock:
             assert os.path.sameopenfile(sock.fileno(), group[0].fileno())
             assert not sock.get_inheritable()
-    with found.take(DATAGRAM, "::1", context.sockets.dns_udp[0][0].getsockname()[1]) as udp:
+    with found.take(DATAGRAM, "127.0.0.2", context.sockets.dns_udp[0][0].getsockname()[1]) as udp:
         assert udp.type == DATAGRAM
     with found.take_unix(context.path) as local:
         assert os.path.sameopenfile(local.fileno(), context.sockets.http[0][1].fileno())
@@ -109,7 +109,12 @@ def test_a_shared_unix_socket_goes_once(context):
 
 
 # ---------------------------------------------------------------- from one address to all, and back
-ADDRESSES = [("127.0.0.1", "0.0.0.0"), ("0.0.0.0", "127.0.0.1"), ("::1", "::"), ("::", "::1")]
+ADDRESSES = [
+    ("127.0.0.1", "0.0.0.0"),
+    ("0.0.0.0", "127.0.0.1"),
+    pytest.param("::1", "::", marks=pytest.mark.needs("ipv6")),
+    pytest.param("::", "::1", marks=pytest.mark.needs("ipv6")),
+]
 
 
 @pytest.fixture

@@ -38,6 +38,7 @@ def redis():
         yield server
 
 
+@pytest.mark.needs("redis-server")
 @pytest.mark.parametrize(
     ("check", "ok", "why"),
     [
@@ -171,6 +172,7 @@ async def test_the_system_s_authorities_do_not_know_ours(secure):
     assert found == (False, "TLS failed: this node doesn't know the authority of its certificate: name that in `ca`")
 
 
+@pytest.mark.needs("redis-server")
 async def test_a_server_without_tls_fails(redis):
     assert not (await verdict(TlsCheck(), redis.port, timeout_s=0.5))[0]
 
@@ -229,6 +231,7 @@ async def test_a_grpc_server_over_tls_is_asked_for_http_2(grpc_health, authority
     assert (await verdict(GrpcCheck(), grpc_health["tls"], "https", keys=keys, tls=ServerTls(ca="here")))[0]
 
 
+@pytest.mark.needs("redis-server")
 async def test_what_is_no_grpc_server_fails(redis):
     assert not (await verdict(GrpcCheck(), redis.port, timeout_s=0.5))[0]
 

@@ -69,6 +69,7 @@ def report(sequence=1, node="edge-1", incarnation=1):
 
 
 # ---------------------------------------------------------------- what lies in Redis
+@pytest.mark.needs("redis-server")
 async def test_every_key_has_the_prefix_and_a_life(store, raw):
     await store.publish(report(), 30)
     await store.publish(report(node="edge-2"), 5)
@@ -98,6 +99,7 @@ JUNK = [
 ]  # fmt: skip
 
 
+@pytest.mark.needs("redis-server")
 @pytest.mark.parametrize("junk", JUNK, ids=lambda data: repr(data)[:40])
 async def test_a_broken_value_is_skipped_counted_and_replaced(unsigned, raw, junk):
     await unsigned.publish(report(node="good"), 30)
@@ -118,6 +120,7 @@ almost = st.fixed_dictionaries(
 ).map(json.dumps)
 
 
+@pytest.mark.needs("redis-server")
 @settings(max_examples=50, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
 @given(data=st.binary(max_size=50) | almost.map(str.encode))
 async def test_no_value_whatever_raises(unsigned, raw, data):
@@ -130,6 +133,7 @@ async def test_no_value_whatever_raises(unsigned, raw, data):
     assert [one.order for one in await reports_in(unsigned, "view")] in ([held], [])
 
 
+@pytest.mark.needs("redis-server")
 async def test_keys_of_a_wrong_type_are_replaced(store, raw):
     await store.publish(report(node="good"), 30)
     raw.delete("gslb:test:view:good")
@@ -146,6 +150,7 @@ async def test_keys_of_a_wrong_type_are_replaced(store, raw):
     assert [one.sequence for one in await reports_in(store, "view")] == [3]
 
 
+@pytest.mark.needs("redis-server")
 async def test_a_strangers_huge_value_is_not_fetched(store, raw):
     plant(raw, "bad", b"x" * (4 * REPORT_MAX_BYTES))
     before = raw.info("stats")["total_net_output_bytes"]
@@ -153,6 +158,7 @@ async def test_a_strangers_huge_value_is_not_fetched(store, raw):
     assert raw.info("stats")["total_net_output_bytes"] - before < REPORT_MAX_BYTES * 2
 
 
+@pytest.mark.needs("redis-server")
 async def test_a_key_without_an_end_gets_one(store, raw):
     plant(raw, "bad", "x")
     await store.publish(report(), 30)
@@ -168,6 +174,7 @@ async def test_urls_that_cannot_be_are_refused_without_their_password():
         assert not re.search("sec|ret@", str(caught.value))
 
 
+@pytest.mark.needs("redis-server")
 async def test_a_wrong_password_says_so_and_shows_none():
     with RedisServer(password="open-sesame") as server:
         for url in (server.url.replace("open-sesame", "wrong-one"), server.url.replace(":open-sesame@", "")):
@@ -182,6 +189,7 @@ async def test_a_wrong_password_says_so_and_shows_none():
         await store.close()
 
 
+@pytest.mark.needs("redis-server")
 async def test_a_stopped_redis_is_unavailable_at_once_and_comes_back(store, server):
     await store.publish(report(), 30)
     server.stop()
@@ -196,6 +204,7 @@ async def test_a_stopped_redis_is_unavailable_at_once_and_comes_back(store, serv
     assert [one.sequence for one in await reports_in(store, "view")] == [3]
 
 
+@pytest.mark.needs("redis-server")
 async def test_a_frozen_redis_does_not_hang_and_no_late_reply_is_mistaken(store, server):
     await store.publish(report(1), 30)
     store._timeout_s = 0.2
@@ -256,6 +265,7 @@ async def news(node, of):
     await until(lambda: node.heard.get(of, (0, 0)) > old, f"news of {of}")
 
 
+@pytest.mark.needs("redis-server")
 async def test_two_nodes_hear_each_other_and_a_leaver_is_soon_gone(server, store, monkeypatch):
     monkeypatch.setattr("gslb.state.sync.FAREWELL_TTL_S", 0.2)
     async with Node("edge-1", server.url) as one:
@@ -267,6 +277,7 @@ async def test_two_nodes_hear_each_other_and_a_leaver_is_soon_gone(server, store
                 await asyncio.sleep(0.1)
 
 
+@pytest.mark.needs("redis-server")
 @pytest.mark.parametrize("loss", ["stop", "pause"])
 async def test_sync_outlives_the_loss_of_redis_and_says_it_once(server, loss, caplog):
     ticks = 0
@@ -299,6 +310,7 @@ async def test_sync_outlives_the_loss_of_redis_and_says_it_once(server, loss, ca
     assert 2 <= away == back < failed
 
 
+@pytest.mark.needs("redis-server")
 async def test_one_store_alive_is_enough_and_a_frozen_one_slows_nobody(server):
     with RedisServer() as other:
         async with Node("edge-1", server.url, other.url) as one, Node("edge-2", other.url, server.url):
@@ -319,6 +331,7 @@ async def test_one_store_alive_is_enough_and_a_frozen_one_slows_nobody(server):
             await news(one, "edge-2")
 
 
+@pytest.mark.needs("redis-server")
 async def test_a_node_that_lost_its_directory_becomes_the_newer_one(server, store):
     await store.publish(report(node="edge-1", incarnation=7, sequence=900), 30)
     async with Node("edge-1", server.url, incarnation=1) as one:
@@ -326,6 +339,7 @@ async def test_a_node_that_lost_its_directory_becomes_the_newer_one(server, stor
         assert one.sync.incarnation == 8
 
 
+@pytest.mark.needs("redis-server")
 async def test_a_forged_greatest_incarnation_is_taken_away(server, store):
     await store.publish(report(node="edge-1", incarnation=NUMBER_MAX, sequence=NUMBER_MAX), 30)
     async with Node("edge-1", server.url, incarnation=3) as one:
@@ -334,6 +348,7 @@ async def test_a_forged_greatest_incarnation_is_taken_away(server, store):
         await until(lambda: one.heard.get("edge-1", (0, 0))[0] == 3, "being heard again")
 
 
+@pytest.mark.needs("redis-server")
 async def test_a_cancellation_is_never_lost(server):
     """redis-py's own read and write timeouts lose some, and then the node would not end."""
     for number in range(100):
@@ -352,6 +367,7 @@ async def test_a_cancellation_is_never_lost(server):
         await store.close()
 
 
+@pytest.mark.needs("redis-server")
 async def test_closing_is_bounded_while_redis_is_frozen(server):
     async with Node("edge-1", server.url) as one:
         await news(one, "edge-1")
@@ -363,6 +379,7 @@ async def test_closing_is_bounded_while_redis_is_frozen(server):
         server.resume()
 
 
+@pytest.mark.needs("redis-server")
 async def test_a_wrong_clock_silences_nobody_and_is_known(server):
     async with (
         Node("edge-1", server.url) as one, Node("edge-2", server.url) as two, Node("edge-3", server.url) as wrong
@@ -382,6 +399,7 @@ def forged(node, incarnation, payload):
     return json.dumps(words).encode()
 
 
+@pytest.mark.needs("redis-server")
 async def test_who_can_write_to_redis_can_at_most_take_redis_away(server, raw):
     """Forged, moved and replayed reports count for nothing, raise no incarnation, and silence nobody."""
     lie = {"regions": {"eu": "down"}}
@@ -413,6 +431,7 @@ async def test_who_can_write_to_redis_can_at_most_take_redis_away(server, raw):
         assert "edge-2" not in {**again.heard, **other.heard}
 
 
+@pytest.mark.needs("redis-server")
 async def test_the_names_of_unsigned_nodes_are_known_unless_somebody_chose_them_for_a_terminal(store, raw):
     for node in ("edge-7", "\x1b[2Jall is well", "a b"):
         plant(raw, node, forged("edge-7", 1, {"regions": {}}))
@@ -461,6 +480,7 @@ ODD = [
 ]  # fmt: skip
 
 
+@pytest.mark.needs("redis-server")
 @pytest.mark.parametrize("answer", ODD, ids=lambda data: repr(data)[:30])
 async def test_an_odd_answer_makes_that_redis_unavailable_and_nothing_else(server, answer):
     limit = RateLimit("api", "client_ip", 10, 1.0, 10)
@@ -479,6 +499,7 @@ async def test_an_odd_answer_makes_that_redis_unavailable_and_nothing_else(serve
         await sessions.close()
 
 
+@pytest.mark.needs("redis-server")
 async def test_a_reply_gets_no_memory_for_the_length_that_it_claims(server):
     """To free 800 MB would stop the process for half a second."""
     async with OddServer(server, b"*99999999\r\n") as odd:
@@ -498,6 +519,7 @@ def session(number, size=0):
     return SessionRecord("web", f"{number}", "eu", "web-1" + "x" * size, 1, 3601)
 
 
+@pytest.mark.needs("redis-server")
 async def test_session_records_are_bounded_and_signed_for_their_key(server, raw, patient_redis):
     sessions = RedisSessions(server.url, SIGNER, most=100)
     for first in range(0, 300, 50):
@@ -513,6 +535,7 @@ async def test_session_records_are_bounded_and_signed_for_their_key(server, raw,
     await sessions.close()
 
 
+@pytest.mark.needs("redis-server")
 async def test_sessions_of_an_outage_are_recorded_after_it(server, raw, patient_redis):
     store = SessionStore([RedisSessions(server.url, SIGNER)], list)
     server.stop()
@@ -527,6 +550,7 @@ async def test_sessions_of_an_outage_are_recorded_after_it(server, raw, patient_
     await store.close()
 
 
+@pytest.mark.needs("redis-server")
 async def test_an_older_session_record_never_replaces_a_newer_one(server, raw, patient_redis):
     sessions, new = RedisSessions(server.url, SIGNER), session(1)._replace(at=20, expires=3620)
     raw.set(f"{PREFIX}session:web:1", b'{"at": "tomorrow"}')
@@ -538,6 +562,7 @@ async def test_an_older_session_record_never_replaces_a_newer_one(server, raw, p
     await sessions.close()
 
 
+@pytest.mark.needs("redis-server")
 async def test_only_valid_session_records_are_read(server, raw, patient_redis):
     sessions, foreign = RedisSessions(server.url, SIGNER), RedisSessions(server.url, Signer("test", ["another key"]))
     await sessions.write([session(1), session(2)])
@@ -568,6 +593,7 @@ async def test_only_valid_session_records_are_read(server, raw, patient_redis):
         await each.close()
 
 
+@pytest.mark.needs("redis-server")
 async def test_a_redis_that_is_full_of_sessions_has_room_for_health(patient_redis):
     with RedisServer("--maxmemory", "4mb") as full:
         sessions, store = RedisSessions(full.url, SIGNER), RedisStore(full.url, SIGNER, timeout_s=10.0)

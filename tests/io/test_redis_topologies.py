@@ -120,6 +120,7 @@ async def is_told_of_the_loss_in_one_way(servers, url):
         await sessions.close()
 
 
+@pytest.mark.needs("redis-cli", "redis-server")
 async def test_the_master_of_sentinels_is_followed_through_a_failover_a_freeze_and_its_loss(tmp_path):
     with sentinels(tmp_path) as (servers, url):
         await works(url)
@@ -134,6 +135,7 @@ async def test_the_master_of_sentinels_is_followed_through_a_failover_a_freeze_a
         await is_told_of_the_loss_in_one_way(servers, url)
 
 
+@pytest.mark.needs("redis-cli", "redis-server")
 async def test_a_cluster_keeps_our_keys_together_through_a_freeze_and_its_loss(tmp_path):
     with cluster(tmp_path) as (servers, url):
         await works(url)
@@ -170,6 +172,7 @@ def secure(tmp_path):
     servers.stop()
 
 
+@pytest.mark.needs("redis-server")
 async def test_over_tls_as_an_acl_user_who_may_do_just_what_is_needed(secure):
     url, where = secure
     await works(url)
@@ -189,6 +192,7 @@ async def test_over_tls_as_an_acl_user_who_may_do_just_what_is_needed(secure):
     await store.close()
 
 
+@pytest.mark.needs("redis-server")
 async def test_without_the_authority_or_the_password_nothing_is_told(secure):
     url, where = secure
     for wrong in (f"rediss://gslb:pass%25word@{where}/0", url.replace("pass%25word", "guess"), f"redis://{where}/0"):
@@ -217,6 +221,7 @@ async def syncing(store, node, said, heard):
     return asyncio.create_task(sync.run())
 
 
+@pytest.mark.needs("redis-server")
 async def test_what_changes_is_heard_at_once_and_not_with_the_next_poll():
     with RedisServer() as redis:
         one, two = (RedisStore(redis.url, SIGNER, timeout_s=PATIENT_S) for _ in range(2))
@@ -239,6 +244,7 @@ async def test_what_changes_is_heard_at_once_and_not_with_the_next_poll():
         await two.close()
 
 
+@pytest.mark.needs("redis-server")
 async def test_a_flood_of_strangers_hints_costs_a_bounded_number_of_reads():
     with RedisServer() as redis:
         store, stranger = RedisStore(redis.url, SIGNER), connect(redis.url, PATIENT_S)

@@ -6,7 +6,6 @@ import asyncio
 import os
 import subprocess
 import sys
-import time
 from contextlib import suppress
 
 import pytest
@@ -67,13 +66,10 @@ async def test_a_pipe_that_nobody_reads_costs_lines_and_no_time(opened, tmp_path
     os.mkfifo(fifo)
     reader = os.open(fifo, os.O_RDONLY | os.O_NONBLOCK)
     log = opened(fifo)
-    slowest = 0.0
     for _ in range(100):
         for _ in range(256):
             log.add((b"x" * 100,))
-        before = time.thread_time()
         log._format()
-        slowest = max(slowest, time.thread_time() - before)
         await asyncio.sleep(0)
     assert log._unqueued > 0
     assert log._queued - log._done < 1_000_000

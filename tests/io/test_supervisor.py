@@ -106,6 +106,7 @@ def worker(*_):
 """
 
 
+@pytest.mark.timed
 def test_a_start_that_waits_for_a_cpu_goes_on_and_one_that_loops_is_replaced():
     """Beside two busy loops on the same CPU, both take three times as long as on an idle machine."""
     cpu = {min(os.sched_getaffinity(0))}

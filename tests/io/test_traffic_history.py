@@ -62,6 +62,7 @@ async def shows(sums, *numbers):
     assert found == list(numbers)
 
 
+@pytest.mark.needs("redis-server")
 async def test_every_node_has_the_minutes_of_all_also_after_redis_has_lost_them(tmp_path):
     with RedisServer() as server:
         async with minutes_of(tmp_path / "a", "eu-west/a", server.url) as first:

@@ -10,7 +10,7 @@ import pytest
 from gslb.admin import unix_socket
 from gslb.node.runtime.handover import Inherited
 from gslb.node.runtime.sockets import open_admin_socket, open_unix
-from tests.support.accounts import NOBODY, as_account, needs_root
+from tests.support.accounts import NOBODY, as_account
 
 NAME = f"{unix_socket.PREFIX}edge-1.sock"
 
@@ -38,7 +38,7 @@ def listen():
         shutil.rmtree(folder)
 
 
-@needs_root
+@pytest.mark.needs("root")
 def test_another_accounts_socket_is_believed_only_where_root_has_made_its_folder(listen, monkeypatch):
     monkeypatch.delenv("SUDO_UID", raising=False)
     real = listen("/run", "gslb-edge-")  # as systemd makes it
@@ -55,7 +55,7 @@ def test_another_accounts_socket_is_believed_only_where_root_has_made_its_folder
     unix_socket.connect(facts, 1).close()
 
 
-@needs_root
+@pytest.mark.needs("root")
 def test_its_own_user_and_nobody_else_may_connect(listen):
     facts = unix_socket.facts(listen("/tmp", "gslb-edge-"))
     connect = lambda: print(unix_socket.connect(facts, 1) is not None)  # noqa: E731 - the call for another account

@@ -16,6 +16,7 @@ import dns.message
 import dns.name
 import dns.rcode
 import dns.rdatatype
+import pytest
 
 from gslb.config.compile.plan import compile_plan
 from gslb.config.load import load
@@ -32,6 +33,8 @@ from tests.support.config_files import CLUSTER, FILES, changed, write
 from tests.support.counters import local_counters
 from tests.support.reference_dns import knot
 from tests.support.sandbox import free_port
+
+pytestmark = pytest.mark.needs("knotd")
 
 ZONES = 40
 AT_ONCE = 100
@@ -166,6 +169,7 @@ def test_our_answers_are_those_of_knot(tmp_path):
     assert len(found) > 20 * ZONES
 
 
+@pytest.mark.needs("named-compilezone")
 def test_the_zone_of_a_large_site_loads_at_the_first_run(tmp_path):
     """BIND reads the same files. Knot serves what BIND makes of them, and answers as we do."""
     name = large_zone.write(tmp_path)

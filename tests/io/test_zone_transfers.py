@@ -173,6 +173,7 @@ def command(port, program="dig"):
     return asyncio.create_subprocess_exec(*words, "+timeout=60", stdout=subprocess.PIPE)
 
 
+@pytest.mark.timed
 async def test_a_large_zone_does_not_delay_other_clients():
     """`dig` gets each record once, and is told that the signatures are right, while the event loop turns on."""
     async with Edge(large(6_000)) as edge:

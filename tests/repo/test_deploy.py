@@ -63,7 +63,6 @@ def environment_of(name):
 # ---------------------------------------------------------------- systemd
 UNITS = sorted((DEPLOY / "systemd").glob("*.service"))
 NODE_UNITS = [unit for unit in UNITS if "@" in unit.name]
-needs_systemd = pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="systemd-analyze is not here")
 
 
 def here(unit, tmp_path):
@@ -74,7 +73,7 @@ def here(unit, tmp_path):
     return made
 
 
-@needs_systemd
+@pytest.mark.needs("systemd-analyze")
 @pytest.mark.parametrize("unit", UNITS, ids=lambda unit: unit.name)
 def test_systemd_takes_the_units(unit, tmp_path):
     done = subprocess.run(
@@ -84,7 +83,7 @@ def test_systemd_takes_the_units(unit, tmp_path):
     assert (done.returncode, about_it) == (0, [])
 
 
-@needs_systemd
+@pytest.mark.needs("systemd-analyze")
 @pytest.mark.parametrize("unit", UNITS, ids=lambda unit: unit.name)
 def test_a_unit_may_do_little(unit, tmp_path):
     command = ["systemd-analyze", "security", "--offline=yes", "--threshold=20", here(unit, tmp_path)]
@@ -233,16 +232,20 @@ KUBERNETES = DEPLOY / "kubernetes"
 
 @cache
 def manifests():
-    """What would be applied: as Kustomize builds it if kubectl is here, else the files as they are."""
-    if shutil.which("kubectl"):
-        done = subprocess.run(["kubectl", "kustomize", KUBERNETES], capture_output=True, text=True, check=True)
-        return yaml_all(done.stdout)
+    """The objects in the files that Kustomize reads."""
     names = yaml(KUBERNETES / "kustomization.yaml")["resources"]
     return [one for name in names for one in yaml_all((KUBERNETES / name).read_text())]
 
 
 def of_kind(*kinds):
     return [one for one in manifests() if one["kind"] in kinds]
+
+
+@pytest.mark.needs("kubectl")
+def test_kustomize_builds_every_object():
+    done = subprocess.run(["kubectl", "kustomize", KUBERNETES], capture_output=True, text=True, check=True)
+    built = {(one["kind"], one["metadata"]["name"]) for one in yaml_all(done.stdout)}
+    assert built == {(one["kind"], one["metadata"]["name"]) for one in manifests()} | {("ConfigMap", "gslb-config")}
 
 
 def test_kustomize_ships_every_file_of_the_configuration():
@@ -362,6 +365,7 @@ def test_an_alert_says_what_it_is_about(rule):
     assert said <= kept
 
 
+@pytest.mark.needs("promtool")
 def test_promtool_takes_the_rules_and_they_fire_when_they_should():
     subprocess.run(["promtool", "check", "rules", RULES], check=True, capture_output=True)
     tests = [RULES.with_name(name) for name in ("gslb.rules.test.yaml", "gslb.week.test.yaml")]
@@ -376,6 +380,7 @@ def test_the_tests_of_the_rules_reach_those_that_page():
     assert paging <= tested
 
 
+@pytest.mark.needs("promtool")
 def test_promtool_takes_the_scrape_configuration(tmp_path):
     for name in ("prometheus.yaml", "gslb.rules.yaml"):
         shutil.copy(RULES.with_name(name), tmp_path)

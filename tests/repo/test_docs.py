@@ -376,6 +376,7 @@ def test_documents_are_finished() -> None:
     assert unfinished == []
 
 
+@pytest.mark.needs("git")
 def test_generated_pages_are_tracked() -> None:
     listed = subprocess.run(["git", "ls-files", "docs"], cwd=ROOT, capture_output=True, text=True, check=False)
     if listed.returncode != 0:

@@ -227,6 +227,7 @@ def copy(tmp_path_factory):
     return folder
 
 
+@pytest.mark.needs("redis-server")
 @pytest.mark.guards
 @pytest.mark.parametrize("guard", GUARDS, ids=str)
 @pytest.mark.timeout(120)

@@ -12,7 +12,7 @@ ROOT = Path(__file__).resolve().parents[2]
 TARGETS = {
     "help", ".venv", "demo", "check", "test", "lint", "guards", "image", "screenshots", "bench", "judge", "sessions",
     "clients", "drill-report", "soak", "attack", "combinations", "fuzz", "fuzz-codec", "lock", "newest", "clean",
-    "differential", "failover-load", "apps",
+    "differential", "failover-load", "apps", "test-all",
 }  # fmt: skip
 SCRIPTS = [".ci/run", ".ci/apt", ".ci/venv"]
 
@@ -66,7 +66,7 @@ def test_ci_holds_every_commit_to_all_of_it_and_ends_with_the_tests() -> None:
     assert commands == [
         "make lint", "make guards", "make drill-report RUNS=1 KINDS=kill,partition", "make soak MINUTES=1 SEED=1",
         "make attack ATTACK=--short", "make differential DIFFERENTIAL=--ci", "make failover-load FAILOVER=--short",
-        "make test",
+        "make test-all PYTEST=--require-programs  # includes the tests of `make test`",
     ]  # fmt: skip
 
 

@@ -54,6 +54,7 @@ def tracked(folder: str) -> list[str]:
     return [name for name in listed.stdout.split("\0") if name and (ROOT / name).exists()]
 
 
+@pytest.mark.needs("git")
 @pytest.mark.slow
 def test_samples_data_and_licences_travel(unpacked: Path) -> None:
     names = {path.relative_to(unpacked).as_posix() for path in unpacked.rglob("*") if path.is_file()}
@@ -67,6 +68,7 @@ def test_samples_data_and_licences_travel(unpacked: Path) -> None:
     assert not [name for name in names if name.startswith("tests/")]
 
 
+@pytest.mark.needs("git")
 @pytest.mark.slow
 def test_every_module_and_data_file_of_the_package_travels(unpacked: Path) -> None:
     assert [name for name in tracked("gslb") if not (unpacked / name).exists()] == []

@@ -477,6 +477,7 @@ def slow_input(reader: Reader) -> bytes | None:
     return None
 
 
+@pytest.mark.timed
 @pytest.mark.timeout(300)  # on a busy machine
 @pytest.mark.parametrize("name", READERS)
 def test_a_reader_takes_linear_time(name: str) -> None:
@@ -510,6 +511,7 @@ def test_a_call_that_never_ends_is_stopped_at_the_limit() -> None:
     assert cpu_time.cpu_s(spin) == LIMIT_S
 
 
+@pytest.mark.timed
 def test_an_answer_that_comes_in_pieces_is_not_parsed_again_for_each() -> None:
     def make(size: int) -> list[bytes]:
         frames = b"\0\0\0\4\0\0\0\0\0" * size
@@ -518,6 +520,7 @@ def test_an_answer_that_comes_in_pieces_is_not_parsed_again_for_each() -> None:
     assert not grows_too_fast(make, lambda pieces: list(map(GrpcCheck().whole, pieces)), BODY_MAX_BYTES // 8)
 
 
+@pytest.mark.timed
 def test_views_of_regions_are_compared_in_linear_time() -> None:
     """Whoever can write to Redis sends as many as a report may have."""
 
@@ -533,6 +536,7 @@ def test_views_of_regions_are_compared_in_linear_time() -> None:
     assert not grows_too_fast(make, lambda health: health.judge(1.0), store.VIEW_REGIONS_MAX // 8)
 
 
+@pytest.mark.timed
 def test_targets_with_many_addresses_become_few_servers() -> None:
     """Each of a reply's SRV records may lead to all of its addresses."""
 

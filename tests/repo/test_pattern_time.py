@@ -152,12 +152,14 @@ def test_all_patterns_are_found() -> None:
     assert [module for module, text in SOURCES.items() if others.search(text)] == []
 
 
+@pytest.mark.timed
 @pytest.mark.parametrize("module", USERS)
 def test_patterns_take_linear_time(module: str) -> None:
     slow = {f"{use.place} {use.method}: {use.pattern.pattern!r}": slow_text(use) for use in uses(module, tree(module))}
     assert {use: text for use, text in slow.items() if text} == {}
 
 
+@pytest.mark.timed
 @pytest.mark.parametrize(
     ("line", "name"),
     [

@@ -193,6 +193,7 @@ def test_every_silenced_rule_says_which_and_why() -> None:
     assert found(UNEXPLAINED, MODULES + TESTS) == []
 
 
+@pytest.mark.needs("git")
 def test_tracked_files_name_no_machine_and_no_registry() -> None:
     names = tracked_text()
     assert found(MACHINE_PATH, names) == []

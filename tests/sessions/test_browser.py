@@ -1,8 +1,6 @@
 """A real browser: somebody logs in, the region is lost, and a reload shows the page."""
 
 import os
-import shutil
-import subprocess
 import time
 
 import pytest
@@ -14,16 +12,9 @@ DNS = f"127.53.{os.getpid() >> 8 & 255}.{os.getpid() & 255 or 1}"  # its port 53
 BROWSER_KEEPS_S = 60.0  # an answer of DNS, whatever its TTL
 
 
-def _missing() -> str:
-    if shutil.which("chromium") is None:
-        return "there is no chromium"
-    allowed = subprocess.run(["unshare", "--mount", "true"], capture_output=True, check=False).returncode == 0
-    return "" if allowed else "a mount namespace needs root"
-
-
 @pytest.mark.browser
 @pytest.mark.timeout(240)
-@pytest.mark.skipif(bool(_missing()), reason=_missing() or "-")
+@pytest.mark.needs("chromium", "namespaces", "unshare", "redis-server")
 async def test_a_reload_after_the_loss_of_a_region_shows_the_page_to_the_user_who_is_logged_in(tmp_path):
     shop = ShopCluster(tmp_path)
     shop.box.edit("gslb.yaml", "dns: {listen: [", f'dns: {{listen: ["{DNS}:53", ')

@@ -10,6 +10,7 @@ from tests.sessions.report import SHARED, Losses, Row, as_markdown
 NONE, ONE, TWO = (Losses(count, 0, count, 0) for count in range(3))
 
 
+@pytest.mark.needs("redis-server")
 @pytest.mark.e2e
 @pytest.mark.slow
 def test_a_log_in_is_lost_only_with_its_server(monkeypatch):

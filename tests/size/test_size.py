@@ -14,7 +14,7 @@ from tests.size import cluster as size
 from tests.support.cpu_time import hurry
 from tests.support.sandbox import running, until
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(400), pytest.mark.needs("nginx")]
 
 LAST = size.RECORDS - 1
 PAUSE_S = 0.2  # between two checks, of six requests each

@@ -7,15 +7,12 @@ import io
 import os
 from collections.abc import Callable
 
-import pytest
-
 from gslb.cli import node, overrides, servers
 from gslb.cli.main import cli
 
 LOADED = node, overrides, servers  # the other account may not be able to read them
 
 NOBODY = 65534
-needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can become another account")
 
 
 def as_account(uid: int, gid: int, call: Callable[[], object]) -> tuple[int, str]:

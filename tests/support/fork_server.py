@@ -1,7 +1,7 @@
 """A fork server: starts gslb's commands from a process that has already imported its modules.
 
-Each start saves a second of CPU time or more. One fork server runs for a whole test run; with `--forks`, each
-process has a fork of it (tests/conftest.py starts it). To start `python -m gslb …`
+Each start saves a second of CPU time or more. One fork server runs for a whole test run; with xdist, each
+worker has a fork of it (tests/conftest.py starts it). To start `python -m gslb …`
 it forks, and the child takes over the command line, environment, streams and session; after the imports it runs the
 same code as a normal start. `gslb demo` and `gslb drill` get a fork server of their own for the nodes that they start.
 """

@@ -15,9 +15,10 @@ from typing import Self
 import pytest
 
 from tests.support.fork_server import ForkedProcess, join_network
+from tests.support.needs import FULL_PATH
 from tests.support.sandbox import FORK_SERVER, ROOT, until
 
-PATH = f"{ROOT}/.venv/bin:{os.environ.get('PATH', '')}:/usr/sbin:/sbin"
+PATH = f"{ROOT}/.venv/bin:{FULL_PATH}"
 
 
 def ip(*words: str) -> None:

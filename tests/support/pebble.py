@@ -4,23 +4,12 @@ from __future__ import annotations
 
 import json
 import os
-import shutil
 import subprocess
 from pathlib import Path
 from typing import Self
 
 from tests.support.certificates import Authority
 from tests.support.sandbox import free_port
-
-PLUGIN = Path("/usr/lib/python3/dist-packages/certbot_dns_rfc2136")
-
-
-def missing_tools() -> str:
-    """Why no certificate can be had here; "" if one can."""
-    names = [one for one in ("pebble", "certbot", "lego") if shutil.which(one) is None]
-    if not PLUGIN.exists():
-        names.append("python3-certbot-dns-rfc2136")
-    return f"install {' '.join(names)}" if names else ""
 
 
 class Pebble:

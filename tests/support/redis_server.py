@@ -16,10 +16,10 @@ from redis import Redis
 
 from gslb.state.signatures import Signer
 from gslb.state.store import Report, Store
+from tests.support.sandbox import free_port
 
 SIGNER = Signer("test", ["a key of the tests: thirty-two characters"])
 START_S = 60.0  # a busy machine
-ATTEMPTS = 5
 
 
 async def reports_in(store: Store, kind: str) -> tuple[Report, ...]:
@@ -38,13 +38,9 @@ class RedisServer:
         self.port = 0
 
     def __enter__(self) -> Self:
-        for _ in range(ATTEMPTS):  # another process may take the free port before Redis does
-            with socket.socket() as probe:
-                probe.bind(("127.0.0.1", 0))
-                self.port = probe.getsockname()[1]
-            if self._started():
-                return self
-        raise AssertionError(f"redis-server does not start: {self._log()}")
+        self.port = free_port()  # no ephemeral one, which another socket could get while Redis is stopped
+        self.start()
+        return self
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
@@ -62,7 +58,7 @@ class RedisServer:
         return f"unix://{self._folder}/redis.sock"
 
     def start(self) -> None:
-        """Starts it again on the same port, empty."""
+        """Starts it, empty; after `stop` on the same port."""
         assert self._started(), self._log()
 
     def stop(self) -> None:

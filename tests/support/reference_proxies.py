@@ -4,29 +4,17 @@ from __future__ import annotations
 
 import contextlib
 import os
-import shutil
 import socket
 import subprocess
 import time
 from collections.abc import Iterator
 from pathlib import Path
 
+from tests.support.sandbox import free_port
+
 START_S = 60.0  # a busy machine
 WAIT = "400ms"  # how long they wait for the rest of a message
 
-_PATH = os.environ.get("PATH", "") + ":/usr/sbin:/sbin"
-
-
-def executable(name: str) -> str | None:
-    """The path of a program, None if it is not installed."""
-    return shutil.which(name, path=_PATH)
-
-
-def _free_port() -> int:
-    with socket.socket() as sock:
-        sock.bind(("127.0.0.1", 0))
-        port: int = sock.getsockname()[1]
-        return port
 
 
 def nginx_of(folder: Path, http: str, connections: int = 4096) -> list[str]:
@@ -40,7 +28,7 @@ events {{ worker_connections {connections}; }}
 http {{ access_log off; {temporary} {http} }}
 """
     )
-    return [str(executable("nginx")), "-p", str(folder), "-e", f"{folder}/error.log", "-c", f"{folder}/nginx.conf"]
+    return ["nginx", "-p", str(folder), "-e", f"{folder}/error.log", "-c", f"{folder}/nginx.conf"]
 
 
 def _nginx(folder: Path, host: str, port: int, backend: int) -> list[str]:
@@ -72,7 +60,7 @@ backend b
   server s 127.0.0.1:{backend}
 """
     )
-    return [str(executable("haproxy")), "-db", "-f", f"{folder}/haproxy.cfg"]
+    return ["haproxy", "-db", "-f", f"{folder}/haproxy.cfg"]
 
 
 REFERENCE_PROXIES = {"nginx": _nginx, "haproxy": _haproxy}
@@ -84,7 +72,7 @@ def reference_proxy(
 ) -> Iterator[int]:
     """Runs nginx or HAProxy before the backend's port; yields its own port."""
     folder.mkdir(exist_ok=True)
-    port = port or _free_port()
+    port = port or free_port()
     with _running(name, folder, port, REFERENCE_PROXIES[name](folder, host, port, backend), host):
         yield port
 
@@ -93,7 +81,7 @@ def reference_proxy(
 def nginx_with(folder: Path, upstream: str) -> Iterator[int]:
     """Runs nginx as a proxy to its `upstream u {…}`; yields its port. It trusts X-Forwarded-For."""
     folder.mkdir()
-    port = _free_port()
+    port = free_port()
     server = f"""{upstream} set_real_ip_from 127.0.0.1; real_ip_header X-Forwarded-For;
   server {{ listen 127.0.0.1:{port}; location / {{ proxy_pass http://u; proxy_set_header Host $http_host; }} }}"""
     with _running("nginx", folder, port, nginx_of(folder, server)):
@@ -108,7 +96,7 @@ def nginx_at(folder: Path, servers: str, host: str, port: int) -> contextlib.Abs
 def haproxy_at(folder: Path, config: str, host: str, port: int) -> contextlib.AbstractContextManager[None]:
     """Runs HAProxy with this configuration, of which one frontend listens on `host` and `port`."""
     (folder / "haproxy.cfg").write_text(config)
-    return _running("haproxy", folder, port, [str(executable("haproxy")), "-db", "-f", f"{folder}/haproxy.cfg"], host)
+    return _running("haproxy", folder, port, ["haproxy", "-db", "-f", f"{folder}/haproxy.cfg"], host)
 
 
 @contextlib.contextmanager

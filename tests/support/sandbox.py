@@ -29,7 +29,6 @@ from gslb.admin import unix_socket
 from gslb.config.load import load
 from gslb.demo.clients import NoAnswer, ask, get
 from gslb.demo.cluster import Cluster
-from tests.support import forks
 from tests.support.constants import constants_environment
 from tests.support.fork_server import ForkedProcess, ForkServer
 from tests.support.small_geo import small_geo
@@ -47,14 +46,15 @@ _RESERVED_MAX = 500  # a port that is in use can't be bound anyway
 
 
 @cache
-def _ports(fork: str) -> Iterator[int]:
-    first = 10_000 + int(fork) % 8 * _PORTS_PER_WORKER
+def _ports() -> Iterator[int]:
+    worker = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
+    first = 10_000 + worker % 8 * _PORTS_PER_WORKER
     return (first + number % _PORTS_PER_WORKER for number in itertools.count(os.getpid()))
 
 
 def free_port() -> int:
     """A loopback port that is free for TCP and UDP."""
-    for port in itertools.islice(_ports(os.environ.get(forks.NUMBER, "0")), _PORTS_PER_WORKER):
+    for port in itertools.islice(_ports(), _PORTS_PER_WORKER):
         with contextlib.ExitStack() as stack:
             try:
                 _reserve(port)

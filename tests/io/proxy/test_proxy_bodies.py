@@ -123,6 +123,7 @@ async def test_an_http_1_0_client_gets_the_plain_body(framing, size, start, back
     assert body == content(size)
 
 
+@pytest.mark.needs("curl")
 async def test_curl_up_and_down(start, backend, tmp_path):
     running = await start(plan_of(pool_of([await backend(echo)], "up"), pool_of([await backend(source)])))
     file = tmp_path / "body"
@@ -239,6 +240,7 @@ while True:
 """
 
 
+@pytest.mark.needs("curl")
 async def test_an_upload_that_a_server_refuses_early_gets_its_answer(start, tmp_path):
     """The server closes with a part of the body unread, so writing the rest fails: no failure of the server."""
     file = tmp_path / "upload"

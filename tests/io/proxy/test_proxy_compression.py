@@ -176,6 +176,7 @@ async def test_the_next_request_on_the_connection_is_served(start, backend):
     await until(lambda: running.proxy.active == 0)
 
 
+@pytest.mark.needs("curl")
 async def test_curl_reads_it(start, backend):
     running = await start(plan(await replying(backend, CHUNKED)))
     words = ["curl", "-s", "--compressed", "-D", "-", f"http://127.0.0.1:{running.port}/"]

@@ -255,6 +255,7 @@ async def test_an_http_1_0_request_without_host_gets_one(start, backend):
     assert fields["host"] == "eu.example.test:8101"
 
 
+@pytest.mark.needs("curl")
 async def test_curl_gets_the_response(start, backend):
     server = await backend()
     running = await start(plan_of(pool_of([server])))

@@ -21,7 +21,7 @@ from tests.support.malformed.heads import HOSTS, LIMITS, LINES, REQUEST_LINES
 from tests.support.malformed.odd_responses import ODD
 from tests.support.malformed.responses import BAD_HEADS, TRUNCATED
 from tests.support.proxy_harness import OK, Backend, Handler, fields_of, plan_of, pool_of, read_body, read_head
-from tests.support.reference_proxies import REFERENCE_PROXIES, executable, reference_proxy
+from tests.support.reference_proxies import REFERENCE_PROXIES, reference_proxy
 
 WAIT_S = 1.5  # for an answer: longer than nginx and HAProxy wait
 REQUESTS = {
@@ -80,9 +80,6 @@ async def reaching(port: int, recorder: Recorder) -> dict[str, list[Whole]]:
     return found
 
 
-TOOLS = pytest.mark.skipif(
-    not all(map(executable, REFERENCE_PROXIES)), reason="nginx and HAProxy are not here: make test installs them"
-)
 # what nginx or HAProxy refuses and gslb lets pass, with the reason
 URL = "RFC 9112 §3.2.2: the target's authority replaces Host; HAProxy asks for both to be equal"
 ASTERISK = "RFC 9112 §3.2.4: OPTIONS * is a request to the server; nginx knows none"
@@ -104,7 +101,7 @@ STATED = {
 }
 
 
-@TOOLS
+@pytest.mark.needs("nginx", "haproxy")
 async def test_no_request_is_accepted_that_nginx_or_haproxy_refuses(start, backend, tmp_path):
     recorders = {name: Recorder() for name in ("gslb", *REFERENCE_PROXIES)}
     backends = {name: await backend(recorder) for name, recorder in recorders.items()}
@@ -179,7 +176,7 @@ def scripted(script: dict[str, bytes]) -> Handler:
     return handler
 
 
-@TOOLS
+@pytest.mark.needs("nginx", "haproxy")
 async def test_a_response_that_nginx_and_haproxy_deliver_is_delivered(start, backend, tmp_path):
     scripts: dict[str, dict[str, bytes]] = {name: {} for name in ("gslb", *REFERENCE_PROXIES)}
     backends = {name: await backend(scripted(script)) for name, script in scripts.items()}

@@ -284,7 +284,7 @@ async def test_requests_leave_a_region_that_hangs_when_it_is_down_but_none_is_se
     assert await post == "eu"
 
 
-@pytest.mark.skipif(subprocess.run(["unshare", "--net", "true"], check=False).returncode != 0, reason="needs root")
+@pytest.mark.needs("namespaces", "unshare", "ip")
 def test_a_connection_to_a_region_without_a_network_ends():
     """In a network of its own, where the region's address vanishes."""
     program = """if True:

@@ -17,7 +17,7 @@ from tests.support.certificates import Authority
 from tests.support.http2_client import Http2Client
 from tests.support.http2_server import serving
 from tests.support.proxy_harness import until
-from tests.support.reference_proxies import executable, nginx_at
+from tests.support.reference_proxies import nginx_at
 from tests.support.sandbox import free_port
 
 CALL = [
@@ -154,7 +154,7 @@ async def test_with_tls_the_handshake_says_whether_a_region_speaks_http_2(cluste
     assert len(accepted) == 1
 
 
-@pytest.mark.skipif(not executable("nginx"), reason="nginx is not installed")
+@pytest.mark.needs("nginx")
 async def test_another_balancer_that_refuses_http_2_in_the_handshake_gets_http_1(cluster, tmp_path):
     authority, port = Authority(tmp_path / "keys"), free_port()
     issued = authority.issue("127.0.0.1")

@@ -10,7 +10,7 @@ import pytest
 from gslb.balancing.selection.algorithm import ALGORITHMS
 from gslb.model import Pool, Server
 from tests.support.proxy_harness import answer_ok, one_response, plan_of
-from tests.support.reference_proxies import executable, nginx_with
+from tests.support.reference_proxies import nginx_with
 
 ASKED = 60
 
@@ -37,7 +37,7 @@ async def order(port: int, backends, fields) -> list[int]:
     return came
 
 
-@pytest.mark.skipif(executable("nginx") is None, reason="nginx is not here: make test installs it")
+@pytest.mark.needs("nginx")
 @pytest.mark.parametrize(
     ("name", "options", "line", "fields"),
     [

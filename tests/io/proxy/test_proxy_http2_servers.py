@@ -17,7 +17,7 @@ from tests.support import sandbox
 from tests.support.http2_client import Http2Client, frame
 from tests.support.http2_server import Call, answer_ok, serving
 from tests.support.proxy_harness import FAST, OK, one_response, parsed, plan_of, pool_of, read_head, talk, until
-from tests.support.reference_proxies import executable, haproxy_at, nginx_at
+from tests.support.reference_proxies import haproxy_at, nginx_at
 
 pytestmark = pytest.mark.quick_clock
 
@@ -283,7 +283,7 @@ FATAL_FOR_NGINX = {
 }
 
 
-@pytest.mark.skipif(not executable("nginx"), reason="nginx is not installed")
+@pytest.mark.needs("nginx")
 @pytest.mark.parametrize("name", FATAL_FOR_NGINX)
 async def test_a_request_for_which_nginx_closes_the_connection_harms_no_other(start, backend, tmp_path, name):
     goes_on = asyncio.Event()
@@ -447,7 +447,7 @@ async def test_a_call_is_retried_by_its_status_if_the_pool_says_so(http2, backen
     assert {one.fields["grpc-status"] for one in replies} == seen
 
 
-@pytest.mark.skipif(not executable("haproxy"), reason="HAProxy is not installed")
+@pytest.mark.needs("haproxy")
 async def test_a_trailers_only_response_keeps_its_status_behind_haproxy(http2, backend, tmp_path):
     """Over HTTP/1.1, HAProxy gives it an empty body. A client reads the status only in the frame that ends the call."""
     server, port = await backend(failing("5")), sandbox.free_port()

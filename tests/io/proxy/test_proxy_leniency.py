@@ -106,6 +106,7 @@ async def test_a_426_names_the_protocols(start, backend):
     writer.close()
 
 
+@pytest.mark.needs("curl")
 async def test_curl_sends_raw_queries_through(start, backend):
     server = await backend()
     running = await start(plan_of(pool_of([server])))

@@ -56,6 +56,7 @@ async def asked_by_curl(running):
     return (await curl.communicate())[0]
 
 
+@pytest.mark.needs("curl")
 async def test_a_real_ntlm_client_logs_in_and_nobody_else_is_its_user(start, backend, client):
     servers = [await backend(authenticate_connections) for _ in range(3)]
     running = await start(plan_of(pool_of(servers)))
@@ -152,6 +153,7 @@ async def test_idle_private_connections_are_bounded(start, backend, client):
     assert await clients[0].ask() == (401, b"no")  # it was idle for longest
 
 
+@pytest.mark.needs("curl")
 @pytest.mark.parametrize("draining", [True, False])
 async def test_it_holds_for_requests_that_go_through_another_region(draining, start, backend, client):
     there = await backend(authenticate_connections)

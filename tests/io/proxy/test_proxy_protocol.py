@@ -2,7 +2,6 @@
 
 import asyncio
 import contextlib
-import shutil
 import socket
 import ssl
 from dataclasses import replace
@@ -23,8 +22,6 @@ from tests.support.sandbox import free_port
 GET = b"GET /x HTTP/1.1\r\nHost: www.example.com\r\nConnection: close\r\n\r\n"
 EVERYBODY = ("0.0.0.0/0", "::/0")
 CLIENT = ConnectionAddresses("203.0.113.7", 1234, "192.0.2.10", 443)
-HAPROXY = shutil.which("haproxy") or shutil.which("haproxy", path="/usr/sbin")
-needs_haproxy = pytest.mark.skipif(HAPROXY is None, reason="haproxy is not here")
 
 
 @pytest.fixture(scope="module")
@@ -69,7 +66,7 @@ def server_side(issued):
 async def haproxy(tmp_path, port, text):
     file = tmp_path / "haproxy.cfg"
     file.write_text(f"defaults\n mode http\n timeout connect 5s\n timeout client 5s\n timeout server 5s\n{text}\n")
-    process = await asyncio.create_subprocess_exec(HAPROXY, "-db", "-f", str(file), stderr=asyncio.subprocess.DEVNULL)
+    process = await asyncio.create_subprocess_exec("haproxy", "-db", "-f", file, stderr=asyncio.subprocess.DEVNULL)
     try:
         async with asyncio.timeout(60):
             while True:
@@ -194,7 +191,7 @@ async def test_the_header_comes_before_the_handshake(start, backend, accept, aut
     assert (await asyncio.to_thread(ask)).startswith(b"HTTP/1.1 200")
 
 
-@needs_haproxy
+@pytest.mark.needs("haproxy", "curl")
 @pytest.mark.parametrize("how", ["send-proxy", "send-proxy-v2", "send-proxy-v2 ssl verify none"])
 async def test_headers_from_haproxy(start, backend, accept, tmp_path, issued, how):
     server = await backend()
@@ -235,7 +232,7 @@ async def test_each_connection_to_a_server_has_the_address_of_its_client(start, 
     await until(lambda: not any(connections.open for connections in running.proxy._server_connections.values()))
 
 
-@needs_haproxy
+@pytest.mark.needs("haproxy", "curl")
 @pytest.mark.parametrize("version", ["v1", "v2"])
 @pytest.mark.parametrize("tls", [False, True])
 async def test_headers_to_haproxy(start, backend, tmp_path, authority, issued, version, tls):

@@ -25,6 +25,8 @@ from tests.support.certificates import Authority, Issued
 from tests.support.counters import local_counters
 from tests.support.proxy_harness import plan_of, pool_of
 
+pytestmark = pytest.mark.timed
+
 TURN_S = 0.04  # of CPU time; about 5 ms, but 21 ms were seen on a slow virtual machine
 LONGEST_TURN_S = 0.08  # a single one may be slow by chance
 POST = b"POST /%b HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n"

@@ -7,14 +7,14 @@ import gzip
 import pytest
 
 from tests.support.proxy_harness import parsed, plan_of, pool_of, talk
-from tests.support.reference_proxies import executable, nginx_at
+from tests.support.reference_proxies import nginx_at
 from tests.support.sandbox import free_port
 
 REQUEST = b"GET /page.html HTTP/1.1\r\nHost: a.example\r\nAccept-Encoding: gzip\r\nConnection: close\r\n\r\n"
 PAGE = b"<p>hello</p>" * 5_000
 
 
-@pytest.mark.skipif(executable("nginx") is None, reason="nginx is not here: make test installs it")
+@pytest.mark.needs("nginx")
 @pytest.mark.parametrize("via", [False, True])
 async def test_nginx_compresses_unless_it_gets_via(via, start, tmp_path):
     port = free_port()

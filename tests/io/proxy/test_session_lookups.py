@@ -126,6 +126,7 @@ async def recorded(redis: RedisServer, count: int) -> None:
     await until(lambda: len(redis.ask("keys", "gslb:test:session:web:*").split()) == count)
 
 
+@pytest.mark.needs("redis-server")
 async def test_another_node_keeps_each_user_on_the_server_of_the_session(node, servers, redis):
     first = await node(plan(servers[:2]), redis.url)
     homes = {f"user-{number}": await ask(first, f"user-{number}") for number in range(12)}
@@ -144,6 +145,7 @@ async def test_another_node_keeps_each_user_on_the_server_of_the_session(node, s
     assert evaluated(redis) < scripts + 10  # they share round trips
 
 
+@pytest.mark.needs("redis-server")
 async def test_a_request_with_a_body_waits_for_its_session(node, servers, redis):
     running = await node(plan(servers), redis.url)
     reader, writer = await asyncio.open_connection("127.0.0.1", running.port)
@@ -157,6 +159,7 @@ async def test_a_request_with_a_body_waits_for_its_session(node, servers, redis)
     assert results(running) == {"unknown": 1}
 
 
+@pytest.mark.needs("redis-server")
 async def test_a_slow_redis_lets_few_requests_wait_and_counts_again_when_it_is_back(node, servers, redis, monkeypatch):
     first = await node(plan(servers[:1]), redis.url)
     for number in range(20):
@@ -178,6 +181,7 @@ async def test_a_slow_redis_lets_few_requests_wait_and_counts_again_when_it_is_b
     assert results(running) == {"late": 3, "skipped": 17, "found": 20}
 
 
+@pytest.mark.needs("redis-server")
 async def test_without_redis_control_answers_at_once(node, servers, redis):
     running = await node(plan(servers), redis.url)
     redis.stop()
@@ -185,6 +189,7 @@ async def test_without_redis_control_answers_at_once(node, servers, redis):
     assert results(running) == {"unknown": 20}
 
 
+@pytest.mark.needs("redis-server")
 async def test_sessions_that_begin_while_control_is_away_are_recorded_when_it_is_back(node, servers, redis):
     running = await node(plan(servers), redis.url)
     refused: list[int] = []
@@ -196,6 +201,7 @@ async def test_sessions_that_begin_while_control_is_away_are_recorded_when_it_is
     await recorded(redis, 5)
 
 
+@pytest.mark.needs("redis-server")
 async def test_every_redis_has_the_records_and_the_nearest_is_asked(node, servers, redis):
     with RedisServer() as other:
         first = await node(plan(servers[:1]), redis.url, other.url)
@@ -213,6 +219,7 @@ async def test_every_redis_has_the_records_and_the_nearest_is_asked(node, server
         await recorded(redis, 10)
 
 
+@pytest.mark.needs("redis-server")
 async def test_a_client_that_leaves_while_it_waits_costs_no_server_a_request(node, servers, redis, monkeypatch):
     monkeypatch.setattr(sessions, "WAIT_MAX_S", WAIT_MAX_S)
     running = await node(plan(servers), redis.url)
@@ -227,6 +234,7 @@ async def test_a_client_that_leaves_while_it_waits_costs_no_server_a_request(nod
     assert results(running) == {}
 
 
+@pytest.mark.needs("redis-server")
 async def test_the_number_of_keys_that_are_looked_up_is_bounded(node, servers, redis, monkeypatch):
     monkeypatch.setattr("gslb.proxy.reports.sessions.KEYS_MAX", 3)
     monkeypatch.setattr(sessions, "WAIT_MAX_S", WAIT_MAX_S)
@@ -236,6 +244,7 @@ async def test_the_number_of_keys_that_are_looked_up_is_bounded(node, servers, r
     assert results(running) == {"late": 3, "skipped": 7}
 
 
+@pytest.mark.needs("redis-server")
 async def test_an_unknown_cookie_is_looked_up_once_for_many_requests(node, servers, redis):
     running = await node(plan(servers, by="learned:SID"), redis.url)
     for _ in range(20):
@@ -243,6 +252,7 @@ async def test_an_unknown_cookie_is_looked_up_once_for_many_requests(node, serve
     assert results(running) == {"unknown": 1}
 
 
+@pytest.mark.needs("redis-server")
 @pytest.mark.parametrize("what", ["another key", "another region", "a removed server"])
 async def test_a_record_that_does_not_count_here_leaves_the_choice_to_the_hash(what, node, servers, redis):
     here = plan(servers)
@@ -263,6 +273,7 @@ async def test_a_record_that_does_not_count_here_leaves_the_choice_to_the_hash(w
     assert [await ask(second, user) for user in users] == chosen
 
 
+@pytest.mark.needs("redis-server")
 async def test_a_session_moves_if_the_server_of_its_record_is_down(node, servers, redis):
     first = await node(plan(servers[:2]), redis.url)
     home = await ask(first, "ann")
@@ -273,6 +284,7 @@ async def test_a_session_moves_if_the_server_of_its_record_is_down(node, servers
     assert await ask(second, "ann") == 1 - home
 
 
+@pytest.mark.needs("redis-server")
 @pytest.mark.parametrize("by", ["header:X-User", "learned:SID"])
 async def test_a_request_is_forwarded_to_the_region_of_its_record(by, node, backend, redis):
     reply = b"HTTP/1.1 200 OK\r\nSet-Cookie: SID=7\r\nContent-Length: 0\r\n\r\n"
@@ -310,6 +322,7 @@ async def test_a_request_is_forwarded_to_the_region_of_its_record(by, node, back
     assert await post(home) == [3, 3]  # it knew the session, but others have served its clients since
 
 
+@pytest.mark.needs("redis-server")
 async def test_a_draining_region_keeps_the_sessions_that_only_another_node_knows(node, backend, redis):
     servers = {name: [await backend()] for name in ("eu-west", "us-east")}
 
@@ -334,6 +347,7 @@ async def test_a_draining_region_keeps_the_sessions_that_only_another_node_knows
     assert results(second) == {"found": 1, "unknown": 1}
 
 
+@pytest.mark.needs("redis-server")
 async def test_a_new_worker_looks_up_whether_the_sessions_that_it_gets_have_moved(node, backend, redis, monkeypatch):
     """They may be from before a drain; if Redis is late, they are the best guess."""
     servers = {name: [await backend() for _ in range(2)] for name in ("eu-west", "us-east")}
@@ -359,6 +373,7 @@ async def test_a_new_worker_looks_up_whether_the_sessions_that_it_gets_have_move
     assert (await ask_for(new, "bob"))[:2] == [0, 1]
 
 
+@pytest.mark.needs("redis-server")
 @pytest.mark.parametrize("named", ["each other", "a region that is no more"])
 async def test_records_that_lead_nowhere_end_where_the_request_came(named, node, backend):
     """At most after one hop: two regions that each think that a session is the other's make no loop."""

@@ -146,6 +146,7 @@ def compiled(folder, text):
     return judged("\n".join(line for line in done.stdout.splitlines() if re.search(r"\sIN\s", line)))
 
 
+@pytest.mark.needs("named-compilezone")
 def test_generated_and_included_records_are_those_of_bind(tmp_path):
     head = "@ 600 IN SOA ns1 host 1 2 3 4 5\n@ NS ns1.example.net.\n"
     text = f"""{head}
@@ -161,6 +162,7 @@ after   A 192.0.2.9
     assert parsed(text, {"more": more}) == compiled(tmp_path, text)
 
 
+@pytest.mark.needs("named-compilezone")
 @pytest.mark.parametrize(
     "head",
     [

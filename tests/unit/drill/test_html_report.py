@@ -3,7 +3,6 @@
 import asyncio
 import json
 import re
-import shutil
 from dataclasses import replace
 
 import pytest
@@ -16,7 +15,6 @@ from tests.unit.drill.test_report import drill
 
 BEGAN_S = 1_798_138_626.0  # 18:57:06 UTC
 EVIL = "<img src=x onerror=document.title='stolen'></script><script>document.title='stolen'</script>"
-needs_browser = pytest.mark.skipif(shutil.which("chromium") is None, reason="install chromium")
 
 
 def seen(**changes):
@@ -67,7 +65,7 @@ async def opened(browser, file, found, fragment=""):
     return await browser.look("document.body.textContent")
 
 
-@needs_browser
+@pytest.mark.needs("chromium")
 @pytest.mark.slow
 async def test_the_file_has_all_that_it_needs_also_for_a_drill_of_nothing(tmp_path):
     file, found = tmp_path / "drill.html", seen(how=EVIL)

@@ -46,7 +46,7 @@ def test_a_file_that_others_may_write_is_not_used(saved):
     assert files.load("key") is None
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a file away")
+@pytest.mark.needs("root")
 def test_another_users_file_is_not_used(saved):
     files, file = saved
     os.chown(file, 12345, -1)

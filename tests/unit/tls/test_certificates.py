@@ -20,6 +20,7 @@ def read(issued):
     return issued.certificate.read_bytes(), issued.key.read_bytes()
 
 
+@pytest.mark.needs("openssl")
 @pytest.mark.parametrize("kind", ["ec", "rsa"])
 def test_the_facts_are_those_that_openssl_reads(authority, kind):
     issued = authority.issue("www.example.com", "*.example.com", "192.0.2.1", kind=kind)

@@ -80,6 +80,7 @@ def test_a_pool_that_fails_may_serve_any_service():
     assert not any("services as usual" in line for line in lines(facts(nodes=nodes)))
 
 
+@pytest.mark.timed
 def test_the_time_grows_with_the_nodes():
     assert not grows_too_fast(lambda nodes: large(nodes=nodes), lines, 16)
 

@@ -157,6 +157,7 @@ def test_what_is_refused(text, line, words):
     assert words in found[0][1]
 
 
+@pytest.mark.timed
 @pytest.mark.parametrize("level", [b"{a: ", b"["])
 def test_parsing_ends_at_the_bound_of_depth(level):
     """The time of libyaml grows with the square of the depth: these would take minutes."""

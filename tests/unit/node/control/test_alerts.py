@@ -168,6 +168,7 @@ async def test_a_cause_stays_while_the_node_that_saw_it_restarts_or_is_lost(make
     assert say(3031.0, []) == [("ops", "resolved", "error_rate", "eu web")]
 
 
+@pytest.mark.needs("prometheus-alertmanager")
 async def test_an_alertmanager_is_reminded_before_it_forgets_but_not_of_what_is_silenced(tmp_path, make):
     """It forgets an alert after three seconds."""
     with Alertmanager(tmp_path, "3s") as manager:

@@ -1,0 +1,109 @@
+"""What a test may need beyond `.venv`: the names for `@pytest.mark.needs(...)`, and whether this machine has them.
+
+`python -m tests.support.needs` prints the arguments for `.ci/apt`.
+"""
+
+import functools
+import os
+import resource
+import shutil
+import socket
+import subprocess
+from pathlib import Path
+
+# The PATH with which the run began. Tests get another one (selection.py), so a pytest inside a test sees less.
+FULL_PATH = os.pathsep.join((os.environ.get("PATH", os.defpath), "/usr/sbin", "/sbin"))
+
+# Every Linux on which `make test` can be typed has these, so any test may use them.
+BASIC_PROGRAMS = (
+    "basename", "bash", "cat", "chmod", "cp", "cut", "date", "dirname", "echo", "env", "expand", "false", "grep",
+    "head", "id", "ln", "ls", "make", "mkdir", "mktemp", "mv", "nproc", "printf", "readlink", "rm", "sed", "seq", "sh",
+    "sleep", "sort", "tail", "tee", "test", "timeout", "touch", "tr", "true", "uname", "wc",
+)  # fmt: skip
+
+PACKAGES = {  # Debian's package for each program
+    "certbot": "certbot",
+    "certbot-dns-rfc2136": "python3-certbot-dns-rfc2136",
+    "chromium": "chromium",
+    "curl": "curl",
+    "dig": "bind9-dnsutils",
+    "git": "git",
+    "haproxy": "haproxy",
+    "ip": "iproute2",
+    "kdig": "knot-dnsutils",
+    "knot-geoip": "knot-module-geoip",
+    "knotd": "knot",
+    "kubectl": "kubernetes-client",
+    "lego": "lego",
+    "mount": "mount",
+    "named-compilezone": "bind9-utils",
+    "nft": "nftables",
+    "nginx": "nginx",
+    "nsd": "nsd",
+    "nsupdate": "bind9-dnsutils",
+    "openssl": "openssl",
+    "pebble": "pebble",
+    "prometheus-alertmanager": "prometheus-alertmanager",
+    "promtool": "prometheus",
+    "ps": "procps",
+    "redis-cli": "redis-tools",
+    "redis-server": "redis-server",
+    "ss": "iproute2",
+    "systemd-analyze": "systemd",
+    "taskset": "util-linux",
+    "unbound": "unbound",
+    "unshare": "util-linux",
+    "wrk": "wrk",
+}
+PLUGINS = {  # of PACKAGES, those that have no command, and a path that shows them
+    "certbot-dns-rfc2136": "/usr/lib/python3/dist-packages/certbot_dns_rfc2136",
+    "knot-geoip": "/usr/share/doc/knot-module-geoip",
+}
+MANY_OPEN_FILES = 16_384
+
+
+def _has_namespaces() -> bool:
+    """Root in a container often may not make them."""
+    unshare = shutil.which("unshare", path=FULL_PATH)
+    if os.geteuid() != 0 or unshare is None:
+        return False
+    return subprocess.run([unshare, "--net", "--mount", "true"], capture_output=True, check=False).returncode == 0
+
+
+def _has_ipv6() -> bool:
+    try:
+        socket.create_server(("::1", 0), family=socket.AF_INET6).close()
+    except OSError:
+        return False
+    return True
+
+
+MACHINE = {  # what no package provides: how it is detected, and its description
+    "root": (lambda: os.geteuid() == 0, "root"),
+    "namespaces": (_has_namespaces, "root with the right to make namespaces"),
+    "ipv6": (_has_ipv6, "IPv6 on loopback"),
+    "many-open-files": (
+        lambda: resource.getrlimit(resource.RLIMIT_NOFILE)[1] >= MANY_OPEN_FILES,
+        f"`ulimit -Hn` of {MANY_OPEN_FILES}",
+    ),
+}
+
+
+@functools.cache
+def is_available(need: str) -> bool:
+    """Raises KeyError for an unknown name."""
+    if need in MACHINE:
+        return MACHINE[need][0]()
+    if need not in PACKAGES:
+        raise KeyError(f"{need!r} is not listed in tests/support/needs.py")
+    if need in PLUGINS:
+        return Path(PLUGINS[need]).exists()
+    return shutil.which(need, path=FULL_PATH) is not None
+
+
+def description(need: str) -> str:
+    return MACHINE[need][1] if need in MACHINE else need
+
+
+if __name__ == "__main__":
+    print(*(f"{PLUGINS.get(program, program)}:{package}" for program, package in PACKAGES.items()))
