@@ -34,7 +34,7 @@ from tests.support.sandbox import until
 pytestmark = [
     pytest.mark.e2e,
     pytest.mark.slow,
-    pytest.mark.needs("namespaces", "ip", "redis-server", "mount", "redis-cli"),
+    pytest.mark.needs("namespaces", "ip", "nft", "redis-server", "mount", "redis-cli"),
 ]
 
 REGIONS = ("eu-west", "us-east", "ap-south")

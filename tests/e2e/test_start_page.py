@@ -29,7 +29,7 @@ pytestmark = [
     pytest.mark.e2e,
     pytest.mark.slow,
     pytest.mark.timeout(600),
-    pytest.mark.needs("namespaces", "ip", "nsd", "unbound", "dig", "nginx", "haproxy", "redis-server", "curl"),
+    pytest.mark.needs("namespaces", "ip", "nsd", "unbound", "dig", "nginx", "haproxy", "curl"),
     pytest.mark.needs("pebble", "certbot", "certbot-dns-rfc2136", "lego"),
 ]
 
