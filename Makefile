@@ -49,7 +49,7 @@ IN_PARALLEL = --dist loadfile --no-loadscope-reorder --max-worker-restart 0 --nu
 workers = $(shell n=$$(($$(nproc) + $(1))); echo $$((n < 8 ? n : 8)))
 
 test: .venv/.tools  ## run the tests that need nothing outside .venv, as any user; PYTEST="-k dns" runs some
-	$(BIN)/pytest --basic $(IN_PARALLEL) $(call workers,1) $(PYTEST)
+	$(BIN)/pytest --basic $(IN_PARALLEL) $(call workers,2) $(PYTEST)
 
 test-all: .venv/.tools  ## run all tests, also those that need other programs, root or real time; lists what it had to skip
 	@.ci/apt $$($(BIN)/python -m tests.support.needs) || true

@@ -174,6 +174,7 @@ with Processes(Path({folder!r})) as processes:
 """
 
 
+@pytest.mark.needs("taskset")
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT, signal.SIGKILL])
 def test_nothing_outlives_the_bench(tmp_path, number):
     code = KEEPER.format(here=str(HERE), folder=str(tmp_path))

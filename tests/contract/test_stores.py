@@ -154,7 +154,8 @@ async def test_what_nobody_could_read_is_refused(store, bad):
     assert await reports_in(store, "view") == ()
 
 
-@pytest.mark.parametrize("make", ["memory", "redis"], indirect=True)  # the others run the same script
+# The others run the same script.
+@pytest.mark.parametrize("make", ["memory", pytest.param("redis", marks=NEEDS_REDIS)], indirect=True)
 async def test_the_number_of_nodes_is_bounded(store):
     for number in range(NODES_MAX + 3):
         await store.publish(report(node=f"n{number}"), 60 + number)

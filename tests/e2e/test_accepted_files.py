@@ -7,7 +7,7 @@ import pytest
 from gslb.demo.clients import ask
 from tests.support.sandbox import running, until
 
-pytestmark = [pytest.mark.e2e]
+pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
 NEAREST, ONE = "steering: [nearest] ", "steering: [{failover: {order: [us-east]}}] "
 

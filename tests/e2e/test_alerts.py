@@ -161,10 +161,9 @@ def test_of_two_edges_one_tells_and_the_other_if_that_one_is_gone_and_a_silence_
         members.start()
         until(lambda: all(states(node) == ["up"] * 2 for node in (box.admin, second)), 20, "up")
         until(lambda: hook.of("certificate_expiry"), 20, "the certificate is told")
-        before = len(hook.of("region_lost"))
         members.kill("eu-west-backends")
         until(lambda: all("region_lost" in str(alerts(node)) for node in (box.admin, second)), 15, "both see it")
-        until(lambda: hook.of("region_lost")[before:] == [("firing", "eu-west")], 10, "it is told")
+        until(lambda: hook.of("region_lost") == [("firing", "eu-west")], 10, "it is told")
         sent = [one for said in hook.told for one in said["alerts"] if one["rule"] == "region_lost"]
         identity = sent[-1]["fingerprint"]
         until(lambda: identity in redis.ask("get", "gslb:example:view:edge-1"), 10, "edge-1 says that it has sent it")
@@ -175,11 +174,12 @@ def test_of_two_edges_one_tells_and_the_other_if_that_one_is_gone_and_a_silence_
             return evidence["age_s"] < time.monotonic() - reported
 
         until(heard, 15, "edge-2 has read that")
-        assert hook.of("capacity_short") == [], "the lost region explains it"
+        # That of the whole cluster may have been short, while the edges ran alone.
+        assert ("firing", "eu-west") not in hook.of("capacity_short"), "the lost region explains it"
         members.kill("edge-1")
         members.start("eu-west-backends")
         until(lambda: hook.of("region_lost")[-1] == ("resolved", "eu-west"), 30, "the edge that is left tells the end")
-        assert hook.of("region_lost")[before:] == [("firing", "eu-west"), ("resolved", "eu-west")]
+        assert hook.of("region_lost") == [("firing", "eu-west"), ("resolved", "eu-west")]
         tellers = [said["node"] for said in hook.told if "region_lost" in str(said["alerts"])]
         assert (tellers[0], tellers[-1]) == ("edge-1", "edge-2")
         assert [status for status, _ in hook.of("certificate_expiry")] == ["firing"], "one of four nodes sends it"

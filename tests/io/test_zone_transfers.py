@@ -173,6 +173,7 @@ def command(port, program="dig"):
     return asyncio.create_subprocess_exec(*words, "+timeout=60", stdout=subprocess.PIPE)
 
 
+@pytest.mark.needs("dig")
 @pytest.mark.timed
 async def test_a_large_zone_does_not_delay_other_clients():
     """`dig` gets each record once, and is told that the signatures are right, while the event loop turns on."""
@@ -228,6 +229,7 @@ async def test_a_secondary_that_asks_without_end_waits_or_is_refused(caplog, mon
     assert len(caplog.records) < 50
 
 
+@pytest.mark.needs("dig")
 async def test_one_that_does_not_read_is_closed_and_the_next_has_its_turn(monkeypatch):
     monkeypatch.setattr(server_module, "IDLE_TIMEOUT_S", 1.0)
     monkeypatch.setattr(server_module, "SWEEP_INTERVAL_S", 0.1)
@@ -246,6 +248,7 @@ async def test_one_that_does_not_read_is_closed_and_the_next_has_its_turn(monkey
             await client.communicate()
 
 
+@pytest.mark.needs("kdig")
 async def test_kdig_gets_it_too():
     async with Edge() as edge:
         client = await command(edge.port, "kdig")

@@ -102,6 +102,13 @@ def until(condition: Callable[[], bool], deadline_s: float, what: str) -> float:
     raise AssertionError(f"{what}: not within {waited:.0f} s" + (f" ({last})" if last else ""))
 
 
+def _accepts(address: str) -> bool:
+    """Raises OSError if nothing listens at this `host:port`."""
+    host, _, port = address.rpartition(":")
+    socket.create_connection((host.strip("[]"), int(port)), 1).close()
+    return True
+
+
 class Sandbox:
     """The sample `regions/` with its own ports, in `folder`. `edit` changes its files, also while it runs."""
 
@@ -171,7 +178,11 @@ class Sandbox:
 
     def _launch(self, command: list[str], *, env: dict[str, str], **options: Any) -> ForkedProcess:
         own = constants_environment(self.constants) | with_clock_site()  # the latter for a restart in place
-        return FORK_SERVER.popen(command, env=env | own, **options)
+        process = FORK_SERVER.popen(command, env=env | own, **options)
+        if command[2] == "gslb.demo.backends" and (addresses := command[4:]):
+            # A region that starts before its servers is up, down, and up again, and a test would see the first "up".
+            until(lambda: process.poll() is not None or _accepts(addresses[-1]), 30, "the sample servers listen")
+        return process
 
     def gslb(self, *words: str, timeout_s: float = 60.0) -> subprocess.CompletedProcess[str]:
         """Runs a gslb command as a user would, with `--config` added."""

@@ -1,10 +1,10 @@
-"""fakeredis as a server, for a machine without Redis: `python -m gslb.demo.embedded_store SOCKET`.
+"""fakeredis as a server, for a machine without Redis: `python -m tests.support.embedded_store SOCKET`.
 
 Its Lua has no sandbox: whoever can connect can run any program as this user. So it listens only on a Unix socket that
 is closed to other users, and never on a TCP port, which every account and every web page on this host could reach.
 
 fakeredis's own server has only TCP, and polls in a thread for each client. This one needs less than half of its CPU
-time, but uses two private names of fakeredis: pyproject.toml allows only the releases that were tried.
+time, but uses two private names of fakeredis.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ class _Client(asyncio.Protocol):
         self._socket.sendall(data)
 
     def _reply(self, reply: object) -> None:
-        protocol = self._socket._client_info.protocol_version  # noqa: SLF001 - there is no public name for it
+        protocol = self._socket._client_info.protocol_version
         self._transport.write(encode_reply(reply, protocol))
 
     def connection_lost(self, exc: Exception | None) -> None:
