@@ -1,7 +1,8 @@
 """Settings for all tests.
 
-Hypothesis has no time limits, as slow runs only show a busy machine. It tries 30 examples per property instead of 100,
-and others in each run: that takes half a minute less. `make guards` must find each fault in one run, and tries 80.
+Hypothesis has no time limits, as slow runs only show a busy machine. It tries 30 examples per property instead of 100:
+that takes half a minute less. `make guards` must find each fault in one run, and tries 80. The targets of make always
+try the same examples, so that no commit fails by chance; pytest alone tries new ones in each run.
 """
 
 import contextlib
@@ -23,7 +24,8 @@ resource.setrlimit(resource.RLIMIT_NOFILE, (min(OPEN_FILES_MAX, 65_536), OPEN_FI
 
 PATIENT = settings(deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.register_profile("gslb", PATIENT, max_examples=30)
-settings.register_profile("guards", PATIENT, max_examples=80, phases=[Phase.explicit, Phase.generate])
+settings.register_profile("repeatable", PATIENT, max_examples=30, derandomize=True)
+settings.register_profile("guards", PATIENT, max_examples=80, derandomize=True, phases=[Phase.explicit, Phase.generate])
 settings.load_profile("gslb")
 
 LONGEST = ("tests/chaos/", "tests/size/")

@@ -47,6 +47,7 @@ def test_a_busy_port_is_named(sandbox):
     assert f"127.0.0.1:{sandbox.ports['8102']}" in out.stderr
 
 
+@pytest.mark.needs("dig", "curl")
 def test_the_demo_prints_commands_that_do_what_it_says(sandbox):
     """Pastes what the demo prints: the three digs, the curl, a kill, and the way back."""
     with (sandbox.folder / "out").open("w+") as out:

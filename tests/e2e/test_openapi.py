@@ -156,6 +156,7 @@ def test_the_page_has_what_the_document_says(url):
         pytest.fail(f"docs/api.md has to end with:\n{wanted}", pytrace=False)
 
 
+@pytest.mark.needs("curl")
 def test_the_commands_of_the_page_work(box, url):
     commands = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/api.md").read_text(), re.DOTALL)
     answers = []

@@ -8,7 +8,7 @@ from tests.support.redis_server import RedisServer
 from tests.support.sample_edits import one_worker
 from tests.support.sandbox import Sandbox, running, until
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow]
+pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.needs("redis-server")]
 LOST_S = 8.0
 BACK_S = 30.0
 

@@ -31,6 +31,7 @@ def run_judge(*options):
     return [run for row in json.loads(done.stdout) for run in row["runs"]]
 
 
+@pytest.mark.needs("taskset", "nginx", "haproxy")
 @pytest.mark.e2e
 @pytest.mark.slow
 def test_a_server_that_is_killed_costs_no_get_and_no_post_is_sent_twice():
@@ -43,6 +44,7 @@ def test_a_server_that_is_killed_costs_no_get_and_no_post_is_sent_twice():
         assert all(run["shares"])  # each server had requests: the fault was noticed
 
 
+@pytest.mark.needs("taskset", "nginx", "haproxy")
 @pytest.mark.e2e
 @pytest.mark.slow
 def test_over_http2_a_server_that_is_killed_costs_no_stream():

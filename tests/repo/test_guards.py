@@ -238,7 +238,7 @@ def test_a_test_fails_without_it(copy, guard):
         file.write_text(whole.replace(guard.text, guard.replacement))
         # Without the cache of byte code: a file may change twice within a second.
         words = [sys.executable, "-B", "-m", "pytest", "-q", "-x", "-p", "no:cacheprovider",
-                     "--hypothesis-profile", "guards"]  # fmt: skip
+                     "--hypothesis-profile", "guards", "--randomly-seed", "1"]  # fmt: skip
         done = subprocess.run([*words, *guard.tests.split()], cwd=copy, capture_output=True, text=True, check=False)
     finally:
         file.write_text(whole)
