@@ -3,6 +3,7 @@
 import contextlib
 import gc
 import signal
+import statistics
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -12,7 +13,9 @@ LIMIT_S = 0.1  # of CPU time for one call
 TICK_S = 0.01  # the timer is only this exact
 FACTOR = 8  # by which the input grows
 GROWTH_MAX = 22  # of the time; linear is 8, quadratic is 64
+NOISE_S = 0.005  # a long input may cost page faults that a short one does not: linear patterns grew by up to 30
 REPEATS = 3
+REFERENCE_S = 0.005  # of the loop in `slowness`, on the machine where the limits of tests were chosen
 
 T = TypeVar("T")
 
@@ -63,14 +66,20 @@ def cpu_s(function: Callable[[], object], limit_s: float = LIMIT_S) -> float:
     return taken_s
 
 
+def slowness() -> float:
+    """By what a limit of CPU time is multiplied on this machine, at this moment: 1 or more."""
+    taken_s = statistics.median(cpu_s(lambda: sum(number * number for number in range(100_000))) for _ in range(5))
+    return max(1.0, taken_s / REFERENCE_S)
+
+
 def grows_too_fast(make: Callable[[int], T], function: Callable[[T], object], size: int) -> bool:
     """Whether the time for an input of `make` grows faster than its size, from `size` on."""
     short, long = make(size), make(FACTOR * size)
     for _ in range(REPEATS):  # both again: the speed of a virtual machine changes severalfold between readings
         few_s = min(cpu_s(lambda: function(short)) for _ in range(REPEATS))
         if few_s >= LIMIT_S:
-            return True
-        allowed_s = min(GROWTH_MAX * few_s, FACTOR * LIMIT_S)
+            continue
+        allowed_s = min(GROWTH_MAX * few_s + NOISE_S, FACTOR * LIMIT_S)
         if cpu_s(lambda: function(long), allowed_s + TICK_S) <= allowed_s:
             return False
     return True

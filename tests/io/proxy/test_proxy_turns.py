@@ -23,6 +23,7 @@ from gslb.model import CompressionRule, Route, Status, World
 from gslb.proxy.proxy import Proxy
 from tests.support.certificates import Authority, Issued
 from tests.support.counters import local_counters
+from tests.support.cpu_time import slowness
 from tests.support.proxy_harness import plan_of, pool_of
 
 pytestmark = pytest.mark.timed
@@ -159,7 +160,7 @@ def test_others_are_served_meanwhile(case):
             for _ in range(30):  # each needs a turn
                 client.request("GET", "/.well-known/gslb")
                 assert client.getresponse().read()
-    assert turns[0] < TURN_S, turns
+    assert turns[0] < TURN_S * slowness(), turns
 
 
 def server_context(files: Issued) -> ssl.SSLContext:
@@ -216,5 +217,5 @@ def test_others_are_served_while_tls_records_have_one_byte(tmp_path, case):
         socket.create_connection(("127.0.0.1", port)) as attacker,
     ):
         assert flood_by_records(attacker, tls, head, after_end=after_end) > 100_000
-    assert turns[0] < TURN_S, turns
-    assert turns[-1] < LONGEST_TURN_S, turns
+    assert turns[0] < TURN_S * slowness(), turns
+    assert turns[-1] < LONGEST_TURN_S * slowness(), turns
