@@ -13,7 +13,7 @@ LIMIT_S = 0.1  # of CPU time for one call
 TICK_S = 0.01  # the timer is only this exact
 FACTOR = 8  # by which the input grows
 GROWTH_MAX = 22  # of the time; linear is 8, quadratic is 64
-NOISE_S = 0.005  # a long input may cost page faults that a short one does not: linear patterns grew by up to 30
+NOISE_S = 0.005  # allowed on top: times below a millisecond are too inexact to multiply
 REPEATS = 3
 REFERENCE_S = 0.005  # of the loop in `slowness`, on the machine where the limits of tests were chosen
 
@@ -80,6 +80,7 @@ def grows_too_fast(make: Callable[[int], T], function: Callable[[T], object], si
         if few_s >= LIMIT_S:
             continue
         allowed_s = min(GROWTH_MAX * few_s + NOISE_S, FACTOR * LIMIT_S)
-        if cpu_s(lambda: function(long), allowed_s + TICK_S) <= allowed_s:
+        # The first call may pay for new memory, such as the stack of `re`: a linear pattern then grew by 60.
+        if any(cpu_s(lambda: function(long), allowed_s + TICK_S) <= allowed_s for _ in range(2)):
             return False
     return True

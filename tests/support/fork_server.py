@@ -180,6 +180,7 @@ def start_server(channel: socket.socket) -> subprocess.Popen[bytes]:
 def _accept(listening: socket.socket) -> socket.socket:
     """Forks a server for each client; returns its channel there."""
     _LIBC.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C is for pytest, which then ends this process
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # nobody waits for them
     while True:
         channel, _ = listening.accept()
