@@ -1,7 +1,7 @@
 """A fork server: starts gslb's commands from a process that has already imported its modules.
 
-Each start saves a second of CPU time or more. One fork server runs for a whole test run; with `--forks`, each
-process has a fork of it (tests/conftest.py starts it). To start `python -m gslb …`
+Each start saves a second of CPU time or more. One fork server runs for a whole test run; with xdist, each
+worker has a fork of it (tests/conftest.py starts it). To start `python -m gslb …`
 it forks, and the child takes over the command line, environment, streams and session; after the imports it runs the
 same code as a normal start. `gslb demo` and `gslb drill` get a fork server of their own for the nodes that they start.
 """
@@ -180,6 +180,7 @@ def start_server(channel: socket.socket) -> subprocess.Popen[bytes]:
 def _accept(listening: socket.socket) -> socket.socket:
     """Forks a server for each client; returns its channel there."""
     _LIBC.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C is for pytest, which then ends this process
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # nobody waits for them
     while True:
         channel, _ = listening.accept()

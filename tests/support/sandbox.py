@@ -29,7 +29,6 @@ from gslb.admin import unix_socket
 from gslb.config.load import load
 from gslb.demo.clients import NoAnswer, ask, get
 from gslb.demo.cluster import Cluster
-from tests.support import forks
 from tests.support.constants import constants_environment
 from tests.support.fork_server import ForkedProcess, ForkServer
 from tests.support.small_geo import small_geo
@@ -47,14 +46,15 @@ _RESERVED_MAX = 500  # a port that is in use can't be bound anyway
 
 
 @cache
-def _ports(fork: str) -> Iterator[int]:
-    first = 10_000 + int(fork) % 8 * _PORTS_PER_WORKER
+def _ports() -> Iterator[int]:
+    worker = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
+    first = 10_000 + worker % 8 * _PORTS_PER_WORKER
     return (first + number % _PORTS_PER_WORKER for number in itertools.count(os.getpid()))
 
 
 def free_port() -> int:
     """A loopback port that is free for TCP and UDP."""
-    for port in itertools.islice(_ports(os.environ.get(forks.NUMBER, "0")), _PORTS_PER_WORKER):
+    for port in itertools.islice(_ports(), _PORTS_PER_WORKER):
         with contextlib.ExitStack() as stack:
             try:
                 _reserve(port)
@@ -100,6 +100,13 @@ def until(condition: Callable[[], bool], deadline_s: float, what: str) -> float:
         time.sleep(max(pause_s, min(6 * (time.monotonic() - polled), POLL_SLOW_MAX_S)))
         pause_s = min(1.3 * pause_s, POLL_MAX_S)
     raise AssertionError(f"{what}: not within {waited:.0f} s" + (f" ({last})" if last else ""))
+
+
+def _accepts(address: str) -> bool:
+    """Raises OSError if nothing listens at this `host:port`."""
+    host, _, port = address.rpartition(":")
+    socket.create_connection((host.strip("[]"), int(port)), 1).close()
+    return True
 
 
 class Sandbox:
@@ -171,7 +178,11 @@ class Sandbox:
 
     def _launch(self, command: list[str], *, env: dict[str, str], **options: Any) -> ForkedProcess:
         own = constants_environment(self.constants) | with_clock_site()  # the latter for a restart in place
-        return FORK_SERVER.popen(command, env=env | own, **options)
+        process = FORK_SERVER.popen(command, env=env | own, **options)
+        if command[2] == "gslb.demo.backends" and (addresses := command[4:]):
+            # A region that starts before its servers is up, down, and up again, and a test would see the first "up".
+            until(lambda: process.poll() is not None or _accepts(addresses[-1]), 30, "the sample servers listen")
+        return process
 
     def gslb(self, *words: str, timeout_s: float = 60.0) -> subprocess.CompletedProcess[str]:
         """Runs a gslb command as a user would, with `--config` added."""
