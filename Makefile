@@ -3,35 +3,31 @@
 SHELL := /bin/bash
 PYTHON ?=  # the interpreter of .venv; .ci/venv chooses one
 BIN := .venv/bin
-PIP := $(BIN)/python -m pip --disable-pip-version-check --quiet
 unexport PYTHONDONTWRITEBYTECODE  # without cached bytecode the tests need a fifth more CPU time
 
 # Both environment targets write to .venv.
 .NOTPARALLEL:
-.PHONY: help .venv demo check test lint guards image screenshots bench judge sessions clients drill-report soak attack combinations differential failover-load apps fuzz fuzz-codec lock newest clean
+.PHONY: help .venv demo fresh check test lint guards image screenshots bench judge sessions clients drill-report soak attack combinations differential failover-load apps fuzz fuzz-codec lock newest clean
 
 help:  ## list the targets
 	@grep -hE '^[a-z.-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## */\t/' | expand -t 10
 
 .venv: .venv/.tools  ## install gslb, the test tools and the linters in .venv
 
-# Installs the locked packages of the file $(1), and this checkout.
-define install
-	PYTHON="$(PYTHON)" .ci/venv .venv
-	$(PIP) install --require-hashes --requirement $(1)
-	$(PIP) install --no-deps --no-build-isolation --editable .
-endef
-
 .venv/.runtime: pyproject.toml requirements.txt .ci/venv
-	$(call install,requirements.txt)
+	@PYTHON="$(PYTHON)" .ci/venv .venv requirements.txt
 	@touch $@
 
 .venv/.tools: pyproject.toml requirements-dev.txt .ci/venv
-	$(call install,requirements-dev.txt)
+	@PYTHON="$(PYTHON)" .ci/venv .venv requirements-dev.txt
 	@touch .venv/.runtime $@
 
-demo: .venv/.runtime  ## run two edges and three regions on loopback, with a page to lose a region by a click (Ctrl-C stops them)
-	@$(BIN)/gslb demo
+demo: .venv/.runtime  ## run two edges and three regions on loopback, with a dashboard that can kill a region (Ctrl-C stops them)
+	@exec $(BIN)/gslb demo
+
+fresh:  ## run `make demo` and `make test` as an ordinary user on a new, minimal Debian; FRESH=--help says more
+	.ci/apt mmdebstrap:mmdebstrap
+	python3 -m tests.fresh $(if $(strip $(PYTHON)),--python $(PYTHON)) $(FRESH)
 
 check: .venv/.runtime  ## check the configuration in regions/
 	@$(BIN)/gslb check
@@ -130,7 +126,7 @@ lock:  ## lock the newest release of each package, with its hashes, in requireme
 	PYTHON="$(PYTHON)" .ci/venv .cache/lock
 	.cache/lock/bin/python -m pip --quiet install --upgrade uv
 	$(LOCK) --all-extras --output-file requirements-dev.txt
-	$(LOCK) --extra build --constraint requirements-dev.txt --output-file requirements.txt
+	$(LOCK) --extra build --extra demo --constraint requirements-dev.txt --output-file requirements.txt
 
 newest:  ## run lint and the tests with the newest release of each package, in .cache/newest
 	PYTHON="$(PYTHON)" .ci/venv .cache/newest

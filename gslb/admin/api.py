@@ -21,7 +21,7 @@ from aiohttp.http import HttpProcessingError
 from multidict import istr
 
 from gslb import __version__
-from gslb.admin import openapi, static_page, unix_socket
+from gslb.admin import demo_api, openapi, static_page, unix_socket
 from gslb.admin.handlers import IDENTITY, STILL_ALLOWED, Handler, Operations, author, is_dry_run, respond
 from gslb.admin.operators import (
     COOKIE,
@@ -374,6 +374,7 @@ def make_app(
     api = Operations(app.router)
     api.get_unversioned("/version", "The release, and the node's Unix socket", lambda: about)
     admin.add_routes(app.router, api)
+    demo_api.add_routes(api)
     for add_routes in parts:
         add_routes(api)
     return app

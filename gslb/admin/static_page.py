@@ -7,9 +7,11 @@ from importlib.resources import files
 
 from aiohttp import hdrs, web
 
+from gslb.admin.demo_api import is_demo
 from gslb.admin.operators import PAGE
 
 INDEX = "index.html"
+DEMO_TAGS = b'<link rel="stylesheet" href="/page/demo.css">\n<script type="module" src="/page/demo.js"></script>\n'
 TYPES = {"html": "text/html", "css": "text/css", "js": "text/javascript"}
 # Scripts and styles of this address only: text of others that gets into the page can't run.
 POLICY = (
@@ -20,7 +22,12 @@ POLICY = (
 
 @cache
 def _files() -> dict[str, bytes]:
-    return {one.name: one.read_bytes() for one in files("gslb.admin").joinpath("page").iterdir() if one.is_file()}
+    folder = files("gslb.admin").joinpath("page")
+    found = {one.name: one.read_bytes() for one in folder.iterdir() if one.is_file()}
+    if is_demo():
+        found |= {one.name: one.read_bytes() for one in folder.joinpath("demo").iterdir()}
+        found[INDEX] = found[INDEX].replace(b"</html>", DEMO_TAGS + b"</html>")
+    return found
 
 
 def serve(name: str) -> web.Response:

@@ -1,57 +1,53 @@
-"""`gslb demo`: starts the cluster, then shows it live, or rehearses the loss of a region."""
+"""`gslb demo`: runs a cluster on this host until it is stopped, or rehearses the loss of a region."""
 
 from __future__ import annotations
 
+import atexit
 import contextlib
 import json
 import os
-import shutil
 import signal
-import sys
-import tempfile
-import threading
+import socket
 import time
 from dataclasses import asdict
 from pathlib import Path
-from typing import Any
 
 import click
-from rich.console import Group
-from rich.live import Live
-from rich.text import Text
 
-from gslb.admin import client, render
-from gslb.admin.client import admin_urls
+from gslb.admin import client
 from gslb.admin.operators import fingerprint
 from gslb.admin.terminal import new_console
 from gslb.cli.keys import new_token
 from gslb.cli.options import config_option, exit_on_signals, json_option
 from gslb.config.compile.plan import compile_plan, edge_settings
 from gslb.config.load import load
-from gslb.config.schema.config import Config
-from gslb.demo.clients import LOCATIONS
+from gslb.demo.buttons import RegionButtons
+from gslb.demo.clients import LOCATIONS, NoAnswer, get
 from gslb.demo.cluster import Cluster
-from gslb.demo.redis_server import redis_server
-from gslb.demo.rehearsal import READY_S, Rehearsal, Step
-from gslb.errors import GslbError, NodeError
+from gslb.demo.private_folder import only_demo, private_folder, socket_path
+from gslb.demo.rehearsal import Rehearsal, Step
+from gslb.demo.store import DemoStore, shared_store
+from gslb.errors import NodeError
 from gslb.model import Region, host_of
+from gslb.node.runtime.sockets import split
 
-REFRESH_S = 0.5
 EDGES = 2
+POLL_S = 0.2
+START_MAX_S = 120.0  # until the dashboard answers
+HEALTHY_MAX_S = 10.0  # then its address is printed even if something is wrong: the dashboard says what
 
 
 @click.command()
 @click.option("--once", is_flag=True, help="Run a scripted test and print a report; exit 0 only if every step passed.")
 @click.option("--redis", metavar="URL",
-              help="Share state through this Redis [default: one of its own, if it is installed].")  # fmt: skip
+              help="Share state through this Redis [default: one of its own; with --once, none].")  # fmt: skip
 @config_option
 @json_option
-@exit_on_signals()
 def demo(once: bool, redis: str | None, directory: Path, as_json: bool) -> int:
     """Run two edges, all regions, sample servers and visitors on this host.
 
-    Prints the address of a page where you can lose a region and watch its clients move, and commands to try. Ctrl-C
-    stops everything.
+    Prints the address of the dashboard, where you can kill a region and watch its clients move. Ctrl-C stops
+    everything.
     """
     config = load(directory, environment=dict(os.environ))
     plan = compile_plan(config, generation=1, region=None, geo=None)
@@ -60,21 +56,19 @@ def demo(once: bool, redis: str | None, directory: Path, as_json: bool) -> int:
     service = next(iter(plan.services))
     edges = list(config.edges)[: 1 if once else EDGES] or ["edge-1"]
     regions, service = {region.name: region for region in plan.services[service].regions}, host_of(service)
-    with tempfile.TemporaryDirectory(prefix="gslb-demo-") as folder, contextlib.ExitStack() as running:
-        if redis is None and not once and shutil.which("redis-server"):
-            redis, _ = running.enter_context(redis_server(Path(folder)))
-        cluster = Cluster(config, directory, Path(folder), [redis] if redis else [], edges)
-        token, name = new_token(), client.operator()
-        cluster.operator = f"{name} {fingerprint(token)}"
-        if not once:
-            cluster.add_visitors()
-        running.enter_context(cluster.running())
-        if once:
+    with contextlib.ExitStack() as running:
+        signals = running.enter_context(exit_on_signals()) if once else _Signals()
+        running.enter_context(only_demo(edge_settings(config, edges[0]).admin))
+        folder = running.enter_context(private_folder())
+        if signals is None:
+            cluster = Cluster(config, directory, folder, [redis] if redis else [], edges)
+            running.enter_context(cluster.running())
             return _once(cluster, regions, service, as_json=as_json)
-        url = f"http://{edge_settings(config, edges[0]).admin}"
-        _wait_for_edge(cluster, url)
-        click.echo(f"Open this page, lose a region by a click, and watch its clients move:\n\n  {url}/#token={token}\n")
-        return _live(cluster, config, regions, service)
+        if redis:
+            store = DemoStore("the Redis of --redis", redis)
+        else:
+            store = running.enter_context(shared_store(folder, give_up=lambda: signals.stop))
+        return _live(Cluster(config, directory, folder, [store.url], edges), regions, service, store, signals)
 
 
 # ---------------------------------------------------------------- once
@@ -97,104 +91,89 @@ def _once(cluster: Cluster, regions: dict[str, Region], service: str, *, as_json
 
 
 # ---------------------------------------------------------------- live
-def _wait_for_edge(cluster: Cluster, url: str) -> None:
-    """Waits until the page can be opened. Raises NodeError, with the edge's log, if the edge ends."""
-    click.echo("The cluster starts …\n")
-    edge, deadline = cluster.members[cluster.edges[0]], time.monotonic() + READY_S
-    while edge.running and time.monotonic() < deadline:
-        with contextlib.suppress(GslbError):
-            client.ask(url, "/status")
-            return
-        time.sleep(REFRESH_S)
-    if not edge.running:
-        raise NodeError(f"{edge.name} doesn't start:\n{cluster.log_tail(edge.name)}")
+class _Signals:
+    """Notes the signals that have come, for the rest of the program. USR1 asks to start what has ended.
+
+    A handler runs between any two steps of the program, and of another handler. So it only sets a flag: if it took a
+    lock it could wait for itself, and an exception could interrupt the clean-up.
+    """
+
+    def __init__(self) -> None:
+        self.stop = self.start_again = False
+        numbers = [signal.SIGINT, signal.SIGTERM, signal.SIGQUIT, signal.SIGUSR1]
+        if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:  # as by nohup
+            numbers.append(signal.SIGHUP)
+        for number in numbers:
+            signal.signal(number, self._note)
+        # While Python ends, it restores the default handlers: a late signal must not change the exit code.
+        atexit.register(signal.pthread_sigmask, signal.SIG_BLOCK, numbers)
+
+    def _note(self, number: int, _frame: object) -> None:
+        if number == signal.SIGUSR1:
+            self.start_again = True
+        else:
+            self.stop = True
 
 
-def _things_to_try(cluster: Cluster, config: Config, regions: dict[str, Region], service: str) -> str:
-    """Commands for the user to try, and what should happen."""
-    edge = edge_settings(config, cluster.edges[0])
-    host, _, port = edge.dns_listen[0].rpartition(":")
-    first = next(iter(regions.values()))
-    lines = ["Or try, in another terminal:", ""]
-    for place in LOCATIONS[:3]:
-        lines.append(f"  # a client in {place.country}")
-        lines.append(f"  dig @{host.strip('[]')} -p {port} {service} A +subnet={place.subnet}")
-    pid = f"$(cat {cluster.folder / f'{first.name}-backends.pid'})"
-    region_pid = f"$(cat {cluster.folder / f'{first.name}.pid'})"
-    lines += [
-        "  # through the front door, to a region, on to a backend",
-        f"  curl -sL -H 'Host: {service}' http://{edge.listen[0]}/hello",
-        "  # why",
-        f"  {_gslb()} explain {service} --client {LOCATIONS[0].subnet} --node http://{edge.admin}",
-        "",
-        f"Lose {first.name} (any one of these), then dig and curl again:",
-        f"  kill -9 -{pid}   # its backends die",
-        f"  kill -STOP -{region_pid}   # its balancer freezes; -CONT thaws it",
-        f"  kill -9 -{region_pid}   # its balancer dies",
-        f"Within 8 seconds no new answer and no redirect names {first.name} ({', '.join(first.ipv4)}).",
-        *_scaling(config, service),
-        f"Bring back whatever is dead: kill -USR1 {os.getpid()}",
-        "",
-        "Ctrl-C stops all.",
-    ]
-    return "\n".join(lines)
-
-
-def _scaling(config: Config, service: str) -> list[str]:
-    """How to see autoscaling in the first region that has it."""
-    for balancer in config.balancers.values():
-        if any(pool.scaling is not None for pool in balancer.pools.values()) and balancer.listen:
-            url = f"http://{balancer.listen[0].address}/"
-            return [
-                "Overload its servers: others start within half a minute, and stop some time after the load ends:",
-                f"  yes {url} | head -400000 | xargs -P 8 -n 2000 curl -s -H 'Host: {service}' > /dev/null",
-                f"  {_gslb()} scaling --node http://{balancer.admin}",
-            ]
-    return []
-
-
-def _gslb() -> str:
-    """The command that started this program."""
-    called = Path(sys.argv[0])
-    return str(called.absolute()) if called.name == "gslb" else f"{sys.executable} -m gslb"
-
-
-def _live(cluster: Cluster, config: Config, regions: dict[str, Region], service: str) -> int:
-    """Shows the cluster until INT or TERM; USR1 restarts the processes that have ended."""
-    stop = threading.Event()
-    for number in (signal.SIGINT, signal.SIGTERM):
-        signal.signal(number, lambda *_: stop.set())
-    signal.signal(signal.SIGUSR1, lambda *_: cluster.start())
-    console = new_console()
-    click.echo(_things_to_try(cluster, config, regions, service))
-    click.echo(f"\nLogs are in {cluster.folder}\n")
-    urls = admin_urls(config)
-    if not console.is_terminal:
-        stop.wait()
-        return 0
-    with Live(console=console, refresh_per_second=4, transient=True) as live:
-        while not stop.wait(REFRESH_S):
-            live.update(_picture(cluster, urls))
-    click.echo("stopping …")
+def _live(cluster: Cluster, regions: dict[str, Region], service: str, store: DemoStore, signals: _Signals) -> int:
+    """Runs the cluster, and carries out the dashboard's buttons, until a signal asks to stop."""
+    token = new_token()
+    cluster.operator = f"{client.operator()} {fingerprint(token)}"
+    cluster.add_visitors()
+    cluster.check_ports()
+    buttons = RegionButtons(cluster, service, regions)
+    with socket_path(cluster.folder / "buttons.sock") as path, socket.socket(socket.AF_UNIX) as clicks:
+        clicks.bind(path)
+        clicks.listen()
+        cluster.buttons_socket = path
+        try:
+            cluster.start()
+            _wait_until_ready(cluster, signals)
+            if not signals.stop:
+                click.echo(_welcome(cluster, service, store, token))
+            while not signals.stop:
+                buttons.serve(clicks)
+                if signals.start_again:
+                    signals.start_again = False
+                    cluster.start()
+        finally:
+            cluster.kill_all()  # nothing of a demo is worth a drain, and a frozen process ends, too
     return 0
 
 
-def _picture(cluster: Cluster, urls: dict[str, str]) -> Group:
-    """A table of all regions: their state on the edge, and which processes are running."""
+def _wait_until_ready(cluster: Cluster, signals: _Signals) -> None:
+    """Waits until the dashboard shows a healthy cluster. Raises NodeError, with its last words, if a process ends."""
     edge = cluster.edges[0]
-    rows = render.table("region", "state for new clients", "balancer", "backends", "why")
-    known: dict[str, Any] = {}
-    try:
-        known = client.ask(urls[edge], "/status").get("regions", {})
-        head = Text(f"{edge}: answering")
-    except GslbError as error:
-        head = Text(f"{edge}: {error}")
-    for name in cluster.config.regions:
-        state = known.get(name, {"state": "unknown", "why": ""})
-        living = [_alive(cluster, names) for names in (name, f"{name}-backends")]
-        rows.add_row(name, render.state(state["state"]), *living, state["why"])
-    return Group(head, rows)
+    url = f"http://{edge_settings(cluster.config, edge).admin}/v1/cluster"
+    node_count = len(cluster.edges) + len(cluster.config.balancers)
+    deadline, has_answered = time.monotonic() + START_MAX_S, False
+    while not signals.stop and time.monotonic() < deadline:
+        for name, member in cluster.members.items():
+            if not member.running:
+                raise NodeError(f"{name} doesn't start: {cluster.log_tail(name) or 'no output'}")
+        with contextlib.suppress(NoAnswer, KeyError):
+            view = get(url).json()
+            if view["nodes"][0] == node_count and all(region["state"] == "up" for region in view["regions"]):
+                return
+            if not has_answered:
+                deadline, has_answered = time.monotonic() + HEALTHY_MAX_S, True
+        time.sleep(POLL_S)
+    if not has_answered and not signals.stop:
+        raise NodeError(f"{edge} doesn't answer after {START_MAX_S:g} s: {cluster.log_tail(edge) or 'no output'}")
 
 
-def _alive(cluster: Cluster, name: str) -> str:
-    return "[green]running[/]" if cluster.members[name].running else "[red]dead[/]"
+def _welcome(cluster: Cluster, service: str, store: DemoStore, token: str) -> str:
+    """All that the demo prints. With the line of `make` about the installation, it must fit into ten lines."""
+    edge = edge_settings(cluster.config, cluster.edges[0])
+    host, port = split(edge.dns_listen[0])
+    visitor = LOCATIONS[0]
+    lines = [
+        f"Dashboard: http://{edge.admin}/#token={token}",
+        "Click Kill on a region there, and watch its clients move. Or try, in another terminal:",
+        f"  dig @{host} -p {port} {service} +short +subnet={visitor.subnet}   # a client in {visitor.country}",
+        f"  curl -sL -H 'Host: {service}' http://{edge.listen[0]}/hello",
+        f"Shared store: {store.name}",
+        f"Logs are in {cluster.folder}",
+        "Ctrl-C stops everything.",
+    ]
+    return "\n".join(lines)

@@ -20,11 +20,12 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from urllib.parse import urlsplit
 
+from gslb.admin.demo_api import DEMO_SOCKET
 from gslb.balancing.own_address import is_loopback
 from gslb.config.compile.plan import edge_settings
 from gslb.config.schema.config import Config
 from gslb.config.schema.region import RegionFile
-from gslb.demo import scaler
+from gslb.demo import child_process, scaler
 from gslb.errors import NodeError
 from gslb.model import UNIX
 from gslb.node.runtime.context import CLUSTER_KEY, OPERATOR
@@ -32,6 +33,7 @@ from gslb.node.runtime.sockets import open_socket, split
 from gslb.units import host_port
 
 STOP_S = 20.0
+KILL_POLL_S = 0.01
 
 
 @contextlib.contextmanager
@@ -50,6 +52,15 @@ def _signals_later() -> Iterator[None]:
             signal.signal(number, handler)
     for one in came:
         signal.raise_signal(one)
+
+
+def _living_groups() -> Iterator[int]:
+    """The group of each process on this host. A zombie doesn't count: not every init collects them."""
+    for pid in filter(str.isdigit, os.listdir("/proc")):  # noqa: PTH208 - only the names are needed
+        with contextlib.suppress(OSError):  # it has just ended
+            state, _, group, *_ = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
+            if state != b"Z":
+                yield int(group)
 
 
 @dataclass(slots=True)
@@ -77,11 +88,12 @@ class Cluster:
     folder: Path
     redis: Sequence[str] = ()
     edges: Sequence[str] = ("edge-1",)
-    launch: Callable[..., subprocess.Popen[bytes]] = subprocess.Popen
+    launch: Callable[..., subprocess.Popen[bytes]] = child_process.start
     members: dict[str, ProcessGroup] = field(default_factory=dict)
     stand_ins: Mapping[str, str] = field(default_factory=dict)  # where those listen, if not at their region's url
     key: str = field(default_factory=lambda: secrets.token_hex(32), repr=False)  # signs what the nodes share
     operator: str = ""  # who may operate the nodes: see OPERATOR
+    buttons_socket: str = ""  # where the edges send clicks on Kill and Start again; "": they have no such buttons
 
     def __post_init__(self) -> None:
         """Makes the commands, but starts nothing."""
@@ -128,6 +140,8 @@ class Cluster:
             addresses += self._servers(region)
         for address in dict.fromkeys(one for one in addresses if not one.startswith(UNIX)):
             open_socket(*split(address), socket.SOCK_STREAM, share=False).close()
+        for address in (address for one in edges for address in one.dns_listen):
+            open_socket(*split(address), socket.SOCK_DGRAM, share=False).close()
 
     def start(self, *names: str) -> None:
         """Starts the named groups, or all, except those that are running."""
@@ -139,12 +153,22 @@ class Cluster:
             with (self.folder / f"{name}.log").open("ab") as log, _signals_later():
                 member.process = self.launch(
                     member.command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True,
-                    env={
-                        **os.environ, scaler.FOLDER: str(self.folder.absolute()), scaler.LIFE: str(os.getpid()),
-                        CLUSTER_KEY: self.key, OPERATOR: self.operator,
-                    },
+                    env=self._environment(name),
                 )  # fmt: skip
             (self.folder / f"{name}.pid").write_text(f"{member.process.pid}\n")
+
+    def _environment(self, name: str) -> dict[str, str]:
+        # The sample's scaling driver is `python3 -m gslb.demo.scaler`, and only this Python has gslb.
+        path = os.pathsep.join([str(Path(sys.executable).parent), *os.get_exec_path()])
+        return {
+            **os.environ,
+            "PATH": path,
+            scaler.FOLDER: str(self.folder.absolute()),
+            scaler.LIFE: str(os.getpid()),
+            CLUSTER_KEY: self.key,
+            OPERATOR: self.operator,
+            DEMO_SOCKET: self.buttons_socket if name in self.edges else "",
+        }
 
     def signal(self, name: str, number: signal.Signals) -> None:
         member = self.members[name]
@@ -159,12 +183,36 @@ class Cluster:
         if process is not None:
             process.wait(STOP_S)
 
+    def kill_region(self, region: str) -> None:
+        """Kills the node and all servers of a region at once, as a power failure would."""
+        self._kill_groups(region, f"{region}-backends")
+        scaler.end_all(self.folder, region)
+
+    def kill_all(self) -> None:
+        """Kills everything at once."""
+        self._kill_groups(*self.members)
+        scaler.end_all(self.folder)
+
+    def _kill_groups(self, *names: str) -> None:
+        """Returns when all their processes have ended, and so have released their ports and locks."""
+        groups = set()
+        for name in names:
+            member = self.members[name]
+            if member.process is not None and member.running:  # otherwise its id may be another group's by now
+                groups.add(member.process.pid)
+                self.signal(name, signal.SIGKILL)
+        deadline = time.monotonic() + STOP_S
+        while time.monotonic() < deadline:
+            if not any(self.members[name].running for name in names) and groups.isdisjoint(_living_groups()):
+                return
+            time.sleep(KILL_POLL_S)
+
     def stop(self) -> None:
         """Stops everything, the edge first: by TERM, and by KILL after STOP_S."""
         for name in reversed(self.members):
-            self.signal(name, signal.SIGCONT)
             member = self.members[name]
             if member.process is not None and member.running:
+                self.signal(name, signal.SIGCONT)
                 member.process.terminate()
         deadline = time.monotonic() + STOP_S
         for member in self.members.values():

@@ -23,15 +23,22 @@ START_MAX_S = 10.0
 
 
 def pid_files(folder: Path) -> Path:
-    """The folder with a file for each server, called by its port: its process id, and the id of the call `up`."""
+    """The folder with a file for each server, called by its port: its process id and region, and the call `up`."""
     return folder / "scaled"
+
+
+def _read(file: Path) -> tuple[str, str, str]:
+    """The process id of a server, its region, and the id of the call."""
+    first_line, _, order = file.read_text().partition("\n")
+    pid, _, region = first_line.partition(" ")
+    return pid, region, order
 
 
 def servers(folder: Path, order: str = "") -> list[dict[str, Any]]:
     """The servers that were started, by all calls or by this one."""
     found = []
     for file in sorted(pid_files(folder).glob("*")):
-        _, _, started_by = file.read_text().partition("\n")
+        _, _, started_by = _read(file)
         if order in ("", started_by):
             found.append(_server(int(file.name), started_by))
     return found
@@ -53,7 +60,7 @@ def _start(region: str, order: str, folder: Path) -> dict[str, Any]:
     command = [sys.executable, "-m", "gslb.demo.backends", region, f"127.0.0.1:{port}"]
     with (folder / "scaled.log").open("ab") as log:
         process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True)
-    (pid_files(folder) / str(port)).write_text(f"{process.pid}\n{order}")
+    (pid_files(folder) / str(port)).write_text(f"{process.pid} {region}\n{order}")
     if accepts(port, process, START_MAX_S):
         return _server(port, order)
     end(_server(port, order), folder)
@@ -64,14 +71,16 @@ def end(server: Mapping[str, Any], folder: Path) -> None:
     """Stops one server. It is no error if it is gone already."""
     file = pid_files(folder) / str(int(server["port"]))
     with contextlib.suppress(FileNotFoundError, ProcessLookupError, ValueError):
-        os.kill(int(file.read_text().partition("\n")[0]), signal.SIGTERM)
+        os.kill(int(_read(file)[0]), signal.SIGTERM)
     file.unlink(missing_ok=True)
 
 
-def end_all(folder: Path) -> None:
-    """Stops all servers."""
+def end_all(folder: Path, region: str = "") -> None:
+    """Stops all servers, or those of one region."""
     for file in pid_files(folder).glob("*"):
-        end({"port": file.name}, folder)
+        with contextlib.suppress(FileNotFoundError):  # the driver has just stopped it
+            if region in ("", _read(file)[1]):
+                end({"port": file.name}, folder)
 
 
 def main() -> None:

@@ -10,7 +10,7 @@ import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
 TARGETS = {
-    "help", ".venv", "demo", "check", "test", "lint", "guards", "image", "screenshots", "bench", "judge", "sessions",
+    "help", ".venv", "demo", "fresh", "check", "test", "lint", "guards", "image", "screenshots", "bench", "judge", "sessions",
     "clients", "drill-report", "soak", "attack", "combinations", "fuzz", "fuzz-codec", "lock", "newest", "clean",
     "differential", "failover-load", "apps",
 }  # fmt: skip
@@ -51,7 +51,7 @@ def test_a_target_can_be_made(target: str) -> None:
 
 def test_the_demo_needs_no_test_tools() -> None:
     planned = run("make", "-n", "-W", "pyproject.toml", "demo").stdout
-    assert "--require-hashes --requirement requirements.txt" in planned
+    assert ".ci/venv .venv requirements.txt" in planned
     assert "requirements-dev.txt" not in planned
 
 

@@ -1,0 +1,85 @@
+"""The paths behind the buttons Kill and Start again. Only the edges that `gslb demo` has started have them.
+
+A node kills nothing itself: it passes the request to the demo (demo/buttons.py). Like every change, a click needs an
+operator's token and must come from the dashboard itself, so no other website can trigger it (operators.py).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import os
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Annotated
+
+from gslb.admin.handlers import Operations
+from gslb.errors import ChangeRefused
+from gslb.model.keys import doc
+
+DEMO_SOCKET = "GSLB_DEMO_SOCKET"  # in the environment: the Unix socket of the demo that has started this node
+ANSWER_MAX_S = 30.0
+
+
+@dataclass(frozen=True, slots=True)
+class DemoRegion:
+    """A region of the demo, and what DNS has done since its last kill or start."""
+
+    name: str
+    running: Annotated[bool, doc("whether its node and its servers run")]
+    waiting_s: Annotated[float | None, doc("the time since the click, while DNS has not followed")] = None
+    took_s: Annotated[float | None, doc("the time from the click until all edges had followed")] = None
+    moved_to: Annotated[Sequence[str], doc("the regions that its clients got after the kill")] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class DemoState:
+    """All regions of the demo."""
+
+    service: Annotated[str, doc("the name whose DNS answers are measured")]
+    regions: Sequence[DemoRegion]
+
+
+def is_demo() -> bool:
+    """Whether `gslb demo` has started this node."""
+    return bool(os.environ.get(DEMO_SOCKET))
+
+
+def add_routes(api: Operations) -> None:
+    """Adds the paths, if this node belongs to a demo."""
+    if is_demo():
+        api.get("/demo", "The regions of the demo, and the measured failover times", _state)
+        api.change("POST", "/demo/{region}/kill", "Kills all processes of a region", _kill, _preview)
+        api.change("POST", "/demo/{region}/start", "Starts a region again", _start, _preview)
+
+
+async def _state() -> DemoState:
+    return await _send("show", None)
+
+
+async def _preview(region: str) -> DemoState:
+    return await _send("show", region)
+
+
+async def _kill(region: str) -> DemoState:
+    return await _send("kill", region)
+
+
+async def _start(region: str) -> DemoState:
+    return await _send("start", region)
+
+
+async def _send(action: str, region: str | None) -> DemoState:
+    """Sends a request to the demo. Raises ChangeRefused."""
+    try:
+        async with asyncio.timeout(ANSWER_MAX_S):
+            reader, writer = await asyncio.open_unix_connection(os.environ[DEMO_SOCKET])
+            with contextlib.closing(writer):
+                writer.write(json.dumps({"action": action, "region": region}).encode() + b"\n")
+                answer = json.loads(await reader.readline())
+    except (OSError, ValueError) as error:
+        raise ChangeRefused("the demo doesn't answer", 503) from error
+    if "error" in answer:
+        raise ChangeRefused(answer["error"], 404)
+    return DemoState(answer["service"], [DemoRegion(**one) for one in answer["regions"]])
