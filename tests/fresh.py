@@ -128,7 +128,7 @@ def api(port: int, path: str, token: str = "") -> dict:
     request = urllib.request.Request(f"http://127.0.0.1:{port}/v1{path}", method="POST" if token else "GET")
     if token:
         request.add_header("Authorization", f"Bearer {token}")
-    with HTTP.open(request, timeout=10) as response:  # noqa: S310 - loopback
+    with HTTP.open(request, timeout=10) as response:
         return json.load(response)
 
 

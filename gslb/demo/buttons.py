@@ -25,7 +25,7 @@ POLL_S = 0.05  # the precision of the failover time
 RETURN_POLL_S = 0.25  # this asks for all sample clients each time
 MEASURE_MAX_S = 120.0  # DNS never changes if all regions are down, or if an override says so
 REQUEST_MAX_BYTES = 4096
-REQUEST_MAX_S = 1.0
+REQUEST_MAX_S = 5.0
 
 
 @dataclass(slots=True)

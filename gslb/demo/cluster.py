@@ -200,6 +200,7 @@ class Cluster:
             member = self.members[name]
             if member.process is not None and member.running:  # otherwise its id may be another group's by now
                 groups.add(member.process.pid)
+                member.process.kill()  # it may be too young to have its group
                 self.signal(name, signal.SIGKILL)
         deadline = time.monotonic() + STOP_S
         while time.monotonic() < deadline:
