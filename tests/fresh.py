@@ -164,14 +164,6 @@ def check_cluster(machine: Machine, token: str) -> None:
         ports = [*admin_ports, *REGION_PORTS]
         wait_for("five nodes", lambda: all(api(port, "/cluster")["nodes"] == [5, 5] for port in ports))
         wait_for("Berlin gets eu-west", lambda: all(berlin_gets_eu_west()))
-    with step("an override that is sent to edge-1 reaches both edges"):
-        gslb = machine.command(".venv/bin/gslb", "force")
-        only_edge_1 = ["--node", f"http://127.0.0.1:{admin_ports[0]}"]
-        subprocess.run([*gslb, "down", "eu-west", *only_edge_1], check=True, stdout=subprocess.DEVNULL)
-        wait_for("no edge gives eu-west", lambda: not any(berlin_gets_eu_west()))
-    with step("without the override, eu-west is back"):
-        subprocess.run([*gslb, "auto", "eu-west", *only_edge_1], check=True, stdout=subprocess.DEVNULL)
-        wait_for("Berlin gets eu-west again", lambda: all(berlin_gets_eu_west()))
 
     def eu_west() -> dict:
         return next(one for one in api(admin_ports[0], "/demo")["regions"] if one["name"] == "eu-west")
@@ -182,6 +174,14 @@ def check_cluster(machine: Machine, token: str) -> None:
     with step("after Start again, eu-west is back"):
         api(admin_ports[0], "/demo/eu-west/start", token)
         wait_for("Berlin gets eu-west after its start", lambda: all(berlin_gets_eu_west()))
+    with step("an override that is sent to edge-1 reaches both edges"):
+        gslb = machine.command(".venv/bin/gslb", "force")
+        only_edge_1 = ["--node", f"http://127.0.0.1:{admin_ports[0]}"]
+        subprocess.run([*gslb, "down", "eu-west", *only_edge_1], check=True, stdout=subprocess.DEVNULL)
+        wait_for("no edge gives eu-west", lambda: not any(berlin_gets_eu_west()))
+    with step("without the override, eu-west is back"):
+        subprocess.run([*gslb, "auto", "eu-west", *only_edge_1], check=True, stdout=subprocess.DEVNULL)
+        wait_for("Berlin gets eu-west again", lambda: all(berlin_gets_eu_west()))
 
 
 def run_demo(machine: Machine, *, pause: bool) -> None:

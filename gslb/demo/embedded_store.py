@@ -23,7 +23,7 @@ class _Client(asyncio.Protocol):
 
     def __init__(self, data: fakeredis.FakeServer) -> None:
         self._connection: Any = fakeredis.FakeRedisConnection(server=data, protocol=2)  # until the client says HELLO
-        self._socket = self._connection.get_socket()
+        self._socket: Any = self._connection.get_socket()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast("asyncio.Transport", transport)

@@ -16,7 +16,8 @@ function describe({running, waiting_s, took_s, moved_to}) {
     if (waiting_s !== null) return [`Started. Waiting for health checks: ${Math.floor(waiting_s)} s`];
     return [took_s === null ? "Running" : `Running. Back in DNS after ${seconds(took_s)}`];
   }
-  if (took_s !== null) return ["Killed. DNS failed over in ", h("b", {}, seconds(took_s)), ` to ${moved_to.join(" and ")}`];
+  const others = moved_to.flatMap((name, index) => [index ? " and " : " to ", h("span", {}, name)]);
+  if (took_s !== null) return ["Killed. DNS failed over in ", h("b", {}, seconds(took_s)), ...others];
   if (waiting_s === null) return ["Not running"];
   if (waiting_s > UNUSUAL_S) return ["Killed, but still in DNS. Are all regions down, or is it forced up?"];
   return [`Killed. Waiting for the failover: ${seconds(waiting_s)}`];

@@ -1,0 +1,51 @@
+"""The demo's buttons Kill and Start again in a real browser. test_live_demo.py tests what is behind them."""
+
+import asyncio
+import re
+import shutil
+
+import pytest
+
+from tests.support.browser import Browser
+from tests.support.live_demo import START_S, live_demo
+from tests.support.sandbox import until
+
+pytestmark = [
+    pytest.mark.e2e, pytest.mark.slow, pytest.mark.skipif(shutil.which("chromium") is None, reason="install chromium"),
+]  # fmt: skip
+
+CARD = ".demo-panel [data-region=eu-west]"
+
+
+async def wait_for_text(browser, selector, pattern):
+    async with asyncio.timeout(START_S):
+        while not re.search(pattern, await browser.look(f"document.querySelector({selector!r})?.innerText") or ""):
+            await asyncio.sleep(0.1)
+
+
+async def click(browser):
+    await browser.look(f"document.querySelector('{CARD} button').click()")
+
+
+async def test_a_click_on_kill_needs_the_token_and_shows_the_failover_time(small, tmp_path):
+    with live_demo(small) as demo:
+        demo.wait_until_printed()
+        small.wait_ready(START_S)
+        until(lambda: small.region_of() == "eu-west", START_S, "Berlin gets eu-west")
+        async with Browser(tmp_path / "browser") as browser:
+            await browser.open(small.admin)
+            await wait_for_text(browser, CARD, r"Running\s+Kill")
+            await click(browser)
+            await wait_for_text(browser, ".demo-problem", "open the address that the demo has printed")
+            assert demo.region("eu-west")["running"]
+
+            await browser.clear()
+            await browser.open(demo.address)
+            await wait_for_text(browser, "body", "Signed in as")
+            await wait_for_text(browser, CARD, r"Running\s+Kill")
+            await click(browser)
+            await wait_for_text(browser, CARD, r"DNS failed over in \d+\.\d\ss to us-east\s+Start again")
+            assert small.region_of() == "us-east"
+            await click(browser)
+            await wait_for_text(browser, CARD, r"Back in DNS after \d+\.\d\ss\s+Kill")
+            assert browser.errors == []
