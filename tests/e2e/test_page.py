@@ -196,7 +196,7 @@ async def test_a_region_dies_and_comes_back_while_the_browsers_clock_is_wrong(de
         await page.shows("Region ap-south is down", 15)
         await page.shows("Not known: no node of ap-south answers", 30)
         assert re.search(r"Since \d\d:\d\d:\d\d, \d+\ss ago", await page.show("now"))
-        os.kill(int(re.search(r"kill -USR1 (\d+)", out)[1]), signal.SIGUSR1)
+        os.kill(int((logs / "demo.pid").read_text()), signal.SIGUSR1)
         text = await page.shows("Clients notice nothing", 60)
         assert "2001" not in text
         assert page.browser.errors == []

@@ -1,10 +1,15 @@
 """What a demo or a drill starts is ended with it, whenever it is interrupted."""
 
+import json
 import signal
+import subprocess
 
 import pytest
 
+from gslb.demo import scaler
+from gslb.demo.clients import NoAnswer, get
 from gslb.demo.cluster import _signals_later
+from tests.support.sandbox import Sandbox, until
 
 
 def test_a_signal_waits_until_a_new_process_is_known():
@@ -22,3 +27,30 @@ def test_a_signal_waits_until_a_new_process_is_known():
     finally:
         signal.signal(signal.SIGINT, before)
     assert known
+
+
+def test_the_sample_driver_runs_without_a_python3_that_has_gslb_and_its_servers_die_with_their_region(
+    tmp_path, monkeypatch
+):
+    cluster = Sandbox(tmp_path).cluster()
+    cluster.folder.mkdir()
+    monkeypatch.setenv("PATH", str(tmp_path))
+    event = json.dumps({"action": "up", "region": "us-east", "count": 1, "id": "1"}).encode()
+    patient = "from gslb.demo import scaler; scaler.START_MAX_S = 120; scaler.main()"
+
+    def has_ended():
+        try:
+            get(f"http://127.0.0.1:{server['port']}/health")
+        except NoAnswer as error:
+            return isinstance(error.__cause__, ConnectionRefusedError)
+        return False
+
+    try:
+        subprocess.run(["python3", "-c", patient], input=event, env=cluster._environment("us-east"), check=True)
+        cluster.kill_region("eu-west")
+        [server] = scaler.servers(cluster.folder)
+        assert not has_ended()
+        cluster.kill_region("us-east")
+        until(has_ended, 30, "the server has ended")
+    finally:
+        cluster.kill_all()
