@@ -158,11 +158,8 @@ class Cluster:
             (self.folder / f"{name}.pid").write_text(f"{member.process.pid}\n")
 
     def _environment(self, name: str) -> dict[str, str]:
-        # The sample's scaling driver is `python3 -m gslb.demo.scaler`, and only this Python has gslb.
-        path = os.pathsep.join([str(Path(sys.executable).parent), *os.get_exec_path()])
         return {
             **os.environ,
-            "PATH": path,
             scaler.FOLDER: str(self.folder.absolute()),
             scaler.LIFE: str(os.getpid()),
             CLUSTER_KEY: self.key,
