@@ -1,16 +1,11 @@
-"""`gslb demo` and its rehearsal, as a user runs them."""
+"""`gslb demo --once`, the rehearsal, as a user runs it. test_live_demo.py has the demo itself."""
 
 import json
-import os
-import signal
 import socket
-import subprocess
-import sys
 
 import pytest
 
 from gslb.demo import rehearsal
-from tests.support.sandbox import FORK_SERVER, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 

@@ -13,6 +13,7 @@ TARGETS = {
     "help", ".venv", "demo", "check", "test", "lint", "guards", "image", "screenshots", "bench", "judge", "sessions",
     "clients", "drill-report", "soak", "attack", "combinations", "fuzz", "fuzz-codec", "lock", "newest", "clean",
     "differential", "failover-load", "apps", "test-all",
+    "differential", "failover-load", "apps", "fresh",
 }  # fmt: skip
 SCRIPTS = [".ci/run", ".ci/apt", ".ci/venv"]
 
@@ -51,7 +52,7 @@ def test_a_target_can_be_made(target: str) -> None:
 
 def test_the_demo_needs_no_test_tools() -> None:
     planned = run("make", "-n", "-W", "pyproject.toml", "demo").stdout
-    assert "--require-hashes --requirement requirements.txt" in planned
+    assert ".ci/venv .venv requirements.txt" in planned
     assert "requirements-dev.txt" not in planned
 
 
