@@ -151,6 +151,8 @@ def _context(options: NodeOptions, start: StartConfig, inherited: Inherited) -> 
         raise NodeError("workers: 0 can't take over from workers: stop the node and start it again")
     each = max(settings.workers, 1)
     serves = [""] * each if options.role == "region" else [DNS] * each + [HTTP] * each * bool(settings.listeners)
+    probers = [PROBER] if settings.workers else []  # in a single process, control sends the probes itself
+    children = serves + probers
     dns = expand_wildcards(settings.dns_listen)
     admin_unix, admin_path = open_admin_socket(start.directory.path, options.environment, inherited)
     sockets = Sockets(
@@ -166,7 +168,7 @@ def _context(options: NodeOptions, start: StartConfig, inherited: Inherited) -> 
         config=start.config,
         workers=settings.workers,
         directory=start.directory,
-        scoreboard=Scoreboard(len(serves) + 2, serves=[*serves, PROBER], old_workers=inherited.old_worker_table),
+        scoreboard=Scoreboard(1 + len(children), serves=children, old_workers=inherited.old_worker_table),
         sockets=sockets,
         dns_listen=settings.dns_listen,
         listeners=settings.listeners,
