@@ -6,7 +6,6 @@ import asyncio
 import ipaddress
 import json
 import os
-import shutil
 from collections.abc import Iterable
 from dataclasses import asdict
 from pathlib import Path
@@ -31,7 +30,7 @@ from gslb.errors import ConfigError, GslbError, UnknownName
 from gslb.geo.database import Database
 from gslb.migration import route53
 from gslb.migration.conversion import ImportedZone, convert
-from gslb.migration.files import GEO_FILE, config_files
+from gslb.migration.files import config_files
 from gslb.migration.master_file import read_master_file
 from gslb.migration.notes import ImportNotes
 from gslb.model import Location, service_of
@@ -216,8 +215,6 @@ def import_(
     into.mkdir(parents=True, exist_ok=True)
     for name, content in files.items():
         (into / name).write_text(content, encoding="utf-8")
-    if found.services:
-        shutil.copyfile(packaged_data.geo_database(), into / GEO_FILE)
     for note in notes:
         click.echo(f"note: {note}")
     try:

@@ -17,7 +17,6 @@ from gslb.migration.routing_policies import Chain, ImportedRegion
 from gslb.model import Location, Record
 from gslb.units import format_duration, host_port
 
-GEO_FILE = "gslb-geo.mmdb"
 CLUSTER_MAX = 63  # characters of a cluster's name
 TTL_MIN_S = 5
 HTTP_PORT = 80
@@ -46,7 +45,6 @@ def config_files(
     zone_file = f"{zone.name.replace('/', '-')}.zone"
     lines = [
         f"cluster: {flow(zone.name[:CLUSTER_MAX].strip('.-_'))}",
-        *([f"geo: {{database: {GEO_FILE}}}"] if zone.services else []),
         'edge: {dns: {listen: ["0.0.0.0:53"]}, frontdoor: {listen: []}}    # no redirects by HTTP',
         "zones:",
         f"  {flow(zone.name)}:",

@@ -205,6 +205,7 @@ class Files:
             probe["ca"] = str(site.authority.file)
         return {
             "cluster": "combinations",
+            "geo": {"database": None},  # all clients are on loopback, and its tables take seconds to build
             "edge": {
                 "workers": int(chosen["workers"]),
                 "dns": {"listen": [f"{EDGE}:{site.ports['dns']}"]},

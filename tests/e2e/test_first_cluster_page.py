@@ -80,13 +80,12 @@ def shell(tmp_path):
 
 
 def test_the_page(shell, tmp_path):
-    (tmp_path / "data").mkdir()
-    (tmp_path / "data/gslb-geo.mmdb").symlink_to(small_geo())
     page = (ROOT / "docs/first-cluster.md").read_text().partition("## On real hosts")[0].replace("\\\n", "")
     ports = {port: str(free_port()) for port in sorted({*PORT.findall(page)})}
     page = PORT.sub(lambda port: ports[port[0]], page)
     page = page.replace("edge: {", "edge: {workers: 1, ").replace("balancer:\n", "balancer:\n  workers: 1\n")  # cheaper
     page = page.replace("cluster: first\n", "cluster: first\nprobe: {rise: 2}\n")  # sooner
+    page = page.replace("cluster: first\n", f"cluster: first\ngeo: {{database: {small_geo()}}}\n")  # cheaper
     for kind, text in BLOCK.findall(page):
         if kind == "yaml":
             (tmp_path / "first-cluster" / text.split()[1]).write_text(text)

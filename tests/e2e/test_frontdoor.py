@@ -98,6 +98,7 @@ class Deployment:
         files = {
             "gslb": f"""
 cluster: test
+geo: {{database: null}}
 secrets: {{cookie: {{file: "{folder}/key"}}}}
 probe: {{ca: "{self.authority.file}", timeout: 2s, interval: 2s, rise: 1}}
 alerts: {{rules: {{frontdoor_full: {{for: 0s}}}}}}

@@ -23,7 +23,6 @@ from tests.support.network import Network, inside
 from tests.support.pebble import Pebble, missing_tools
 from tests.support.reference_dns import nsd, unbound
 from tests.support.sandbox import ROOT, until
-from tests.support.small_geo import small_geo
 
 PROGRAMS = ("nsd", "unbound", "dig", "nginx", "haproxy")
 pytestmark = [
@@ -64,9 +63,7 @@ class Reader:
         (self.folder / "letsencrypt/cli.ini").write_text("".join(f"{key} = {one}\n" for key, one in settings.items()))
         self.setting = f"export XDG_CONFIG_HOME={self.folder} REQUESTS_CA_BUNDLE={pebble.ca}"
         for host in ADDRESSES:
-            for folder in ("regions", "data"):
-                (self.folder / host / folder).mkdir(parents=True)
-            (self.folder / host / "data/gslb-geo.mmdb").symlink_to(small_geo())
+            (self.folder / host / "regions").mkdir(parents=True)
         self.balancers = {
             "nginx": ("fra", reference_proxies.nginx_of(self.folder / "fra", "server { listen 80; return 200 fra; }")),
             "haproxy": ("nyc", ["haproxy", "-db", "-f", str(self.folder / "nyc/haproxy.cfg")]),

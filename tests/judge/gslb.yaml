@@ -1,5 +1,6 @@
 # What all nodes of the cluster share. {{…}} is replaced.
 cluster: judge
+geo: {database: null}
 state: {redis: [], directory: "{{folder}}/state"}
 zones:
   example.com: {nameservers: {ns1: [127.0.0.1]}}

@@ -127,6 +127,7 @@ class DefaultCluster:
         regions = [PRIMARY, SECONDARY]
         return {
             "cluster": "defaults",
+            "geo": {"database": None},  # all clients are on loopback, and its tables take seconds to build
             "state": {"redis": []},
             "secrets": {"cookie": {"file": "cookie.key"}},
             "probe": {"ca": str(self._site.authority.file)},

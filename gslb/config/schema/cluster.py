@@ -50,6 +50,7 @@ from gslb.model.types import (
     Url,
     Workers,
 )
+from gslb.packaged_data import geo_database
 from gslb.units import Duration, DurationRange
 
 SERVICES_MAX = 10_000
@@ -89,9 +90,9 @@ class StateSection(Section):
 class GeoSection(Section):
     """How clients are located."""
 
-    database: FilePath | None = Field(
-        None, description="a City or Country database in the GeoIP2 schema (GeoLite2, GeoIP2, or the one that ships "
-        "with gslb); without one, clients have no location and `nearest` keeps the configured order",
+    database: Annotated[FilePath | None, Hint(default="the one that ships with gslb")] = Field(
+        str(geo_database()), description="a City or Country database in the GeoIP2 schema, such as GeoLite2; with "
+        "`null`, clients have no location and `nearest` keeps the configured order",
     )
     asn_database: FilePath | None = Field(
         None, description="a database of AS numbers in the schema of GeoLite2-ASN, for the policy `asn`"

@@ -249,7 +249,7 @@ def _check_geo(document: Document, cluster: ClusterFile, regions: set[str], *, f
         if place.region is not None and place.region not in regions and "" not in regions:
             path = ("geo", "corrections", network, "region")
             document.add_at(path, f"there is no region {place.region!r}", suggest(place.region, regions))
-    for key, more in (("database", "; gslb geo build makes one"), ("asn_database", "")):
+    for key, more in (("database", ", or leave the key out to use the database that ships"), ("asn_database", "")):
         path = getattr(cluster.geo, key)
         try:
             if files and path is not None:

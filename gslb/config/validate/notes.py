@@ -104,7 +104,7 @@ def _unlocated(config: Config) -> Iterator[str]:
         if len(service.regions) > 1 and any(isinstance(one, (Geo, Nearest)) for one in service.steering)
     ]  # fmt: skip
     if named:
-        yield f"{', '.join(named)}: without geo.database, clients have no location, and nobody can tell who is near"
+        yield f"{', '.join(named)}: geo.database is null, so clients have no location, and no region is nearest"
 
 
 def _families(config: Config, plan: Plan) -> Iterator[str]:

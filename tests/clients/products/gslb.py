@@ -19,6 +19,7 @@ def edge(site: Site, region_keys: str, *, records: Sequence[str] = (), service_k
     site.write("cookie.key", "the same on all nodes of this measurement")
     site.write("regions/gslb.yaml", f"""
 cluster: clients
+geo: {{database: null}}
 secrets: {{cookie: [{{file: ../cookie.key}}]}}
 edge: {{workers: 1, dns: {{listen: ["0.0.0.0:53"]}}, frontdoor: {{listen: ["0.0.0.0:80"]}}}}
 edges: {{edge-1: {{}}}}

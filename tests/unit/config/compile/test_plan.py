@@ -15,6 +15,7 @@ from gslb.dns.zone_image import ZoneImage
 from gslb.dns.zones import Zones
 from gslb.errors import UnknownName
 from gslb.model import GeoSource, Location, Plan, Region
+from gslb.packaged_data import geo_database
 from tests.support.config_files import changed, loaded
 
 ROOT = Path(__file__).resolve().parents[4]
@@ -50,7 +51,9 @@ def test_the_geo_source_is_the_callers(tmp_path):
     source = GeoSource(str(tmp_path / "geo.mmdb"), "")
     assert geo_source(config) == source
     assert compile_plan(config, generation=1, region=None, geo=source).geo is source
-    assert geo_source(loaded(tmp_path)) is None
+    assert geo_source(loaded(tmp_path)) == GeoSource(str(geo_database()), "")
+    without = changed("gslb.yaml", "probe:", "geo: {database: null}\nprobe:")
+    assert geo_source(loaded(tmp_path, {"gslb.yaml": without})) is None
 
 
 def test_nobody_elses_names(tmp_path):

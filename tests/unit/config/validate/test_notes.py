@@ -6,7 +6,6 @@ from gslb.config.load import load
 from gslb.config.validate.notes import notes
 from tests.support import config_files
 from tests.support.config_files import CLUSTER, FILES, WEST, write
-from tests.support.sandbox import ROOT
 
 # with an IPv6 address, as west has it
 EAST = config_files.EAST.replace('10"]', '10", "2001:db8:2::10"]', 1).replace('80"]', '80", "[::]:80"]', 1)
@@ -19,7 +18,7 @@ check: {{type: http, path: /}}
 """
 
 
-def found(folder, *, geo=f"geo: {{database: {ROOT}/data/gslb-geo.mmdb}}\n", **files):
+def found(folder, *, geo="", **files):
     changed = {**FILES, "east.yaml": EAST, **{f"{name}.yaml": text for name, text in files.items()}}
     write(folder, {**changed, "gslb.yaml": changed["gslb.yaml"] + geo})
     return notes(load(folder, environment={"KEY": "A" * 43 + "="}))
@@ -192,11 +191,11 @@ def test_records_that_lead_to_no_records(tmp_path, kind, data, missing):
 
 
 def test_nobody_is_located_without_a_database(tmp_path):
-    [note] = found(tmp_path, geo="")
-    assert note.startswith("www.example.com: without geo.database")
+    [note] = found(tmp_path, geo="geo: {database: null}\n")
+    assert note.startswith("www.example.com: geo.database is null")
     order = CLUSTER.replace("steering: [nearest]", "steering: [failover]", 1)
-    assert found(tmp_path, geo="", gslb=order) == []
-    assert found(tmp_path, geo="geo: {corrections: {10.0.0.0/8: {region: east}}}\n") == []
+    assert found(tmp_path, geo="geo: {database: null}\n", gslb=order) == []
+    assert found(tmp_path, geo="geo: {database: null, corrections: {10.0.0.0/8: {region: east}}}\n") == []
 
 
 def test_a_route_for_a_misspelt_host(tmp_path):
