@@ -14,7 +14,7 @@ from typing import Any
 
 import click
 
-from gslb import __version__
+from gslb import __version__, linux
 from gslb.cli.options import own_config_option, state_option, together
 from gslb.errors import ConfigError, GslbError
 
@@ -25,6 +25,7 @@ MODULES = {  # by command
     "import": "delegation", "keys": "keys", "plan": "plan", "reload": "node", "restart": "node", "scaling": "servers",
     "servers": "servers", "status": "status", "token": "keys", "undrain": "overrides", "weight": "overrides",
 }  # fmt: skip
+START_NODES = {"demo", "edge", "region"}  # `drill` does so only without --node, and checks the system itself
 
 
 class Commands(click.Group):
@@ -39,6 +40,14 @@ class Commands(click.Group):
         function = f"{name}_" if keyword.iskeyword(name) else name
         command: click.Command = getattr(importlib.import_module(f"gslb.cli.{MODULES[name]}"), function)
         return command
+
+    def resolve_command(
+        self, context: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        """Checks the operating system first: before the command's module is imported, and its options are checked."""
+        if args[0] in START_NODES and set(args).isdisjoint(context.help_option_names):
+            linux.require_linux()
+        return super().resolve_command(context, args)
 
     def format_commands(self, context: click.Context, formatter: click.HelpFormatter) -> None:
         """Lists the commands for --help, with the first lines of their docstrings, and imports none."""

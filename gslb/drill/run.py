@@ -9,6 +9,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from gslb import linux
 from gslb.admin import client
 from gslb.config.compile.plan import compile_plan
 from gslb.config.schema.config import Config
@@ -254,6 +255,7 @@ def demo_drills(directory: Path, spec: DrillSpec, say: Say, runs: int = 1) -> It
     """Runs drills on the demo's cluster, one after another; with a new cluster for each that kills Redis."""
     if spec.kind not in DEMO_KINDS:
         raise NodeError(f"{spec.kind!r} is not a kind of drill here; known: {', '.join(DEMO_KINDS)}")
+    linux.require_linux()
     left = runs
     while left:
         at_once = 1 if spec.kind == "redis-loss" else left

@@ -60,8 +60,8 @@ class ProtocolServer:
         loop = asyncio.get_running_loop()
         self._duplicate = sock.dup()  # the event loop owns `sock` from now on
         self._duplicate.setblocking(False)
-        create = loop.create_unix_server if sock.family == socket.AF_UNIX else loop.create_server
-        self._server = await create(self._accepted, sock=sock, backlog=backlog)
+        # Also for a Unix socket: since Python 3.13, `create_unix_server` would remove its file, which others still use.
+        self._server = await loop.create_server(self._accepted, sock=sock, backlog=backlog)
 
     def close(self) -> None:
         self._server.close()

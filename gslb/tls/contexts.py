@@ -15,11 +15,13 @@ from __future__ import annotations
 import logging
 import os
 import ssl
-from collections.abc import Callable, Iterable, Mapping
-from contextlib import ExitStack, suppress
+import tempfile
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager, suppress
 from functools import lru_cache, partial
 from typing import Generic, TypeVar
 
+from gslb import linux
 from gslb.errors import TlsError
 from gslb.model import ListenTls, ServerTls
 from gslb.tls.material import CertifiedKey, TlsSecrets
@@ -191,23 +193,30 @@ def verification_error(
 
 
 def load_pair(context: ssl.SSLContext, material: CertifiedKey) -> None:
-    """Gives `context` a certificate and its key. Raises TlsError.
-
-    Python can load them only from files; these are in memory, and are closed at the end.
-    """
-    with ExitStack() as stack:
-        paths = []
-        for data in (material.certificate, material.key):
-            descriptor = os.memfd_create("gslb-tls", os.MFD_CLOEXEC)
-            stack.callback(partial(os.close, descriptor))
-            os.pwrite(descriptor, data, 0)
-            paths.append(f"/proc/self/fd/{descriptor}")
+    """Gives `context` a certificate and its key. Raises TlsError."""
+    with _as_file(material.certificate) as certificate, _as_file(material.key) as key:
         try:
             # always a passphrase: without one OpenSSL would ask the terminal for it
-            context.load_cert_chain(paths[0], paths[1], password=material.passphrase)
+            context.load_cert_chain(certificate, key, password=material.passphrase)
         except (ssl.SSLError, ValueError) as error:
             reason = getattr(error, "reason", None) or str(error)
             raise TlsError(f"is refused by OpenSSL: {reason}", "use a certificate that OpenSSL accepts") from error
+
+
+@contextmanager
+def _as_file(data: bytes) -> Iterator[str]:
+    """The path of a file with this content: Python can load keys only from files. On Linux, it is only in memory."""
+    if not linux.is_linux():  # no node runs here, but `gslb check` tries the keys
+        with tempfile.NamedTemporaryFile(buffering=0) as file:
+            file.write(data)
+            yield file.name
+        return
+    descriptor = linux.memfd_create("gslb-tls")
+    try:
+        os.pwrite(descriptor, data, 0)
+        yield f"/proc/self/fd/{descriptor}"
+    finally:
+        os.close(descriptor)
 
 
 def _trust(context: ssl.SSLContext, pem: bytes | None) -> None:

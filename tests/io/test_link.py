@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from gslb import linux
 from gslb.model import Plan, SharedBytes, State, Status
 from gslb.node.runtime import link as link_module
 from gslb.node.runtime.link import UNREAD_FILES_MAX, Link, pack, unpack
@@ -206,7 +207,7 @@ async def test_the_supervisor_keeps_what_a_new_worker_needs(spread):
 async def test_without_memory_publishing_is_tried_again(spread, monkeypatch):
     _, got = await joined(spread)
     with monkeypatch.context() as patch:
-        patch.setattr(os, "memfd_create", lambda *_: os.open("/none", os.O_RDONLY))
+        patch.setattr(linux, "memfd_create", lambda *_: os.open("/none", os.O_RDONLY))
         spread.renew(NewPlan(plan(), b""))
         spread.publish(Status(1))
         await seen(lambda: len(got) == 1)

@@ -64,6 +64,16 @@ async def test_after_a_long_turn_all_waiting_connections_are_accepted_with_keepa
         assert {sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE) for sock in accepted} == {60}
 
 
+async def test_a_server_that_closes_leaves_its_unix_socket_to_the_other_workers(tmp_path, monkeypatch):
+    """Since Python 3.13, a server made by `create_unix_server` removes the file."""
+    monkeypatch.chdir(tmp_path)  # the path of a socket must be short
+    with socket.create_server("shared", family=socket.AF_UNIX) as listening, socket.socket(socket.AF_UNIX) as client:
+        server = ProtocolServer(asyncio.Protocol, lambda sock, _: sock.close())
+        await server.start(listening.dup(), 100)
+        server.close()
+        assert client.connect_ex("shared") == 0
+
+
 async def test_no_new_data_overtakes_what_a_connection_has_left_over(monkeypatch):
     """With TLS, both the decryption and the protocol end the turn."""
     monkeypatch.setattr(scheduler, "SLICE_S", -1.0)  # one task in each turn

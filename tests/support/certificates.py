@@ -83,6 +83,13 @@ class Authority:
                 x509.AuthorityKeyIdentifier.from_issuer_public_key(self._key.public_key()), critical=False
             )
         )
+        if authority:  # since 3.13, Python's default context refuses an authority without this extension
+            usage = x509.KeyUsage(
+                key_cert_sign=True, crl_sign=True, digital_signature=False, content_commitment=False,
+                key_encipherment=False, data_encipherment=False, key_agreement=False, encipher_only=False,
+                decipher_only=False,
+            )  # fmt: skip
+            builder = builder.add_extension(usage, critical=True)
         if names:
             others = x509.SubjectAlternativeName([_general(one) for one in names])
             builder = builder.add_extension(others, critical=False)

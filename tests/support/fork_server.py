@@ -52,6 +52,14 @@ SHARED = "GSLB_FORK_SERVER"  # in the environment: a checkout, and the abstract 
 _MESSAGE_MAX_BYTES = 1 << 17
 _CLONE_NEWNET, _PR_SET_PDEATHSIG = 0x40000000, 1
 _LIBC = ctypes.CDLL(None, use_errno=True)
+_PIDFD_SEND_SIGNAL, _PIDFD_OPEN = 424, 434  # on all architectures; the Pythons of conda-forge lack these functions
+
+
+def _system_call(*arguments: int) -> int:
+    result = _LIBC.syscall(*map(ctypes.c_long, arguments))
+    if result < 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    return result
 
 
 def join_network(namespace: int) -> None:
@@ -65,7 +73,7 @@ class ForkedProcess:
     def __init__(self, server: ForkServer, pid: int) -> None:
         self._server, self.pid = server, pid
         self.returncode: int | None = None
-        self._descriptor = os.pidfd_open(pid)
+        self._descriptor = _system_call(_PIDFD_OPEN, pid, 0)
 
     def poll(self) -> int | None:
         """Its exit code, None while it runs."""
@@ -88,7 +96,7 @@ class ForkedProcess:
     def send_signal(self, number: int) -> None:
         """Does nothing if it has ended."""
         if self.poll() is None:
-            signal.pidfd_send_signal(self._descriptor, number)
+            _system_call(_PIDFD_SEND_SIGNAL, self._descriptor, number, 0, 0)
 
     def terminate(self) -> None:
         """Sends SIGTERM."""

@@ -11,6 +11,8 @@ import mmap
 import os
 from typing import Any
 
+from gslb import linux
+
 ROWS = 1024
 PID, ENDS_MS, CONNECTIONS, BEATS = range(4)  # monotonic milliseconds; -1 connections: not told yet
 _CELLS, _CELL_BYTES = 4, 8
@@ -23,7 +25,7 @@ class OldWorkerTable:
         """`descriptor`: of the predecessor's table. Raises OSError or ValueError if it is none."""
         size = ROWS * _CELLS * _CELL_BYTES
         if descriptor is None:
-            descriptor = os.memfd_create("gslb-old-workers")
+            descriptor = linux.memfd_create("gslb-old-workers")
             os.truncate(descriptor, size)
         self.descriptor = descriptor
         cells = memoryview(mmap.mmap(descriptor, size)).cast("q")

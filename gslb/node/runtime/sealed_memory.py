@@ -12,10 +12,11 @@ import struct
 from collections.abc import Sequence
 from mmap import MAP_PRIVATE, PROT_READ, mmap
 
+from gslb import linux
+
 ALIGNMENT = 64
 _COUNT = struct.Struct("=Q")
-_NOEXEC_SEAL = 0x8  # MFD_NOEXEC_SEAL: some systems refuse memory files that could be executed
-_SEALS = fcntl.F_SEAL_WRITE | fcntl.F_SEAL_SHRINK | fcntl.F_SEAL_GROW | fcntl.F_SEAL_SEAL
+_SEALS = linux.F_SEAL_WRITE | linux.F_SEAL_SHRINK | linux.F_SEAL_GROW | linux.F_SEAL_SEAL
 
 
 class SealedMemory:
@@ -31,14 +32,14 @@ class SealedMemory:
     @classmethod
     def of(cls, parts: Sequence[bytes | memoryview]) -> SealedMemory:
         """A new file with these parts. Raises OSError, if there is no memory or no descriptor left."""
-        made = cls(_create())
+        made = cls(linux.memfd_create("gslb"))
         lengths = [memoryview(part).nbytes for part in parts]
         with os.fdopen(made.descriptor, "wb", closefd=False) as file:
             file.write(struct.pack(f"={len(parts) + 1}Q", len(parts), *lengths))
             for part in parts:
                 file.write(bytes(-file.tell() % ALIGNMENT))
                 file.write(part)
-        fcntl.fcntl(made.descriptor, fcntl.F_ADD_SEALS, _SEALS)
+        fcntl.fcntl(made.descriptor, linux.F_ADD_SEALS, _SEALS)
         return made
 
     @property
@@ -58,11 +59,3 @@ class SealedMemory:
             end = start + length
             found.append(whole[start:end])
         return found
-
-
-def _create() -> int:
-    flags = os.MFD_CLOEXEC | os.MFD_ALLOW_SEALING
-    try:
-        return os.memfd_create("gslb", flags | _NOEXEC_SEAL)
-    except OSError:  # Linux before 6.3 doesn't know this flag
-        return os.memfd_create("gslb", flags)

@@ -23,7 +23,7 @@ PIPE_BYTES = 262_144
 PIPES_SHARE = 8  # pipes are for connections in the first eighth of the descriptors, so they take none from clients
 _FLAGS = os.SPLICE_F_MOVE | os.SPLICE_F_NONBLOCK
 _RESET = struct.pack("ii", 1, 0)  # struct linger: on, 0 s
-_F_SETPIPE_SZ = 1031  # not every build of Python has fcntl.F_SETPIPE_SZ
+_F_SETPIPE_SZ = 1031  # not every build of Python has this constant of fcntl
 
 
 class RelayDirection:

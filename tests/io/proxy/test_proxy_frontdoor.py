@@ -7,6 +7,7 @@ import ssl
 import subprocess
 import sys
 from dataclasses import replace
+from functools import partial
 
 import pytest
 
@@ -33,6 +34,11 @@ WEBSOCKET = "Connection: Upgrade", "Upgrade: websocket"
 def request(method="GET", *fields, body=b"", host=WWW, target="/a?b=c"):
     length = [f"Content-Length: {len(body)}"] if body else []
     return "\r\n".join((f"{method} {target} HTTP/1.1", f"Host: {host}", *fields, *length, "", "")).encode() + body
+
+
+def abort(writer):
+    """Keep the writer itself until then: since Python 3.11.5, one that is no longer used closes its connection."""
+    writer.transport.abort()
 
 
 def states(generation=1, **named):
@@ -101,7 +107,7 @@ class Cluster:
 
     async def connect(self):
         reader, writer = await asyncio.open_connection("127.0.0.1", self.ports["edge"], local_addr=(CLIENT, 0))
-        self.stops.append(writer.transport.abort)
+        self.stops.append(partial(abort, writer))
         return reader, writer
 
     async def ask(self, *words, **options):
@@ -408,7 +414,7 @@ async def test_a_region_counts_the_clients_of_an_edge_and_not_the_edge(cluster):
 
     async def open_websocket(client):
         reader, writer = await asyncio.open_connection("127.0.0.1", cluster.ports["edge"], local_addr=(client, 0))
-        cluster.stops.append(writer.transport.abort)
+        cluster.stops.append(partial(abort, writer))
         writer.write(request("GET", *WEBSOCKET))
         return (await one_response(reader))[0]
 

@@ -29,7 +29,7 @@ def test_the_reason_names_both_regions():
 
 
 def test_a_reply_that_is_nested_too_deeply_is_a_failure():
-    result = RegionCheck(region="west").judge(ProbeReply(200, body=b"[" * 1100))
+    result = RegionCheck(region="west").judge(ProbeReply(200, body=b"[" * 1_000_000))  # too deep for each Python
     assert not result.ok
     assert "nested too deeply" in result.why
 

@@ -146,6 +146,7 @@ def test_what_is_no_header_is_refused_at_once(first):
 
 def test_addresses_of_two_families_and_none():
     mixed = ConnectionAddresses("192.0.2.1", 1, "2001:db8::1", 2)
-    assert parse_v1(encode("v1", mixed)) == ConnectionAddresses("::ffff:c000:201", 1, "2001:db8::1", 2)
+    mapped = str(ipaddress.ip_address("::ffff:192.0.2.1"))  # Python writes this in two ways, by its version
+    assert parse_v1(encode("v1", mixed)) == ConnectionAddresses(mapped, 1, "2001:db8::1", 2)
     for version in ("v1", "v2"):
         assert taken(encode(version, ConnectionAddresses()))[0] == ConnectionAddresses()

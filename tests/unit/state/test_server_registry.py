@@ -32,7 +32,8 @@ def metrics(at, server_id="a"):
 
 
 def again(table):
-    return ServerTable(table.path).open()
+    with contextlib.closing(ServerTable(table.path)) as other:
+        return other.open()
 
 
 def test_rows_survive_and_are_replaced_by_key(table):
