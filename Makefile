@@ -8,7 +8,7 @@ unexport PYTHONDONTWRITEBYTECODE  # without cached bytecode the tests need a fif
 
 # Both environment targets write to .venv.
 .NOTPARALLEL:
-.PHONY: help .venv demo check test lint guards image screenshots bench judge sessions clients drill-report soak attack combinations differential failover-load apps fuzz fuzz-codec lock newest clean
+.PHONY: help .venv demo check test lint guards image screenshots bench judge sessions clients drill-report soak attack combinations differential failover-load apps fuzz fuzz-codec lock newest oldest clean
 
 help:  ## list the targets
 	@grep -hE '^[a-z.-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## */\t/' | expand -t 10
@@ -136,6 +136,14 @@ newest:  ## run lint and the tests with the newest release of each package, in .
 	PYTHON="$(PYTHON)" .ci/venv .cache/newest
 	.cache/newest/bin/python -m pip --quiet install --upgrade --upgrade-strategy eager --editable '.[build,test,lint]'
 	$(MAKE) --assume-old=.venv/.tools BIN=.cache/newest/bin lint test
+
+# Needs Python 3.11: old releases have no wheels for newer ones. pip fails if a bound can't be installed exactly.
+oldest:  ## run the tests with the lowest release of each package that pyproject.toml allows, in .cache/oldest
+	PYTHON="$(PYTHON)" .ci/venv .cache/oldest
+	sed -nE 's/^[^#"]*"([a-z0-9.-]+)(\[[a-z]+\])?>=([0-9.]+).*/\1==\3/p' pyproject.toml > .cache/oldest/bounds.txt
+	.cache/oldest/bin/python -m pip --quiet install --only-binary :all: --constraint .cache/oldest/bounds.txt \
+		--editable '.[build,test]'
+	$(MAKE) --assume-old=.venv/.tools BIN=.cache/oldest/bin test
 
 clean:  ## remove .venv and all generated files
 	rm -rf .venv .gslb build dist *.egg-info .coverage .cache

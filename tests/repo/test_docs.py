@@ -21,9 +21,11 @@ from typing import Any
 
 import click
 import pytest
+from click.testing import CliRunner
 from ruamel.yaml import YAML
 
 from gslb.cli.main import cli
+from gslb.cli.node import _explain_offline
 from gslb.config.schema.alerts import RulesSection
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -150,6 +152,19 @@ def test_the_readme_opens_with_the_two_commands() -> None:
     first = FENCE.search(text)
     assert first is not None
     assert first[3].split("\n")[:2] == ["make demo", "make test"]
+
+
+def test_the_configuration_in_the_readme_is_a_whole_cluster_of_20_lines(tmp_path: Path) -> None:
+    """It names no GeoIP database, so this also shows that the shipped one is the default."""
+    files = [block for block in YAML_BLOCKS if block.where.startswith("README.md")]
+    assert sum(len(block.text.splitlines()[1:]) for block in files) == 20
+    for block in files:
+        (tmp_path / Path(named_file(block)).name).write_text(block.text)
+    checked = CliRunner().invoke(cli, ["check", "--config", str(tmp_path)])
+    assert checked.exit_code == 0, checked.output
+    for client, region in (("81.2.69.142", "eu-west"), ("8.8.8.8", "us-east")):
+        explained = _explain_offline(tmp_path, "www.example.com", client)  # the command would ask a running demo
+        assert [one["name"] for one in explained["regions"] if one["in"]] == [region]
 
 
 # ---------------------------------------------------------------- examples in Python

@@ -3,6 +3,7 @@
 import email
 import importlib.metadata
 import re
+import shlex
 import subprocess
 import sys
 import sysconfig
@@ -95,6 +96,20 @@ def test_the_shipped_sample_has_no_mistake(unpacked: Path, tmp_path: Path) -> No
 
 
 @pytest.mark.slow
+def test_without_a_configured_database_the_wheel_uses_its_own(unpacked: Path, tmp_path: Path) -> None:
+    for sample in (ROOT / "regions").glob("*.yaml"):
+        text = re.sub(r"^geo:.*\n  database:.*\n", "", sample.read_text(), flags=re.MULTILINE)
+        assert "mmdb" not in text
+        (tmp_path / sample.name).write_text(text)
+    program = (
+        "from pathlib import Path; from gslb.config.load import load; "
+        "print(load(Path(), environment={}).geo.database)"
+    )
+    done = python(unpacked, tmp_path, program)
+    assert done.stdout == f"{unpacked}/gslb/_shipped/data/gslb-geo.mmdb\n", done.stderr
+
+
+@pytest.mark.slow
 def test_the_metadata_names_licence_python_and_command(unpacked: Path) -> None:
     [information] = unpacked.glob("gslb_server-*.dist-info")
     metadata = email.message_from_string((information / "METADATA").read_text())
@@ -128,6 +143,27 @@ def test_the_lock_files_have_what_is_declared() -> None:
         for requirement in map(Requirement, declared):
             version, _ = found.get(normal(requirement.name), ("", False))
             assert version and version in requirement.specifier, f"{requirement}: run `make lock`"
+
+
+def test_make_oldest_pins_each_package_to_its_lower_bound() -> None:
+    planned = subprocess.run(["make", "-n", "oldest"], cwd=ROOT, capture_output=True, text=True, check=True).stdout
+    [command] = re.findall(r"^(sed .*) > ", planned, re.MULTILINE)
+    pins = subprocess.run(shlex.split(command), cwd=ROOT, capture_output=True, text=True, check=True).stdout.split()
+    extras = [one for extra in PROJECT["optional-dependencies"].values() for one in extra]
+    unpinned = {
+        package.name
+        for package in map(Requirement, PROJECT["dependencies"] + extras)
+        if not any(bound.operator == "==" or f"{package.name}=={bound.version}" in pins for bound in package.specifier)
+    }
+    assert unpinned == {"pydantic-core"}  # pydantic pins it
+
+
+def test_contributing_explains_each_dependency_and_no_other() -> None:
+    table = (ROOT / "CONTRIBUTING.md").read_text().partition("| package | for |\n| --- | --- |\n")[2]
+    cells = re.findall(r"^\| ([^|(]+)", table, re.MULTILINE)
+    explained = {normal(name.strip()) for cell in cells for name in cell.split(",")}
+    needed = PROJECT["dependencies"] + PROJECT["optional-dependencies"].get("demo", [])
+    assert explained == {normal(Requirement(one).name) for one in needed}
 
 
 def test_the_lock_files_name_no_registry() -> None:
