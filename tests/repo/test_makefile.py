@@ -14,6 +14,7 @@ TARGETS = {
     "clients", "drill-report", "soak", "attack", "combinations", "fuzz", "fuzz-codec", "lock", "newest", "clean",
     "differential", "failover-load", "apps", "test-all",
     "differential", "failover-load", "apps", "fresh",
+    "differential", "failover-load", "apps", "oldest",
 }  # fmt: skip
 SCRIPTS = [".ci/run", ".ci/apt", ".ci/venv"]
 
