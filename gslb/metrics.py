@@ -99,6 +99,16 @@ def _answers(plan: Plan) -> Iterable[Labels]:
     return ((service, region.name) for service in services for region in plan.services[service].regions)
 
 
+def _services(plan: Plan) -> Iterable[Labels]:
+    """The services that a region serves, and one for requests with any other Host."""
+    if plan.balancer is None:
+        return ()
+    here = plan.balancer.region
+    services = (one for one in plan.services.values() if not one.home)
+    names = sorted(one.name for one in services if any(region.name == here for region in one.regions))
+    return ((name,) for name in (*names, OTHER))
+
+
 def _forwards(plan: Plan) -> Iterable[Labels]:
     return ((service, region.name) for service in plan.forwarding.modes for region in plan.services[service].regions)
 
@@ -154,6 +164,7 @@ UPSTREAM_ERRORS = (
     "connect", "connect_timeout", "first_byte_timeout", "idle_timeout", "reset", "bad_response", "truncated",
     "status", "total_timeout", "no_server", "tls", "servers_full", "queue_full", "queue_timeout",
 )  # fmt: skip
+SERVICE_RESULTS = ("ok", "failed")
 LOAD_REPORTS = ("ok", "wrong")
 LIMITED = ("rate_limited", "concurrency_limited", "overloaded")
 TCP_RESULTS = ("ok", "connect_failed", "no_server")
@@ -192,6 +203,9 @@ _ALL = (
     Metric("gslb_http_requests_total", "counter",
            "Requests of clients to a pool, by class of the status. The checks of services are not among them.",
            ("pool", "code"), CLASSES, _pools),
+    Metric("gslb_service_requests_total", "counter",
+           "Requests of clients to the region's pools, by the service of their Host. `failed`: with a 5xx status.",
+           ("service", "result"), SERVICE_RESULTS, _services),
     Metric("gslb_http_refused_total", "counter", "Requests answered before a pool was selected.", ("code",), CODES,
            each=_region),
     Metric("gslb_http_upstream_errors_total", "counter", "Failed tries at a server.",

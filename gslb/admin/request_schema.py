@@ -17,6 +17,7 @@ from gslb.model.keys import StrictModel, doc
 
 NAME_MAX_CHARACTERS = 256
 TOKEN_MAX_CHARACTERS = 1024
+SERVERS_SHOWN, SERVERS_SHOWN_MAX = 200, 5000
 EVENTS_SHOWN = 1000  # if the request doesn't say how many
 
 M = TypeVar("M", bound=StrictModel)
@@ -93,7 +94,7 @@ class ExplainQuery(QueryModel):
 
     name: Annotated[Name, doc("the service, as `www.example.com`")]
     client: Annotated[Name, doc("the client's address")]
-    without: Annotated[str, doc("a region that is supposed to be down")] = ""
+    without: Annotated[str, MaxLen(NAME_MAX_CHARACTERS), doc("a region that is supposed to be down")] = ""
 
 
 class PeriodQuery(QueryModel):
@@ -128,6 +129,15 @@ class ServersQuery(QueryModel):
     """Which servers."""
 
     pool: Annotated[str | None, doc("only the servers of this pool")] = None
+
+
+class ClusterServersQuery(QueryModel):
+    """Which servers of all regions."""
+
+    search: Annotated[
+        str, MaxLen(NAME_MAX_CHARACTERS), doc("only those with this text in `region/pool/server`, address or state")
+    ] = ""
+    most: Annotated[int, Ge(1), Le(SERVERS_SHOWN_MAX), doc("how many servers")] = SERVERS_SHOWN
 
 
 class SignIn(StrictModel):

@@ -3,20 +3,26 @@
 A region node counts the requests of each service (COUNTED), an edge the answers for each service by region. A row has a
 list of numbers for each column; the names for it are its labels. They change rarely, and only some rows have them.
 Numbers are rounded, too: so the row of a region with 300 services has 1 KB, and that of an edge with 24 regions 3 KB.
+
+A region's row also has histograms of response times, about 100 bytes each: one of all requests, and one for each of the
+busiest services. For other services, and in rows of the last release, only the p95 is known.
 """
 
 from __future__ import annotations
 
 import json
 import zlib
-from collections.abc import Iterable, Sequence
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from hashlib import blake2b
+from types import MappingProxyType
 from typing import Any, NamedTuple
 
 from gslb.alerts.rules import one_line
 from gslb.causes.traffic import RegionTraffic, ServiceTraffic
 from gslb.history.entries import AHEAD_MAX_MS, BATCH_MAX_BYTES, NAME_MAX
+from gslb.history.latency import BUCKETS, Histogram, add_to, from_counts, from_p95, is_histogram, merge, p95_of
 from gslb.state.signatures import Signer
 from gslb.state.store import NODE_NAME, NUMBER_MAX, VIEW_REGIONS_MAX
 
@@ -25,6 +31,8 @@ TEXT_MAX_BYTES = 1 << 19  # of a row that is not compressed
 LABELS_EVERY = 30  # rows; a Redis has more than these
 REQUEST_DIGITS, ANSWER_DIGITS = 3, 2
 SHARE_MIN = 0.01  # regions with fewer of the answers for a service are left out
+HISTOGRAMS_MAX = 10  # services of a row that have one: 300 would make it 20 times as large
+ALL = ""  # in place of a service: all requests
 MINUTE_S, HOUR_S = 60, 3600
 _MICROSECONDS = 1_000_000
 
@@ -41,12 +49,27 @@ class Labels(NamedTuple):
 
 
 class Sums(NamedTuple):
-    """What `node` has counted from `at_s` on, in Unix time: for each column, a number for each service."""
+    """What `node` has counted from `at_s` on, in Unix time: for each column, a number for each service.
+
+    `times`: the histograms of some services, and of ALL.
+    """
 
     node: str
     at_s: int
     labels: Labels
     counts: Sequence[Sequence[int]]
+    times: Mapping[str, Histogram] = MappingProxyType({})
+
+    def histograms(self) -> dict[str, Histogram]:
+        """The response times of each service with requests, estimated if only its p95 is known. For region nodes."""
+        return {
+            name: self.times.get(name) or from_p95(p95_us / _MICROSECONDS, requests)
+            for name, requests, _, p95_us in zip(self.labels.services, *self.counts, strict=True) if requests
+        }  # fmt: skip
+
+    def histogram(self) -> Histogram:
+        """The response times of all requests. For region nodes."""
+        return self.times.get(ALL) or merge(self.histograms().values())
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,6 +91,8 @@ def encode(kind: str, sums: Sums, signer: Signer, *, labelled: bool) -> SumRow |
     """The signed row; None if it would be too long. `labelled`: with its labels."""
     digest = sums.labels.digest
     body = {"at": sums.at_s, "labels": sums.labels if labelled else digest, "counts": _rounded(sums)}
+    if sums.times:
+        body["times"] = _busiest_times(sums)
     text = signer.sign(f"{kind}:{sums.node}", json.dumps(body, separators=(",", ":")).encode())
     data = zlib.compress(text)
     is_short = len(data) <= BATCH_MAX_BYTES and len(text) <= TEXT_MAX_BYTES
@@ -81,6 +106,17 @@ def _rounded(sums: Sums) -> list[list[int]]:
     return [
         [_round(number, ANSWER_DIGITS) if number >= few else 0 for number, few in zip(column, least, strict=True)]
         for column in sums.counts
+    ]
+
+
+def _busiest_times(sums: Sums) -> list[list[int]]:
+    """The histograms that are kept. Each begins with the number of its service, counted from 1; ALL is 0."""
+    names = ALL, *sums.labels.services
+    kept = [(number, sums.times[name]) for number, name in enumerate(names) if sums.times.get(name)]
+    kept.sort(key=lambda one: -sum(one[1][1:]))
+    return [
+        [number, first, *(_round(count, REQUEST_DIGITS) for count in counts)]
+        for number, (first, *counts) in kept[: HISTOGRAMS_MAX + 1]
     ]
 
 
@@ -105,6 +141,9 @@ def decode(kind: str, data: bytes, node: str, signer: Signer, now_ms: int) -> Su
     if type(at_s) is not int or not 0 <= at_s * 1000 <= now_ms + AHEAD_MAX_MS or not isinstance(digest, str):
         return None
     if not isinstance(counts, list) or len(counts) > VIEW_REGIONS_MAX or not all(map(_is_column, counts)):
+        return None
+    times = body.get("times", [])
+    if not isinstance(times, list) or len(times) > HISTOGRAMS_MAX + 1 or not all(map(_is_numbered_histogram, times)):
         return None
     return SumRow(node, at_s, one_line(digest[:NAME_MAX]), labels, data)
 
@@ -135,33 +174,49 @@ def _is_column(column: Any) -> bool:
     )  # fmt: skip
 
 
+def _is_numbered_histogram(row: Any) -> bool:
+    return _is_column(row) and bool(row) and is_histogram(row[1:])
+
+
 def read(node: str, at_s: int, labels: Labels, data: bytes) -> Sums | None:
     """The sums of a valid row; None if these are not its labels."""
-    counts = json.loads(_text(data))["counts"]
+    body = json.loads(_text(data))
+    counts, names = body["counts"], (ALL, *labels.services)
     fits = len(counts) == len(labels.columns) and all(len(one) == len(labels.services) for one in counts)
-    return Sums(node, at_s, labels, counts) if fits and ("/" not in node or labels.columns == COUNTED) else None
+    if not fits or ("/" in node and labels.columns != COUNTED):
+        return None
+    times = {names[number]: histogram for number, *histogram in body.get("times", ()) if number < len(names)}
+    return Sums(node, at_s, labels, counts, times)
 
 
 # ---------------------------------------------------------------- sums of sums
-def added(rows: Iterable[Sums], node: str, at_s: int) -> Sums | None:
-    """All rows, which are of one node, as one. The p95 is their mean, by the number of requests."""
+def added(rows: Sequence[Sums], node: str, at_s: int) -> Sums | None:
+    """All rows as one. They are either all of region nodes, or all of edges."""
     found: dict[str, dict[str, int]] = {}
     for row in rows:
-        columns = dict(zip(row.labels.columns, row.counts, strict=True))
-        if "/" in node:
-            columns[P95_US] = [one * count for one, count in zip(columns[P95_US], columns[REQUESTS], strict=True)]
-        for column, numbers in columns.items():
+        for column, numbers in zip(row.labels.columns, row.counts, strict=True):
             known = found.setdefault(column, {})
             for service, number in zip(row.labels.services, numbers, strict=True):
                 known[service] = known.get(service, 0) + number
     if not found:
         return None
-    if "/" in node:
-        requests = found[REQUESTS]
-        found[P95_US] = {name: number // max(1, requests[name]) for name, number in found[P95_US].items()}
     services = tuple(sorted({name for known in found.values() for name in known}))
+    times = {}
+    if "/" in node:
+        times = _added_times(rows)
+        found[P95_US] = {name: round((p95_of(one) or 0.0) * _MICROSECONDS) for name, one in times.items()}
+        times[ALL] = merge(row.histogram() for row in rows)
     counts = [[known.get(name, 0) for name in services] for known in found.values()]
-    return Sums(node, at_s, Labels(services, tuple(found)), counts)
+    return Sums(node, at_s, Labels(services, tuple(found)), counts, times)
+
+
+def _added_times(rows: Iterable[Sums]) -> dict[str, Histogram]:
+    """The response times of each service in these rows of region nodes."""
+    counts = defaultdict[str, list[int]](lambda: [0] * BUCKETS)
+    for row in rows:
+        for name, histogram in row.histograms().items():
+            add_to(counts[name], histogram)
+    return {name: from_counts(one) for name, one in counts.items()}
 
 
 def hourly(minutes: Iterable[Sums]) -> list[Sums]:
@@ -174,28 +229,29 @@ def hourly(minutes: Iterable[Sums]) -> list[Sums]:
 
 def region_traffic(rows: Iterable[Sums], region: str, span_s: int) -> RegionTraffic:
     """What all nodes have counted for one region in the same time of `span_s`."""
-    requests: dict[str, list[int]] = {}  # by service: requests, failed ones, and the sum of their p95
+    requests: dict[str, list[int]] = {}  # by service: requests, and failed ones
     answers: dict[str, list[int]] = {}  # by service: those with this region, and all
-    nodes = set[str]()
+    nodes, of_region = set[str](), []
     for row in rows:
         names = row.labels.services
         if "/" in row.node:
             if row.node.partition("/")[0] != region:
                 continue
             columns = zip(names, *row.counts, strict=True)
-            values = [(name, (count, failed, p95 * count)) for name, count, failed, p95 in columns if count]
+            values = [(name, (count, failed)) for name, count, failed, _ in columns if count]
             _add(requests, values)
+            of_region.append(row)
         elif region in row.labels.columns:
             here = row.counts[row.labels.columns.index(region)]
             everywhere = map(sum, zip(*row.counts, strict=True))
             _add(answers, [(name, both) for name, *both in zip(names, here, everywhere, strict=True) if both[1]])
         nodes.add(row.node)
-    found = {}
+    found, times = {}, _added_times(of_region)
     for name in requests.keys() | answers.keys():
-        count, failed, p95_us = requests.get(name, (0, 0, 0))
+        count, failed = requests.get(name, (0, 0))
         here_count, all_count = answers.get(name, (0, 0))
         found[name] = ServiceTraffic(
-            count / span_s, failed / max(1, count), p95_us / max(1, count) / _MICROSECONDS,
+            count / span_s, failed / max(1, count), p95_of(times.get(name, ())) or 0.0,
             here_count / max(1, all_count), all_count / span_s,
         )  # fmt: skip
     return RegionTraffic(frozenset(nodes), found)

@@ -149,5 +149,6 @@ def concerning(rows: Sequence[Sums], name: str) -> list[Sums]:
         if name in row.labels.services:
             at = row.labels.services.index(name)
             labels = row.labels._replace(services=(name,))
-            found.append(row._replace(labels=labels, counts=[[column[at]] for column in row.counts]))
+            times = {name: row.times[name]} if name in row.times else {}
+            found.append(row._replace(labels=labels, counts=[[column[at]] for column in row.counts], times=times))
     return found or list(rows)

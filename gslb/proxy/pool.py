@@ -18,6 +18,7 @@ from gslb.model import Plan, Pool, Server, Status
 from gslb.proxy.reports.outcome_reporter import OutcomeRecorder, OutcomeReporter
 from gslb.proxy.request_queue import RequestQueue
 from gslb.proxy.runtime import Runtime
+from gslb.proxy.service_cells import ServiceCells
 from gslb.proxy.upstream import ServerConnections
 from gslb.telemetry import MICROSECONDS, TIME_SUM, Counters
 
@@ -26,7 +27,7 @@ if TYPE_CHECKING:
 
 LOADS_MAX_S = 30.0  # older load reports are not shown
 FAULTS_APART_S = 60.0  # time between two log lines about invalid responses of one server
-_ZERO = ord("0")
+_ZERO, _FIVE = ord("0"), ord("5")
 
 log = logging.getLogger("gslb.worker")
 
@@ -37,8 +38,8 @@ class ProxyPool:
     __slots__ = (
         "_faults_at", "_loaded", "_places", "active", "budget", "cells", "classes", "connections", "connects", "ended",
         "errors", "inflight", "key", "loads", "name", "pick", "queue",
-        "recorder", "report", "reported", "retries", "runtime", "seconds", "servers", "started", "state", "stickiness",
-        "try_deadline",
+        "recorder", "report", "reported", "retries", "runtime", "seconds", "servers", "services", "started", "state",
+        "stickiness", "try_deadline",
     )  # fmt: skip
 
     def __init__(self, runtime: Runtime, state: PoolState, counters: Counters, inflight: InflightCounters) -> None:
@@ -47,6 +48,7 @@ class ProxyPool:
         self.started = state.started  # saves an attribute look-up on the hot path
         self.connections: dict[str, ServerConnections] = {}  # by server id
         self.servers = ServerCells("", {})  # the cells that count each server's requests
+        self.services = ServiceCells(counters)  # those that count each service's; the proxy sets them
         self._loaded: set[str] = set()  # servers for which a load was written
         self.loads: dict[str, tuple[LoadReport, float]] = {}  # the last load reports, and when they came
         self._faults_at: dict[str, float] = {}  # by server id, when the last one was logged
@@ -202,14 +204,15 @@ class ProxyPool:
         """The pool is not in the new Plan: its servers' cells may get other servers while its last requests run."""
         self.servers = ServerCells("", {})
 
-    def answered(self, digit: int, seconds: float, server_id: str = "") -> None:
+    def answered(self, digit: int, seconds: float, host: str, server_id: str = "") -> None:
         """Counts a response by the first digit of its status (as a byte) and its duration. "": no server sent it."""
         cells, first, took_us = self.cells, self.seconds, int(seconds * MICROSECONDS)
         try:
             cells[self.classes[digit]] += 1
         except KeyError:  # 600 to 999 count as 5xx (RFC 9110 §15)
-            self.answered(ord("5"), seconds, server_id)
+            self.answered(_FIVE, seconds, host, server_id)
             return
+        cells[self.services[host][digit == _FIVE]] += 1
         bucket = bisect_left(TIMES, seconds)
         cells[first + bucket] += 1
         cells[first + TIME_SUM] += took_us

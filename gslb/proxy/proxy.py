@@ -36,6 +36,7 @@ from gslb.proxy.reports.sessions import SessionLookups, SessionSender
 from gslb.proxy.resources import ResourceGuard
 from gslb.proxy.rules import Rules
 from gslb.proxy.runtime import Runtime
+from gslb.proxy.service_cells import ServiceCells
 from gslb.proxy.stream import SharedParts
 from gslb.proxy.streams.mirror import Mirrors
 from gslb.proxy.tunnel import TunnelDrain
@@ -172,6 +173,9 @@ class Proxy:
         for name in self.pools.keys() - balancer.pools.keys():
             self.pools[name].leave()
         self.pools = {name: self._pool(pool, status, kept, plan, self.pools) for name, pool in balancer.pools.items()}
+        services = ServiceCells(counters, plan if balancer.region else None)  # the front door has no region
+        for pool in self.pools.values():
+            pool.services = services
         self._region_pools = {
             name: self._pool(pool, Status(), kept, plan, self._region_pools)
             for name, pool in balancer.stragglers.pools.items()

@@ -97,7 +97,7 @@ class UpstreamRequest:
         seconds = self.runtime.clock() - self.started
         if pool is not None and server is not None:  # always so: for the type checker
             pool.ended(server)
-            pool.answered(status_line[9], seconds, server.id)
+            pool.answered(status_line[9], seconds, self.stream.host, server.id)
             if pool.recorder is not None:  # few pools have one
                 pool.recorder.answered(server, status_line, 0.0 if self.paced == self.number else self._tried_at)
         self.server = self.upstream = None
@@ -229,7 +229,7 @@ class UpstreamRequest:
     def count_unserved(self, reason: str) -> None:
         """Counts an error of ours, since no server has answered; `reason`: as in `own_responses.ERRORS`."""
         if self.pool is not None:
-            self.pool.answered(_SERVER_ERROR, self.runtime.clock() - self.started)
+            self.pool.answered(_SERVER_ERROR, self.runtime.clock() - self.started, self.stream.host)
             self.count_failure(reason)
 
     def count_failure(self, kind: str) -> None:
@@ -244,7 +244,7 @@ class UpstreamRequest:
         self.response_started()
         pool, server = self.pool, self.server
         if pool is not None and server is not None:  # always so: for the type checker
-            pool.answered(_INFORMATIONAL, self.runtime.clock() - self.started, server.id)
+            pool.answered(_INFORMATIONAL, self.runtime.clock() - self.started, self.stream.host, server.id)
             if pool.recorder is not None:
                 pool.recorder.answered(server, data, self._tried_at)
 

@@ -18,8 +18,8 @@ from pathlib import Path
 from tests.support.browser import Browser
 
 VIEWS = {
-    "now": "now", "service": "service/www.example.com", "region": "region/us-east",
-    "switchboard": "switchboard/drain/us-east", "time": "time/now/180",
+    "now": "now", "service": "service/www.example.com", "region": "region/us-east", "servers": "servers",
+    "nodes": "nodes", "switchboard": "switchboard/drain/us-east", "time": "time/now/180",
 }  # fmt: skip
 FORMS = {"light": (1280, "light"), "dark": (1280, "dark"), "phone": (375, "light")}
 HEIGHT_MAX = 2400

@@ -1,4 +1,4 @@
-// Asks this node's admin API, and keeps what it said last. Everything that the page shows comes from here.
+// Asks this node's admin API, and keeps what it said last. Everything that the dashboard shows comes from here.
 
 export class Refused extends Error {
   constructor(status, answer) {
@@ -26,8 +26,9 @@ export const post = (path, body, query) => ask("POST", path, query, body);
 export const remove = path => ask("DELETE", path);
 
 // now: the answer of /cluster. places: by service ("" for all), the answers of /clients. silentSince: when this node
-// answered last, if it doesn't any more. me: who is signed in.
-export const known = {now: null, places: {}, services: [], recent: null, silentSince: 0, me: {name: "", may_operate: false}};
+// answered last, if it doesn't any more. me: who is signed in. service: the one that the user has chosen, at first the
+// first of the configuration; "" for all.
+export const known = {now: null, places: {}, services: [], service: "", recent: null, silentSince: 0, me: {name: "", may_operate: false}};
 let receivedAt = 0;
 
 // The time by the node's clock: that of the browser may be wrong.
@@ -40,7 +41,12 @@ const tell = what => listeners.forEach(listener => listener(what));
 // What decides where clients go: if it changes, their ways are asked for again.
 const steering = now => JSON.stringify([now.regions.map(each => [each.name, each.state, each.weight]), now.orders.length]);
 
+// An event of the stream may be a second older than an answer that was asked for. A greater step back is the clock's.
+const OVERTAKEN_MAX_S = 5;
+
 function take(now) {
+  const older_s = known.now ? known.now.at - now.at : 0;
+  if (older_s > 0 && older_s < OVERTAKEN_MAX_S && !known.silentSince) return;
   const moved = known.now && steering(known.now) !== steering(now);
   Object.assign(known, {now, silentSince: 0});
   receivedAt = performance.now();
@@ -48,16 +54,23 @@ function take(now) {
   tell("now");
 }
 
+// After a change by the user, who shouldn't have to wait for the stream.
+export const refreshCluster = () => get("/cluster").then(take, () => {});
+
 export async function places(service = "") {
   known.places[service] ??= await get("/clients", service && {service});
   return known.places[service];
 }
 async function refreshPlaces() {
   for (const service of Object.keys(known.places)) {
+    if (service && service !== known.service) { // it is asked for again when somebody looks at it
+      delete known.places[service];
+      continue;
+    }
     try {
       known.places[service] = await get("/clients", service && {service});
     } catch {
-      delete known.places[service];
+      // the last answer stays
     }
   }
   tell("places");
@@ -68,13 +81,8 @@ async function refreshRecent() {
   known.recent = await get("/timeline", {from: "15m"});
   if (first) tell("places");
 }
-// Where the values of `known.recent` are on an axis that begins with the first of them, from 0 to 1.
-export const recentPlaces = () => {
-  const [first] = known.recent.times, length = Math.max(60, known.recent.to - first);
-  return known.recent.times.map(at => 1 - (known.recent.to - at) / length);
-};
 
-// One stream for each page that can be seen: browsers open only six connections to one address.
+// One stream for each tab that can be seen: browsers open only six connections to one address.
 const SILENT_MS = 12_000;
 let stream = null, heardAt = 0;
 const hear = () => { heardAt = performance.now(); };
@@ -106,6 +114,7 @@ export async function start() {
   const [now, all, services] = await Promise.all([get("/cluster"), get("/clients"), get("/services")]);
   known.places[""] = all;
   known.services = services.services;
+  known.service = known.services[0]?.name ?? "";
   take(now);
   refreshRecent().catch(() => {});
   setInterval(() => { if (!document.hidden) refreshRecent().catch(() => {}); }, 15_000);
@@ -169,14 +178,4 @@ export function regions(service = "") {
     cause: known.now.causes.find(cause => concerns(cause.place, each.name)),
     order: known.now.orders.find(order => order.target === each.name),
   }));
-}
-
-export function totals() {
-  const counted = known.now.regions.filter(each => each.requests_per_s !== null);
-  const rate = counted.reduce((sum, each) => sum + each.requests_per_s, 0);
-  const mean = key => {
-    const some = counted.filter(each => each[key] !== null);
-    return rate && some.length ? some.reduce((sum, each) => sum + each[key] * each.requests_per_s, 0) / rate : null;
-  };
-  return {rate: counted.length ? rate : null, failed: mean("failed_share"), p95: mean("p95_s")};
 }

@@ -55,7 +55,8 @@ const shapes = {
   draining: ["draining", "M8 2.5a5.5 5.5 0 1 0 .01 0zM8 2.5v11"],
   weight: ["reduced weight", "M8 2.5a5.5 5.5 0 1 0 .01 0zM8 8V2.5M8 8h5.5"],
   unknown: ["not known", "M8 2.5a5.5 5.5 0 1 0 .01 0z"],
-  order: ["an order", "M3 14V2.5h9L9.8 6 12 9.5H3"],
+  unused: ["not in use", "M8 2.5a5.5 5.5 0 1 0 .01 0z"],
+  order: ["an override", "M3 14V2.5h9L9.8 6 12 9.5H3"],
   moved: ["clients moved", "M1.5 8h12M9 3.5L13.5 8 9 12.5"],
   over: ["over", "M2.5 8.5l3.5 3.5 7.5-8"],
   change: ["a change", "M8 3.5v9M3.5 8h9"],
@@ -70,7 +71,7 @@ export const bar = (value, before, warn) => h("span.bar" + (warn ? ".warn" : "")
 // SVG is stretched, so that it needs no measuring.
 export function chart(values, {max = Math.max(...values.map(value => value ?? 0), 1e-9), at} = {}) {
   const x = i => ((at ? at[i] : i / Math.max(1, values.length - 1)) * 1000).toFixed(1);
-  const y = value => (100 - Math.min(1, value / max) * 96).toFixed(1);
+  const y = value => (100 - Math.min(1, value / max) * 100).toFixed(1);
   const runs = [];
   values.forEach((value, i) => {
     if (value === null) return;
@@ -81,6 +82,30 @@ export function chart(values, {max = Math.max(...values.map(value => value ?? 0)
   return h("svg.chart.area", {viewBox: "0 0 1000 100", preserveAspectRatio: "none", "aria-hidden": "true"},
     h("path.fill", {d: runs.map(run => `M${x(run[0])} 100L${line(run)}L${x(run.at(-1))} 100z`).join("")}),
     h("path.stroke", {d: runs.map(run => `M${line(run)}`).join("")}));
+}
+
+// The top of a value axis: the next round number, and at least `least`.
+export function axisTop(values, least) {
+  const highest = values.reduce((most, value) => Math.max(most, value ?? 0), least);
+  const power = 10 ** Math.floor(Math.log10(highest));
+  return [1, 2, 3, 4, 5, 6, 8, 10].map(step => step * power).find(top => top >= highest * (1 - 1e-9));
+}
+
+// What a chart shows: how its axis is written, and the least top of the axis, so that noise stays flat.
+export const scales = {
+  rate: {write: value => value >= 1e6 ? `${value / 1e6}M` : value >= 1e3 ? `${value / 1e3}k` : count(value), least: 1},
+  share: {write: value => percent(value, 0), least: 0.01},
+  time: {write: value => value >= 1 ? `${count(value)} s` : millis(value * 1000), least: 0.01},
+};
+
+export const valueAxis = (top, scale) => h("span.values", {}, h("span", {}, scale.write(top)), h("span", {}, "0"));
+
+// A chart with both axes. `times`: of the values, and `end`: of the axis, in Unix seconds.
+export function plot(values, times, end, scale) {
+  const begin = Math.min(times[0] ?? end, end - 60), top = axisTop(values, scale.least);
+  const at = times.map(each => (each - begin) / (end - begin));
+  return h("div.plot", {}, valueAxis(top, scale), chart(values, {max: top, at}),
+    h("span.times", {}, [begin, end].map(each => h("span", {}, clock(each * 1000, false)))));
 }
 
 // The map. paths: where clients are, where they go, and where they went before; regions: the places that answer.

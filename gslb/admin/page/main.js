@@ -1,67 +1,97 @@
-// The frame of the page: navigation, who is signed in, and when to draw again.
-import {clock, h, length, shape} from "/page/draw.js";
+// The frame of the dashboard: navigation, who is signed in, and when to draw again.
+import {clock, h, shape} from "/page/draw.js";
 import {Refused, countries, get, known, onNews, post, remove, start, time as clockTime} from "/page/api.js";
 import {answered, go} from "/page/parts.js";
+import {update} from "/page/update.js";
 import {now} from "/page/now.js";
 import {service} from "/page/service.js";
 import {region} from "/page/region.js";
+import {servers} from "/page/servers.js";
+import {nodes} from "/page/nodes.js";
 import {switchboard} from "/page/switchboard.js";
 import {time} from "/page/time.js";
 
-const views = {now, service, region, switchboard, time};
-const titles = [["now", "Now"], ["service", "Services"], ["region", "Regions"], ["switchboard", "Switchboard"], ["time", "Time line"]];
+const views = {now, service, region, servers, nodes, switchboard, time};
+const titles = {
+  now: "Overview", service: "Services", region: "Regions", servers: "Servers", nodes: "Nodes", switchboard: "Overrides", time: "Timeline",
+};
 const $ = id => document.getElementById(id);
 const place = () => {
   const [view = "now", ...rest] = location.hash.slice(1).split("/");
-  return views[view] ? [view, rest] : ["now", []];
+  return Object.hasOwn(views, view) ? [view, rest] : ["now", []];
 };
 
-// One field finds everything: a country, a region, a service. "/" leads to it.
+// One field finds everything: a country, a region, a service, and with Enter where an IP address goes. "/" leads to it.
 function finder() {
   const found = new Map(), list = h("datalist", {id: "found"});
   const fill = () => {
-    if (found.size) return;
+    found.clear();
     countries().forEach(each => found.set(each.name, `now/${each.code}`));
     known.services.forEach(each => found.set(each.name, `service/${each.name}`));
     known.now.regions.forEach(each => found.set(each.name, `region/${each.name}`));
-    list.append(...[...found.keys()].map(value => h("option", {value})));
+    list.replaceChildren(...[...found.keys()].map(value => h("option", {value})));
   };
-  const field = h("input.find", {type: "search", list: "found", placeholder: "Find  /", "aria-label": "Find a country, region or service",
-    onfocus: fill, oninput: () => { if (found.has(field.value)) go(found.get(field.value)); }});
+  const open = address => {
+    field.value = "";
+    go(address);
+  };
+  const lookUp = event => {
+    const text = field.value.trim();
+    if (event.key === "Enter" && /^[\d.]+(\/\d+)?$|:/.test(text)) open(`service/${known.service}/${encodeURIComponent(text)}`);
+  };
+  const field = h("input.find", {
+    type: "search", list: "found", placeholder: "Find, or IP  /", "aria-label": "Find a country, region, service or IP address",
+    onfocus: fill, onkeydown: lookUp, oninput: () => { if (found.has(field.value)) open(found.get(field.value)); },
+  });
   return [field, list];
 }
 
-function header(view) {
-  const {level, text, since_unix_s} = known.now.verdict, suffers = !["well", "unknown"].includes(level);
-  document.title = `${suffers ? "✕" : "✓"} ${suffers ? text : "all is well"} – gslb`;
-  const state = known.silentSince
-    ? h("span.still.bad", {role: "alert"}, shape("unknown"), `${known.now.node} doesn't answer: this is as of ${clock(known.silentSince)}`)
-    : suffers && view !== "now" ? h("a.still", {href: "#now"}, shape(level), `${text}, ${length(clockTime() - since_unix_s * 1000)}`) : h("span.still");
-  const links = titles.map(([id, title]) => h("a", {href: `#${id}`, "aria-current": id === view ? "page" : null}, title));
-  $("head").replaceChildren(h("a.brand", {href: "#now"}, "gslb"), h("nav", {"aria-label": "Views"}, links), state, ...finder(), answered(),
-    h("time.clock", {}, clock(clockTime()), h("small", {}, " UTC")));
+function makeHeader() {
+  const links = Object.entries(titles).map(([view, title]) => h("a", {href: `#${view}`}, title));
+  $("head").replaceChildren(h("a.brand", {href: "#now"}, "gslb"), h("nav", {"aria-label": "Views"}, links), ...finder(),
+    h("span", {id: "answered"}), h("time.clock", {}, h("span", {id: "clock"}), h("small", {}, " UTC")));
+}
+
+// An element that stays as it is keeps the focus, and a screen reader doesn't announce it again.
+function showIfChanged(parent, element) {
+  if (!element) parent.replaceChildren();
+  else if (!element.isEqualNode(parent.firstChild)) parent.replaceChildren(element);
+}
+
+function header() {
+  const [view] = place(), {level, text, since_unix_s} = known.now.verdict, suffers = !["well", "unknown"].includes(level);
+  document.title = `${suffers ? `✕ ${text}` : level === "well" ? "✓ all is well" : "? not known"} – gslb`;
+  for (const each of $("head").querySelectorAll("nav a")) each.ariaCurrent = each.hash === `#${view}` ? "page" : null;
+  const since = since_unix_s ? `, since ${clock(since_unix_s * 1000)}` : "";
+  const alarm = known.silentSince
+    ? h("p.alarm.is-page", {role: "alert"}, shape("unknown"), `${known.now.node} doesn't answer: this is as of ${clock(known.silentSince)}`)
+    : suffers && view !== "now" && h(`a.alarm.is-${level}`, {href: "#now"}, shape(level), `${text}${since}`);
+  showIfChanged($("alarm"), alarm);
+  showIfChanged($("answered"), answered());
+  $("clock").textContent = clock(clockTime());
 }
 
 function footer() {
   const {name, may_operate} = known.me, out = async () => { await remove("/session"); location.reload(); };
   const who = name ? [`Signed in as ${name}. `, h("button.more", {onclick: out}, "Sign out")]
-    : [may_operate ? "" : "You may look, but not give orders. ", h("button.more", {onclick: () => signIn()}, "Sign in")];
+    : [may_operate ? "" : "You may look, but not change anything. ", h("button.more", {onclick: () => signIn()}, "Sign in")];
   $("foot").replaceChildren(h("p", {}, `This is what ${known.now.node} knows. `, who));
 }
 
-// What had the focus has it again after a change of the page, so that the keyboard keeps its place.
-function keepFocus(change) {
-  const label = document.activeElement?.getAttribute("aria-label");
-  change();
-  const same = label && [...$("main").querySelectorAll("select, input")].find(each => each.getAttribute("aria-label") === label);
-  if (same) same.focus();
-}
+// A click is lost if its target is replaced between press and release.
+const PRESS_MAX_MS = 3000, CLICK_MS = 200;
+let pressedUntil = 0;
+addEventListener("pointerdown", () => { pressedUntil = performance.now() + PRESS_MAX_MS; });
+addEventListener("pointerup", () => { pressedUntil = performance.now() + CLICK_MS; });
+const isBusy = () => performance.now() < pressedUntil || getSelection().type === "Range";
 
-let turn = 0;
-async function show() {
+// Draws the view, in one step and only when it has all its data, so that nothing blinks.
+// `reason`: "navigation", "choice" (of the user, within the view) or "refresh".
+let turn = 0, drawnTurn = 0, drawnAt = 0, isStale = false;
+async function show(reason) {
   const [view, rest] = place(), mine = ++turn;
-  header(view);
-  footer();
+  isStale = false;
+  header();
   let parts;
   try {
     parts = await views[view](...rest);
@@ -70,26 +100,28 @@ async function show() {
     parts = [h("h1", {}, "This can't be shown now"), h("p", {}, `${error.message}.`)];
   }
   if (mine !== turn) return; // another view was asked for meanwhile
-  keepFocus(() => {
-    $("main").className = view;
-    $("main").replaceChildren(...parts.flat().filter(Boolean));
-  });
+  drawnTurn = mine;
+  if (reason === "refresh" && isBusy()) return;
+  drawnAt = performance.now();
+  $("main").className = view;
+  update($("main"), parts, {keepField: reason !== "navigation"});
 }
 
-// Who is choosing or typing isn't disturbed; the switchboard and the time line change only when they are opened.
-const isBusy = () => /INPUT|SELECT/.test(document.activeElement?.tagName) || getSelection().type === "Range";
-let drawnAt = 0;
+// A view is drawn again after its `refresh_ms`, and at once when clients move. One without that time stays as it is,
+// but for what its own `refresh` changes.
 function refresh(what) {
   if ($("main").className === "signin") return;
   if (what === "revoked") return signIn("your token isn't valid any more");
-  const [view] = place(), apart = views[view].refresh_ms || 1000;
-  header(view);
-  if (!["now", "region", "service"].includes(view) || isBusy() || performance.now() - drawnAt < apart) return;
-  drawnAt = performance.now();
-  show();
+  header();
+  const view = views[place()[0]];
+  if (what === "now") view.refresh?.();
+  isStale ||= what === "places";
+  const isDue = view.refresh_ms && (isStale || performance.now() - drawnAt >= view.refresh_ms);
+  if (isDue && drawnTurn === turn && !known.silentSince && !document.hidden && !isBusy()) show("refresh");
 }
 
 async function signIn(why = "") {
+  drawnTurn = ++turn; // a view that is still being fetched must not replace the form
   const field = h("input", {type: "password", autocomplete: "current-password", "aria-label": "Token", placeholder: "gslb_…"});
   const enter = async event => {
     event.preventDefault();
@@ -120,16 +152,22 @@ async function begin() {
     $("main").replaceChildren(h("h1", {}, "This node doesn't answer"), h("p", {}, `${error.message}. `, h("a", {href: "/"}, "Try again")));
     return;
   }
+  makeHeader();
+  footer();
   onNews(refresh);
-  setInterval(() => { document.querySelector(".clock").firstChild.textContent = clock(clockTime()); }, 1000);
-  show();
+  setInterval(refresh, 500);
+  addEventListener("redraw", () => show("choice"));
+  addEventListener("hashchange", () => {
+    show("navigation");
+    scrollTo(0, 0);
+  });
+  show("navigation");
 }
 
 document.querySelector(".skip").addEventListener("click", event => { event.preventDefault(); $("main").focus(); });
-addEventListener("hashchange", () => { show(); scrollTo(0, 0); });
 addEventListener("keydown", event => {
   if (event.key !== "/" || /INPUT|SELECT/.test(document.activeElement.tagName)) return;
   event.preventDefault();
-  document.querySelector(".find").focus();
+  document.querySelector(".find")?.focus();
 });
 begin();

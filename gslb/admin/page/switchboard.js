@@ -1,9 +1,10 @@
-// Orders: before the click, what it moves; after it, what is left, and the way back.
+// Overrides: before the click, what it moves; after it, what is left, and how to undo it.
 import {bar, count, h, map, percent, shape} from "/page/draw.js";
-import {Refused, known, post, readPlaces, regions, ways} from "/page/api.js";
+import {Refused, known, post, readPlaces, refreshCluster, regions, ways} from "/page/api.js";
 import {go, orders, picker, section, share, table} from "/page/parts.js";
+import {update} from "/page/update.js";
 
-const actions = {drain: "Drain", down: "Force down", up: "Force up", weight: "Set the weight of", auto: "End the order for"};
+const actions = {drain: "Drain", down: "Force down", up: "Force up", weight: "Set the weight of", auto: "End the override of"};
 const lengths = [["30m", "30 minutes"], ["2h", "2 hours"], ["8h", "8 hours"], ["", "until somebody ends it"]];
 
 // The end of a weight is a weight without a number; that of a drain or a force is "auto".
@@ -30,6 +31,16 @@ function headline(found, gets) {
   return [`${share(found.moved)} of all clients move to `, names, gets.length > 3 ? " and others." : "."];
 }
 
+// What becomes of sticky sessions and open connections: see docs/overrides.md and docs/draining.md.
+function sessionFact({action, target, lost_log_ins, moved}) {
+  if (target.includes("/")) {
+    if (action === "down") return ["ticket", "Its sticky sessions move to other servers at once. Drain it to keep them."];
+    return action === "drain" && ["over", "Running requests finish, and sticky sessions stay."];
+  }
+  if (action === "down") return ["ticket", "Sessions move to another region at once, and WebSockets are closed. Drain it to keep them."];
+  return action === "drain" && lost_log_ins.length === 0 && moved > 0 && ["over", "Nobody is logged out: sessions stay until they end."];
+}
+
 function facts(found, gets) {
   const lines = [], full = gets.find(each => each.load_after > 1);
   const left = (found.regions || []).find(each => each.name === found.target && ["drain", "down"].includes(found.action))?.share_after;
@@ -37,7 +48,7 @@ function facts(found, gets) {
   if (left > 0.005) lines.push(["ticket", `${share(left)} of all clients stay in ${found.target}: no other region takes them.`]);
   for (const each of found.lost_log_ins || [])
     lines.push(["ticket", `Users of ${each.region} may have to log in again${each.networks ? ` (${count(each.networks)} networks)` : ""}: ${each.why}.`]);
-  if (found.lost_log_ins?.length === 0 && found.moved > 0) lines.push(["over", "Nobody is logged out: sessions stay until they end."]);
+  if (sessionFact(found)) lines.push(sessionFact(found));
   if (full) lines.push(["ticket", `${full.name} has no room for all of them: it would be ${share(full.load_after)} full.`]);
   else if (gets[0]?.load_after) lines.push(["over", `There is room: ${gets[0].name} would be ${share(gets[0].load_after)} full.`]);
   return h("ul.facts", {}, lines.map(([kind, text]) => h("li", {}, shape(kind), h("span", {}, text))));
@@ -50,8 +61,8 @@ function loads(found) {
     ["Region", each => each.name], ["Clients now", each => share(each.share), "number"], ["then", each => h("b", {}, share(each.share_after)), "number"],
     ["Full now", each => full(each.load), "number.wide"],
     ["~Change", each => each.load_after !== null && bar(each.load_after, each.load, each.load_after > 0.8), "number.wide"],
-    ["then", each => h("b", {}, full(each.load_after)), "number"]],
-  touched.sort((a, b) => b.share_after - b.share - a.share_after + a.share), {most: 7, rest: "more"});
+    ["Full then", each => h("b", {}, full(each.load_after)), "number"]],
+  touched.sort((a, b) => b.share_after - b.share - a.share_after + a.share));
 }
 
 function preview(found, order) {
@@ -60,25 +71,34 @@ function preview(found, order) {
   return section("preview", "Who moves", null, map(moved, shown, {focus: true}));
 }
 
-// After the order: how many requests the target still gets, and the way back.
+// After the click: how many requests the target still gets, and a button to undo it.
 function follow(order, box, undone) {
+  if (order.action === "auto") return box.replaceChildren(h("p", {}, h("b", {}, "The override has ended.")));
   const name = order.target.split("@").at(-1), before = regions().find(each => each.name === name)?.requests_per_s;
   const undo = h("button.button", {onclick: async () => {
-    await post("/overrides", {target: order.target, action: order.action === "weight" ? "weight" : "auto", why: "taken back"});
     clearInterval(timer);
-    box.replaceChildren(h("p", {}, "Taken back. The clients return with their next DNS answer."));
+    try {
+      await post("/overrides", {target: order.target, action: order.action === "weight" ? "weight" : "auto", why: "undone"});
+    } catch (error) {
+      return box.replaceChildren(h("p", {}, shape("down"), ` ${error.message}.`), undo);
+    }
+    await refreshCluster();
+    box.replaceChildren(h("p", {}, "Undone. The clients return with their next DNS answer."));
     undone();
   }}, "Undo");
-  const began = performance.now();
+  const began = performance.now(), status = h("p");
   const show = () => {
     const now = regions().find(each => each.name === name)?.requests_per_s, after = Math.round((performance.now() - began) / 1000);
-    const text = before && now !== null ? `${name} still gets ${count(now)} of ${count(before)} requests/s` : "The order is in force";
-    box.replaceChildren(h("p", {}, h("b", {}, text), ` after ${after} s`), ...(before && now !== null ? [bar(now / before)] : []), undo);
+    const text = before && now !== null ? `${name} still gets ${count(now)} of ${count(before)} requests/s` : "The override is active";
+    status.replaceChildren(h("b", {}, text), ` after ${after} s `, before && now !== null ? bar(now / before) : "");
     if (!box.isConnected) clearInterval(timer);
   };
   const timer = setInterval(show, 1000);
-  setTimeout(show);
+  box.replaceChildren(status, undo);
+  show();
 }
+
+const activeOverrides = () => h("div.active", {}, orders(null));
 
 export async function switchboard(action = "drain", name = "") {
   const all = known.now.regions.map(each => each.name), target = decodeURIComponent(name) || all[0] || "";
@@ -89,6 +109,7 @@ export async function switchboard(action = "drain", name = "") {
     button.disabled = true;
     try {
       await post("/overrides", wanted(order));
+      await refreshCluster();
       follow(order, progress, () => { button.disabled = false; });
     } catch (error) {
       progress.replaceChildren(h("p", {}, shape("down"), ` ${error.message}.`));
@@ -103,12 +124,12 @@ export async function switchboard(action = "drain", name = "") {
       button.disabled = !found.allowed || !may;
       shell.textContent = found.allowed ? inShell(order) : ""; // nobody should paste what a rule refuses
       moves.replaceChildren(h("p.result", {}, headline(found, gets)), loads(found) || "", facts(found, gets));
-      map_.replaceChildren(...(found.places && found.moved > 0 ? [preview(found, order)] : []), orders(null));
+      map_.replaceChildren(...(found.places && found.moved > 0 ? [preview(found, order)] : []), activeOverrides());
     } catch (error) {
       if (!(error instanceof Refused)) throw error;
       button.disabled = true;
-      moves.replaceChildren(h("p.result", {}, "This order can't be given."), h("p", {}, `${error.message}.`));
-      map_.replaceChildren(orders(null));
+      moves.replaceChildren(h("p.result", {}, "This override can't be set."), h("p", {}, `${error.message}.`));
+      map_.replaceChildren(activeOverrides());
     }
   };
   button.addEventListener("click", give);
@@ -119,12 +140,18 @@ export async function switchboard(action = "drain", name = "") {
     }});
   const targets = [...new Set([...all, target, ...known.now.orders.map(each => each.target)])];
   await look();
-  return [h("header.title", {}, h("h1", {}, "Switchboard")), h("p.sentence.big", {},
-    picker("Order", Object.entries(actions), order.action, each => go(`switchboard/${each}/${encodeURIComponent(target)}`)), " ",
+  return [h("header.title", {}, h("h1", {}, "Overrides")), h("p.sentence.big", {},
+    picker("Action", Object.entries(actions), order.action, each => go(`switchboard/${each}/${encodeURIComponent(target)}`)), " ",
     picker("Target", targets, target, each => go(`switchboard/${order.action}/${encodeURIComponent(each)}`)),
     order.action === "weight" && [" to ", field("Weight in percent", "percent", {type: "number", min: 0, max: 1000, class: "short"}), " %"],
     order.action !== "auto" && [" for ", picker("Duration", lengths, order.for, each => { order.for = each; look(); })],
     " because ", field("Reason", "why", {placeholder: "reason", maxlength: 300})),
   h("div.columns.even", {}, section("moves", "What this click moves", null, moves,
-    h("p.actions", {}, button, shell), !may && h("p.faint", {}, "Sign in to give orders, or run this command on the node's host."), progress), map_)];
+    h("p.actions", {}, button, shell), !may && h("p.faint", {}, "Sign in to set overrides, or run this command on the node's host."), progress), map_)];
 }
+
+// The form stays as the user has filled it in; only the list follows the cluster.
+switchboard.refresh = () => {
+  const list = document.querySelector(".switchboard .active"), current = orders(null);
+  if (list && !current.isEqualNode(list.firstChild)) update(list, current);
+};

@@ -1,5 +1,5 @@
-// The time line: events over failures, latency and requests by region, on one axis. Every moment has a link.
-import {chart, clock, count, h, millis, percent, shape, when} from "/page/draw.js";
+// The timeline: events over failures, latency and requests by region, on one axis. Every moment has a link.
+import {axisTop, chart, clock, count, h, millis, percent, scales, shape, valueAxis, when} from "/page/draw.js";
 import {get, known, time as clockTime} from "/page/api.js";
 import {events, go, seconds} from "/page/parts.js";
 
@@ -28,20 +28,21 @@ function labelled(rows, from, span) {
 function curves(past, from, span) {
   const at = past.times.map(each => (each * 1000 - from) / span);
   const readers = [];
-  const row = (title, write, values, kind, most) => {
+  const row = (title, write, values, kind, scale, top = axisTop(values, scale.least)) => {
     const value = h("span.number");
     readers.push(i => { value.textContent = write(values[i] ?? null); });
-    const highestOne = Math.max(...values.map(one => one ?? 0));
-    const top = most && highestOne > 0 && h("small", {}, `up to ${write(highestOne)}`);
-    return h(`div.row${kind}`, {}, h("span", {}, title, top), h("div", {}, chart(values, most ? {at} : {at, max: highest})), value);
+    return h(`div.row${kind}`, {}, h("span.label", {}, title), h("div", {}, valueAxis(top, scale), chart(values, {at, max: top})), value);
   };
-  const series = Object.entries(past.regions), highest = Math.max(1e-9, ...series.flatMap(([, values]) => values.map(value => value ?? 0)));
+  const series = Object.entries(past.regions), regionTop = axisTop(series.flatMap(([, values]) => values), scales.rate.least);
+  const hasQueries = past.queries_per_s?.some(each => each !== null);
   const swing = values => Math.max(...values.map(one => one ?? 0)) - Math.min(...values.map(one => one ?? 0));
   const shown = series.sort((a, b) => swing(b[1]) - swing(a[1])).slice(0, 6), others = series.length - shown.length;
   const failing = past.failed_share.some(each => each > 0.01);
-  return [readers, [h("h2", {}, "What clients notice"), row("Failing", percent, past.failed_share, failing ? ".bad" : "", true),
-    row("p95", value => millis(seconds(value)), past.p95_s, "", true), h("h2", {}, "Requests/s by region"),
-    ...shown.map(([name, values]) => row(name, count, values, ".clients")), others > 0 && h("p.empty", {}, `${others} others changed less.`)]];
+  return [readers, [h("h2", {}, "What clients notice"), row("Failing", percent, past.failed_share, failing ? ".bad" : "", scales.share),
+    row("p95", value => millis(seconds(value)), past.p95_s, "", scales.time), h("h2", {}, "Requests/s by region"),
+    ...shown.map(([name, values]) => row(name, count, values, ".clients", scales.rate, regionTop)),
+    others > 0 && h("p.empty", {}, `${others} others changed less.`),
+    ...(hasQueries ? [h("h2", {}, "DNS queries/s"), row("All edges", count, past.queries_per_s, ".clients", scales.rate)] : [])]];
 }
 
 // The moment under the pointer, or chosen by the arrow keys.
@@ -93,6 +94,6 @@ export async function time(moment = "now", length = "", of = "") {
   } else {
     lines.append(h("p.empty", {}, "No region counted requests in this time."));
   }
-  return [h("header.title", {}, h("h1", {}, name ? `Time line of ${name}` : "Time line"), past.times.length > 1 && h("p", {}, "at ", read, " UTC"),
+  return [h("header.title", {}, h("h1", {}, name ? `Timeline of ${name}` : "Timeline"), past.times.length > 1 && h("p", {}, "at ", read, " UTC"),
     h("nav.spans", {"aria-label": "Length"}, nav)), lines, events(rows.toReversed(), "Events", null, span < 6e5)];
 }

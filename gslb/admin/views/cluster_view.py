@@ -13,10 +13,14 @@ from typing import Any
 
 from gslb.alerts.rules import one_line
 from gslb.history.entries import grouped
+from gslb.history.latency import Histogram, from_p95, is_histogram, merge, p95_of
 from gslb.history.timeline import Moment
 from gslb.model import Region, RegionStatus, State
 
 ROWS_MAX = 10  # of each list in a report
+SERVICES_MAX = 20  # a region node reports the rates of so many services, the busiest ones
+QUERY_RATE = "queries_per_s"  # the field in the report of an edge
+REPORT_S = 10  # the time that the traffic in a report is about
 EVENTS_MAX = 10
 NAME_MAX = 255  # characters
 NAMES_MAX = 3  # in one sentence
@@ -105,7 +109,12 @@ def cluster_view(facts: ClusterFacts) -> dict[str, Any]:
         "causes": [*facts.causes],
         "orders": [_order(one, facts.now_s) for one in facts.orders],
         "regions": [_region(facts, name, one) for name, one in facts.regions.items()],
-        "services": {"count": facts.services if any(_telling(facts)) else 0, "unusual": _unusual(facts)},
+        "totals": _traffic(traffic for _, _, traffic in _telling(facts)) | {"queries_per_s": _queries_per_s(facts)},
+        "services": {
+            "count": facts.services if any(_telling(facts)) else 0,
+            "unusual": _unusual(facts),
+            "busiest": _busiest_services(facts),
+        },
         "servers": {"count": _server_count(facts), "worst": _worst(facts)},
         "events": events,
         "nodes": [answered, answered + len(missing)],
@@ -124,9 +133,9 @@ def _text(value: object) -> str:
     return one_line(value[:NAME_MAX]) if isinstance(value, str) else ""
 
 
-def _rows(found: object, size: int) -> Iterator[tuple[str, list[Any]]]:
+def _rows(found: object, size: int, most: int = ROWS_MAX) -> Iterator[tuple[str, list[Any]]]:
     """The rows with `size` fields or more that begin with a name: this, and the other fields."""
-    for row in found[:ROWS_MAX] if isinstance(found, list) else ():
+    for row in found[:most] if isinstance(found, list) else ():
         if isinstance(row, list) and len(row) >= size and (name := _text(row[0])):
             yield name, row[1:size]
 
@@ -149,29 +158,76 @@ def _region(facts: ClusterFacts, name: str, one: RegionFacts) -> dict[str, Any]:
     if one.status is not None:
         found |= {"state": one.status.state.value, "why": one.status.why, "forced": one.status.forced,
                   "weight": one.status.share}  # fmt: skip
-    rates, failed, took = list[float](), 0.0, 0.0
-    for _, region, traffic in _telling(facts):
-        if region == name and (rate := _number(traffic.get("requests_per_s"))) is not None:
+    return found | _traffic(traffic for _, region, traffic in _telling(facts) if region == name)
+
+
+def _traffic(reports: Iterable[Mapping[str, Any]]) -> dict[str, Any]:
+    """The requests of several nodes together, by the `traffic` of their reports; None is not known."""
+    rates, failed, times = list[float](), 0.0, list[Histogram]()
+    for traffic in reports:
+        if (rate := _number(traffic.get("requests_per_s"))) is not None:
             rates.append(rate)
             failed += rate * min(_number(traffic.get("failed_share")) or 0.0, 1.0)
-            took += rate * (_number(traffic.get("p95_s")) or 0.0)
+            times.append(_response_times(traffic, rate))
     total = sum(rates)
-    return found | {
-        "requests_per_s": round(total, 3) if rates else None, "failed_share": failed / total if total else None,
-        "p95_s": took / total if total else None,
-    }  # fmt: skip
+    return {
+        "requests_per_s": round(total, 3) if rates else None,
+        "failed_share": failed / total if total else None,
+        "p95_s": p95_of(merge(times)),
+    }
 
 
-def moment_of(regions: Iterable[Mapping[str, Any]], at_s: float) -> Moment:
-    """The requests of all regions at this time, by the rows of `cluster_view`."""
-    rates = {one["name"]: one["requests_per_s"] for one in regions if one["requests_per_s"] is not None}
-    total = sum(rates.values())
+def _response_times(traffic: Mapping[str, Any], rate: float) -> Histogram:
+    """The histogram of a node. One of the last release reports only its p95."""
+    times, p95_s = traffic.get("times"), _number(traffic.get("p95_s"))
+    if is_histogram(times):
+        return times
+    return [] if p95_s is None else from_p95(p95_s, round(rate * REPORT_S))
 
-    def mean(name: str) -> float | None:
-        known = [(one[name], rates[one["name"]]) for one in regions if one[name] is not None]
-        return sum(value * rate for value, rate in known) / total if known and total else None
 
-    return Moment(at_s, round(total, 3), mean("failed_share"), mean("p95_s"), rates)
+def _queries_per_s(facts: ClusterFacts) -> float | None:
+    """The DNS queries of all edges that report them."""
+    edges = (one for one in facts.nodes.values() if not one.region and not one.gone)
+    rates = [rate for one in edges if (rate := _number(one.report.get(QUERY_RATE))) is not None]
+    return round(sum(rates), 1) if rates else None
+
+
+def _busiest_services(facts: ClusterFacts) -> list[dict[str, Any]]:
+    """The services with the most requests, each with its traffic in all regions together and in each of them."""
+    found: dict[str, dict[str, list[tuple[float, float]]]] = {}  # by service and region: each node's rate and share
+    for _, region, traffic in _telling(facts):
+        for service, numbers in _rows(traffic.get("services"), 3, SERVICES_MAX):
+            rate, failed_share = map(_number, numbers)
+            if rate:
+                found.setdefault(service, {}).setdefault(region, []).append((rate, min(failed_share or 0.0, 1.0)))
+
+    def together(parts: Sequence[tuple[float, float]]) -> dict[str, Any]:
+        total = sum(rate for rate, _ in parts)
+        failed = sum(rate * share for rate, share in parts)
+        return {"requests_per_s": round(total, 2), "failed_share": round(failed / total, 4)}
+
+    rows = [
+        {
+            "service": service,
+            **together([part for parts in regions.values() for part in parts]),
+            "regions": {region: together(parts) for region, parts in regions.items()},
+        }
+        for service, regions in found.items()
+    ]
+    return sorted(rows, key=lambda row: -row["requests_per_s"])[:SERVICES_MAX]
+
+
+def moment_of(view: Mapping[str, Any]) -> Moment:
+    """The traffic of the whole cluster in an answer of `cluster_view`."""
+    totals = view["totals"]
+    return Moment(
+        at_s=view["at"],
+        requests_per_s=totals["requests_per_s"] or 0.0,
+        failed_share=totals["failed_share"],
+        p95_s=totals["p95_s"],
+        regions={one["name"]: one["requests_per_s"] for one in view["regions"] if one["requests_per_s"] is not None},
+        queries_per_s=totals["queries_per_s"],
+    )
 
 
 def _failing(facts: ClusterFacts) -> list[dict[str, Any]]:
@@ -270,6 +326,32 @@ def _server_count(facts: ClusterFacts) -> int:
 
 
 # ---------------------------------------------------------------- who answered
+def node_table(facts: ClusterFacts) -> list[dict[str, Any]]:
+    """The answer of `GET /nodes`: the nodes that were heard lately or are missing, the edges first."""
+    rows = [_node(name, one) for name, one in facts.nodes.items()]
+    for absent in _missing(facts):
+        name = absent["node"]
+        if name not in facts.nodes:
+            never_heard = NodeFacts("" if name in facts.edges else name, 0.0, absent["why"], {})
+            rows.append(_node(name, never_heard))
+    return sorted(rows, key=lambda row: (row["region"], row["name"]))
+
+
+def _node(name: str, node: NodeFacts) -> dict[str, Any]:
+    summary, traffic = node.report.get("summary"), node.report.get("traffic")
+    is_counting = not node.gone and isinstance(traffic, Mapping)
+    return {
+        "name": name,
+        "role": "region" if node.region else "edge",
+        "region": node.region,
+        "state": node.gone or "up",
+        "heard_unix_s": round(node.at_s, 3) or None,
+        "version": (_text(summary.get("release")) or None) if isinstance(summary, Mapping) else None,
+        "queries_per_s": None if node.gone else _number(node.report.get(QUERY_RATE)),
+        **_traffic([node.report["traffic"]] if is_counting else []),
+    }
+
+
 def _missing(facts: ClusterFacts) -> list[dict[str, Any]]:
     """The nodes that should report and don't: those that were heard lately, and what the configuration names."""
     if facts.alone:

@@ -104,13 +104,25 @@ def _clean(row: Sequence[Any]) -> ServerRow:
 def merge(tables: Mapping[str, ServerRows]) -> list[dict[str, Any]]:
     """One row for each server, of the tables of all nodes. They check it alike, and share its requests.
 
-    `seen`: what each node says of it, if they differ.
+    `seen`: what each node says of it, if they differ. `p95_s` is the highest of the nodes, which the true one never
+    exceeds: a table has no room for a histogram of each server.
     """
     servers: dict[tuple[str, str], dict[str, ServerRow]] = {}
     for node in sorted(tables):
         for row in tables[node].rows:
             servers.setdefault((row.pool, row.server), {})[node] = row
     return [_merged(rows) for rows in servers.values()]
+
+
+def search(rows: Iterable[dict[str, Any]], text: str) -> list[dict[str, Any]]:
+    """The merged rows, each with its `region`, whose name, address or state contains `text`. Unhealthy ones first."""
+    wanted = text.strip().lower()
+
+    def searched(row: Mapping[str, Any]) -> str:
+        return f"{row['region']}/{row['pool']}/{row['server']} {row['address']} {row['state']}".lower()
+
+    found = [row for row in rows if wanted in searched(row)]
+    return sorted(found, key=lambda row: (row["state"] == "up", -(row["failed_share"] or 0.0)))
 
 
 def _merged(rows: Mapping[str, ServerRow]) -> dict[str, Any]:
@@ -124,6 +136,7 @@ def _merged(rows: Mapping[str, ServerRow]) -> dict[str, Any]:
     states = {node: row.state for node, row in rows.items()}
     return worst._asdict() | {
         "running": sum(row.running for row in rows.values()), "requests_per_s": round(rate, 3),
-        **{name: mean(name) for name in ("failed_share", "lost_share", "average_s", "p95_s")},
+        **{name: mean(name) for name in ("failed_share", "lost_share", "average_s")},
+        "p95_s": max((row.p95_s for row in rows.values() if row.p95_s is not None), default=None),
         "seen": states if len(set(states.values())) > 1 else {},
     }  # fmt: skip

@@ -5,12 +5,12 @@ Control takes a sample of the workers' counters once a second. A summary is the 
 
 from __future__ import annotations
 
-from bisect import bisect_left
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import accumulate
-from typing import Any
+from typing import Any, NamedTuple
 
+from gslb.history.latency import BUCKETS, Histogram, from_counts, percentile
 from gslb.metrics import TIMES
 
 WINDOW_S = 60.0
@@ -33,9 +33,16 @@ class PoolSample:
     times: Sequence[int] = (0,) * (len(TIMES) + 2)
 
 
+class ServiceSample(NamedTuple):
+    """The finished HTTP requests of one service, and those of them with a 5xx status."""
+
+    requests: int = 0
+    failed: int = 0
+
+
 @dataclass(frozen=True, slots=True)
 class TrafficSample:
-    """The counters of all pools at one time, in monotonic seconds.
+    """The counters of all pools and services at one time, in monotonic seconds.
 
     `removed`: the requests of pools that are not in the configuration any more, so that the region's total never falls.
     """
@@ -43,6 +50,7 @@ class TrafficSample:
     at: float
     pools: Mapping[str, PoolSample]
     removed: int = 0
+    services: Mapping[str, ServiceSample] = field(default_factory=dict)
 
 
 def summary(old: TrafficSample, new: TrafficSample, active: Mapping[str, int]) -> dict[str, Any]:
@@ -99,16 +107,19 @@ def _figures(change: PoolSample, window_s: float) -> dict[str, Any]:
     }
 
 
-def percentile(sums: Sequence[int], share: float, bounds: Sequence[float] = TIMES) -> float | None:
-    """The time within which `share` of the requests were done, in seconds; None without any.
+def busiest_services(old: TrafficSample, new: TrafficSample, most: int) -> list[tuple[str, float, float]]:
+    """The `most` services with the most requests between two samples: name, requests a second, share that failed."""
+    window_s = new.at - old.at
+    rows = []
+    for name, counts in new.services.items():
+        before = old.services.get(name, ServiceSample())
+        requests = counts.requests - before.requests
+        if requests > 0 and window_s > 0:
+            rows.append((name, round(requests / window_s, 2), round((counts.failed - before.failed) / requests, 4)))
+    return sorted(rows, key=lambda row: -row[1])[:most]
 
-    `sums` counts the requests up to each of the `bounds`, and all of them. The result is the middle of a bucket: with
-    TIMES, it differs from every time in this bucket by less than 5 %.
-    """
-    if not sums[-1]:
-        return None
-    bucket = bisect_left(sums, share * sums[-1])
-    if bucket in {0, len(bounds)}:  # shorter or longer than all bounds
-        return bounds[min(bucket, len(bounds) - 1)]
-    low, high = bounds[bucket - 1 : bucket + 1]
-    return round(2 * low * high / (low + high), 6)
+
+def response_times(old: TrafficSample, new: TrafficSample) -> Histogram:
+    """The times of all requests between two samples."""
+    changes = (_change(old.pools.get(name, PoolSample()), now) for name, now in new.pools.items())
+    return from_counts(_sum(changes).times[:BUCKETS])

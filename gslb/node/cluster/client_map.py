@@ -1,4 +1,4 @@
-"""Where the clients are and where they go, for the page: `GET /clients`. comparison/client_map.py finds it.
+"""Where the clients are and where they go, for the dashboard: `GET /clients`. comparison/client_map.py finds it.
 
 Edges share the places of those who asked DNS lately, so that every node can answer.
 """

@@ -12,7 +12,15 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from gslb.admin.handlers import Operations
-from gslb.admin.views.cluster_view import ClusterFacts, NodeFacts, RegionFacts, cluster_view, moment_of
+from gslb.admin.views.cluster_view import (
+    QUERY_RATE,
+    ClusterFacts,
+    NodeFacts,
+    RegionFacts,
+    cluster_view,
+    moment_of,
+    node_table,
+)
 from gslb.alerts.rules import one_line
 from gslb.comparison.statuses import with_own_region
 from gslb.health.overrides import Overrides
@@ -33,7 +41,7 @@ from gslb.state.store import KINDS, NODES_MAX, Report
 from gslb.state.sync import StoreSync
 
 ORDERED = "ordered"  # what health says of servers with an order
-FIELDS = ("traffic", "unusual", ORDERED)  # of a region node's report
+FIELDS = ("traffic", "unusual", ORDERED, QUERY_RATE, "summary")  # of a node's report
 TEXT_MAX = 100
 EVENTS_READ = 1000  # many nodes may report the same change
 EVENTS_S = 0.5  # a slow disk must not delay the answer
@@ -68,15 +76,18 @@ class ClusterMonitor(Part):
         return list(self._moments)
 
     async def run(self) -> None:
-        """Remembers what the page shows of the last minutes."""
+        """Remembers what the dashboard shows of the last minutes."""
         while True:
             await asyncio.sleep(MOMENT_S)
-            regions = cluster_view(self._facts([], time.monotonic()))["regions"]
-            self._moments.append(moment_of(regions, self._context.unix_s()))
+            self._moments.append(moment_of(cluster_view(self._facts([], time.monotonic()))))
 
     def add_routes(self, api: Operations) -> None:
         text = "The whole cluster: its regions, nodes, orders and causes, as `gslb status`"
         api.get("/cluster", text, self._answer)
+        api.get("/nodes", "All nodes with their state, version and traffic", self._node_table)
+
+    def _node_table(self) -> Mapping[str, Any]:
+        return {"nodes": node_table(self._facts([], time.monotonic()))}
 
     async def _answer(self) -> dict[str, Any]:
         self._causes.refresh()

@@ -11,6 +11,7 @@ from gslb.node.cluster.page_feed import PageFeed
 from gslb.node.cluster.server_tables import ServerTables
 from gslb.node.history.history import History
 from gslb.node.monitor.cause_list import CauseList
+from gslb.node.monitor.query_rate import QueryRate
 from gslb.node.monitor.region_monitor import RegionMonitor
 from gslb.node.monitor.server_monitor import ServerMonitor
 from gslb.node.plans.drain_costs import DrainCosts
@@ -34,4 +35,4 @@ def cluster_parts(
     clients, costs = ClientMap(context, plans, publisher), DrainCosts(plans, publisher)
     tables = ServerTables(context, plans, regions, registry, sync)
     previews = OrderPreviews(plans, clients, cluster, costs)
-    return [presence, cluster, clients, costs, PageFeed(cluster), tables], previews.preview
+    return [presence, cluster, clients, costs, PageFeed(cluster), tables, QueryRate(context, plans)], previews.preview

@@ -1,4 +1,4 @@
-"""The servers of every region, for the page: `GET /regions/{name}`.
+"""The servers of every region, for the dashboard: `GET /regions/{name}` and `GET /cluster/servers`.
 
 A region's nodes share the table of their servers only while somebody looks at it: the node that is asked says so in its
 report. So it costs nothing else, however many servers there are.
@@ -14,10 +14,12 @@ from itertools import accumulate
 from typing import Any
 
 from gslb.admin.handlers import Operations
-from gslb.admin.views.server_table import ServerRow, ServerRows, merge, pack, table_of, unpack
-from gslb.admin.views.traffic_summary import percentile
+from gslb.admin.request_schema import ClusterServersQuery
+from gslb.admin.views.route_table import route_table
+from gslb.admin.views.server_table import ServerRow, ServerRows, merge, pack, search, table_of, unpack
 from gslb.balancing.server_stats import PoolCounters
 from gslb.errors import ChangeRefused
+from gslb.history.latency import percentile
 from gslb.model import Plan
 from gslb.node.monitor.region_monitor import RegionMonitor
 from gslb.node.plans.plans import Plans
@@ -114,14 +116,44 @@ class ServerTables(Part):
     def add_routes(self, api: Operations) -> None:
         text = "The evidence of a region's state, and its servers; `unknown` says why there are none"
         api.get("/regions/{name}", text, self._answer)
+        api.get("/regions/{name}/routes", "The routes of a region in their order, and their pools", self._routes)
+        text = "The servers of all regions, unhealthy ones first; `unknown` says which regions are left out, and why"
+        api.get("/cluster/servers", text, self._all_servers)
 
-    async def _answer(self, name: str) -> dict[str, Any]:
+    def _require_region(self, name: str) -> None:
         if name not in self._plans.plan.regions:
             raise ChangeRefused(f"there is no region {name!r}", 404, "name")
+
+    def _routes(self, name: str) -> Mapping[str, Any]:
+        """By the configuration of this node. A region with another balancer has none."""
+        self._require_region(name)
+        balancer = self._plans.config.balancers.get(name)
+        if balancer is None:
+            return {"total": 0, "routes": []}
+        return route_table(balancer, self._plans.plan.regions[name])
+
+    async def _all_servers(self, query: ClusterServersQuery) -> dict[str, Any]:
+        plan = self._plans.plan
+        regions = dict(zip(plan.regions, await asyncio.gather(*map(self._find, plan.regions)), strict=True))
+
+        def matching() -> list[dict[str, Any]]:
+            rows = ({"region": name, **row} for name, tables in regions.items() for row in merge(tables))
+            return search(rows, query.search)
+
+        found = await asyncio.to_thread(matching)  # there may be thousands
+        return {
+            "total": sum(_total(tables) for tables in regions.values()),
+            "matching": len(found),
+            "servers": found[: query.most],
+            "unknown": {name: self._why_unknown(plan, name) for name, tables in regions.items() if not tables},
+        }
+
+    async def _answer(self, name: str) -> dict[str, Any]:
+        self._require_region(name)
         tables = await self._find(name)
         return {
             "name": name, "evidence": self._regions.evidence().get(name, {}), "nodes": sorted(tables),
-            "total": max((one.total for one in tables.values()), default=0), "servers": merge(tables),
+            "total": _total(tables), "servers": merge(tables),
             "unknown": "" if tables else self._why_unknown(self._plans.plan, name),
         }  # fmt: skip
 
@@ -147,6 +179,11 @@ class ServerTables(Part):
         if not self._sync.is_shared:
             return f"no Redis connects {self._context.node} with the nodes of {region}"
         return f"no node of {region} answers"
+
+
+def _total(tables: Mapping[str, ServerRows]) -> int:
+    """The number of a region's servers: its nodes have the same ones."""
+    return max((table.total for table in tables.values()), default=0)
 
 
 def _rates(

@@ -3,18 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from itertools import accumulate
 from typing import Protocol
 
-from gslb.admin.views.traffic_summary import PoolSample, percentile
-from gslb.history.sums import COUNTED, Labels
+from gslb.admin.views.traffic_summary import PoolSample
+from gslb.history.latency import BUCKETS, Histogram, from_counts, merge, p95_of
+from gslb.history.sums import ALL, COUNTED, Labels
 from gslb.model import Plan
 from gslb.node.plans.plans import Plans
 from gslb.node.registry.traffic import Traffic
 from gslb.node.runtime.shared_memory import Scoreboard
 from gslb.routing.pool_services import services_of_pools
 
-Counts = tuple[Labels, Sequence[Sequence[int]]]
+Counts = tuple[Labels, Sequence[Sequence[int]], Mapping[str, Histogram]]  # as in Sums
 
 
 class TrafficCounter(Protocol):
@@ -40,17 +40,23 @@ class RequestCounter:
                 changes[services[name]].append((old, sample))
         self._before = pools
         names = tuple(sorted(changes))
-        return Labels(names, COUNTED), list(zip(*(_request_counts(changes[name]) for name in names), strict=True))
+        times = {name: _response_times(changes[name]) for name in names if changes[name]}
+        rows = (_request_counts(changes[name], times.get(name, ())) for name in names)
+        return Labels(names, COUNTED), list(zip(*rows, strict=True)), times | {ALL: merge(times.values())}
 
 
-def _request_counts(changes: Sequence[tuple[PoolSample, PoolSample]]) -> tuple[int, int, int]:
+def _response_times(changes: Sequence[tuple[PoolSample, PoolSample]]) -> Histogram:
+    """The histogram of the pools of one service."""
+    return from_counts([sum(new.times[at] - old.times[at] for old, new in changes) for at in range(BUCKETS)])
+
+
+def _request_counts(changes: Sequence[tuple[PoolSample, PoolSample]], times: Histogram) -> tuple[int, int, int]:
     """COUNTED, for the pools of one service."""
     if not changes:
         return 0, 0, 0
-    times = [sum(new.times[at] - old.times[at] for old, new in changes) for at in range(len(changes[0][1].times) - 1)]
-    p95_us = int((percentile(list(accumulate(times)), 0.95) or 0.0) * 1_000_000)
-    requests, failed = (sum(getattr(new, name) - getattr(old, name) for old, new in changes) for name in COUNTED[:2])
-    return requests, failed, p95_us
+    requests = sum(new.requests - old.requests for old, new in changes)
+    failed = sum(new.failed - old.failed for old, new in changes)
+    return requests, failed, int((p95_of(times) or 0.0) * 1_000_000)
 
 
 class AnswerCounter:
@@ -70,7 +76,7 @@ class AnswerCounter:
         totals = {cell: sum(row[cell] for row in rows) for cells in self._cells for cell in cells if cell}
         self._before = {0: 0, **totals}
         counts = [[self._before[cell] - before.get(cell, 0) for cell in cells] for cells in self._cells]
-        return self._labels, counts
+        return self._labels, counts, {}
 
     def _find_cells(self) -> None:
         """Finds the cell of each service and region; 0 is that of a region which the service doesn't have."""

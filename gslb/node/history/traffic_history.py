@@ -50,8 +50,8 @@ class TrafficHistory(Part):
         while True:
             at_s = int(self._context.unix_s()) // MINUTE_S * MINUTE_S
             await asyncio.sleep(at_s + MINUTE_S - self._context.unix_s() + LATE_S)
-            labels, counts = self._counter.take(time.monotonic())
-            await self._minutes.add(Sums(self._context.node, at_s, labels, counts))
+            labels, counts, times = self._counter.take(time.monotonic())
+            await self._minutes.add(Sums(self._context.node, at_s, labels, counts, times))
             await self._add_hours(at_s // HOUR_S * HOUR_S)
             if self._context.region:
                 self._note_moves()

@@ -13,7 +13,8 @@ from functools import partial
 from operator import sub
 from typing import Any
 
-from gslb.admin.views.traffic_summary import PoolSample, TrafficSample, summary
+from gslb.admin.views.cluster_view import SERVICES_MAX
+from gslb.admin.views.traffic_summary import PoolSample, TrafficSample, busiest_services, response_times, summary
 from gslb.balancing.server_stats import PoolCounters
 from gslb.causes.cause import Cause
 from gslb.causes.failed_requests import NEARLY_ALL, FailedRequest, common_path
@@ -128,11 +129,14 @@ class TrafficMonitor(Part):
         self._since = {name: self._since.get(name, int(self._context.unix_s())) for name in failing}
         most = sorted(failing, key=lambda name: -failing[name][0] * failing[name][1])[:SHOWN_MAX]
         worst = sorted(self._faults.values(), key=lambda one: -one.found.value / max(one.found.usual, 0.001))
-        whole, self._counted = summary(self._counted or old, new, {}), new
+        last, self._counted = self._counted or old, new
+        whole = summary(last, new, {})
         return {
             "requests_per_s": whole["requests_per_second"],
             "failed_share": None if whole["success_rate"] is None else round(1 - whole["success_rate"], 5),
-            "p95_s": whole["p95"],
+            "p95_s": whole["p95"],  # for nodes of the last release
+            "times": response_times(last, new),
+            "services": [list(row) for row in busiest_services(last, new, SERVICES_MAX)],
             "servers": sum(len(one.servers) for one in self._marks[-1].values()),
             "failing": [
                 [self._users.get(name, name), round(failing[name][0], 1), round(failing[name][1], 4),

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from gslb.admin.views.traffic_summary import WINDOW_S, PoolSample, TrafficSample, summary
+from gslb.admin.views.traffic_summary import WINDOW_S, PoolSample, ServiceSample, TrafficSample, summary
 from gslb.balancing.registry_overlay import ServerKey
 from gslb.balancing.server_stats import NOTHING, PoolCounters, ServerStats, pool_counters, response_times, stats_of
 from gslb.config.compile.region_failover import POOL as FAILOVER_POOL
@@ -50,6 +50,7 @@ class Traffic:
         self._plan: Plan | None = None  # the one whose cells these are:
         self._cells: dict[str, PoolCells] = {}
         self._removed: list[int] = []
+        self._services: dict[str, dict[str, int]] = {}  # by service and result
 
     def of(self, key: ServerKey) -> ServerStats:
         """The counters of one server since the node's start."""
@@ -117,7 +118,12 @@ class Traffic:
             else:
                 times = [PoolSample().times, *(summed(rows, first, len(TIMES) + 2) for first in cells.times)]
                 pools[name] = PoolSample(requests, total(cells.failed), array("q", map(sum, zip(*times, strict=True))))
-        return TrafficSample(now, pools, total(self._removed))
+        services = {}
+        for name, results in self._services.items():
+            if requests := total(results.values()):
+                failed = total(cell for result, cell in results.items() if result == "failed")
+                services[name] = ServiceSample(requests, failed)
+        return TrafficSample(now, pools, total(self._removed), services)
 
     def _find_cells(self) -> None:
         """Finds the cells of each pool of the Plan, and those of pools that are not in it any more."""
@@ -137,6 +143,9 @@ class Traffic:
             for (pool,), cell in series.series(metric):
                 if pool in self._cells:
                     self._cells[pool].times.append(cell)
+        self._services = {}
+        for (service, result), cell in series.series("gslb_service_requests_total"):
+            self._services.setdefault(service, {})[result] = cell
 
     # ------------------------------------------------------------ history
     def unsaved(self, at: float) -> tuple[list[ServerMetrics], Callable[[], None]]:

@@ -1,0 +1,40 @@
+"""The routes of a region as rows: which requests each one matches, and where they go. Core.
+
+Everybody who may read sees them. So they lack the values of conditions, which may be secrets, and fixed responses lack
+their bodies.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from gslb.config.compile.balancer import compile_route
+from gslb.config.schema.region import BalancerSection
+from gslb.model import Redirect, Region, Respond, Route, Split
+
+ROUTES_SHOWN_MAX = 1000
+
+
+def route_table(balancer: BalancerSection, region: Region) -> dict[str, Any]:
+    """The first routes in the order in which they are tried, and the number of all."""
+    routes = [compile_route(section, region, {}) for section in balancer.routes[:ROUTES_SHOWN_MAX]]
+    if not routes:  # the only pool serves everything
+        routes = [Route(next(iter(balancer.pools)))]
+    return {"total": max(1, len(balancer.routes)), "routes": [_row(route) for route in routes]}
+
+
+def _row(route: Route) -> dict[str, Any]:
+    action = route.action
+    weights = action.weights if isinstance(action, Split) else [(pool, 1) for pool in route.pools]
+    total_weight = sum(weight for _, weight in weights)
+    return {
+        "host": route.hosts[0] if route.hosts else "",
+        "path": route.path,
+        "regex": route.pattern,
+        "methods": list(route.methods),
+        "conditions": [{"source": one.source, "name": one.name, "kind": one.kind} for one in route.conditions],
+        "pools": {pool: round(weight / total_weight, 4) for pool, weight in weights},
+        "mirror": route.mirror.pool if route.mirror is not None else "",
+        "status": action.status if isinstance(action, Redirect | Respond) else None,
+        "redirect": action.to if isinstance(action, Redirect) else "",
+    }
