@@ -1,4 +1,4 @@
-"""The page at a node's admin address, in a real browser: a newcomer runs the demo and loses a region by a click."""
+"""The dashboard of a node, in a real browser: a newcomer runs the demo and loses a region by a click."""
 
 import asyncio
 import contextlib
@@ -15,6 +15,7 @@ import aiohttp
 import pytest
 import pytest_asyncio
 
+from gslb import __version__
 from gslb.demo.clients import get
 from tests.support.axe import axe_core
 from tests.support.browser import Browser
@@ -28,7 +29,9 @@ pytestmark = [
 ]  # fmt: skip
 
 PHONE, DESK = 375, 1440
-VIEWS = ("now", "service/www.example.com", "region/us-east", "switchboard/drain/us-east", "time/now/900")
+VIEWS = (
+    "now", "service/www.example.com", "region/us-east", "servers", "nodes", "switchboard/drain/us-east", "time/now/900",
+)  # fmt: skip
 OTHER_YEAR = """
 const Real = Date;
 Date = class extends Real { constructor(...given) { super(...(given.length ? given : [Real.UTC(2001, 0)])); } };
@@ -103,6 +106,41 @@ class Page:
         buttons = "[...document.querySelectorAll('button')]"
         await self.browser.look(f"{buttons}.find(one => one.textContent.includes({json.dumps(text)})).click()")
 
+    async def enter(self, label: str, value: str) -> None:
+        """Chooses or types a value in the field with this label, which keeps the focus."""
+        await self.browser.look(
+            f"{{const field = {field(label)}; field.focus(); field.value = {json.dumps(value)};"
+            "for (const kind of ['input', 'change']) field.dispatchEvent(new Event(kind));"
+            "field.form?.requestSubmit()}"
+        )
+
+    async def value(self, label: str) -> str:
+        return await self.browser.look(f"{field(label)}.value")
+
+    async def section(self, name: str) -> str:
+        return await self.browser.look(f"document.querySelector('section.{name}').innerText")
+
+    async def refreshed(self) -> None:
+        """Waits until the view has been drawn again."""
+        await self.browser.look("document.querySelector('#main h2').isOld = true")
+        async with asyncio.timeout(15 * patience()):
+            while await self.browser.look("document.querySelector('#main h2').isOld"):
+                await asyncio.sleep(0.1)
+
+    async def assert_fits(self, width: int, view: str) -> None:
+        """Nothing is wider than the screen. `innerWidth` would not tell: a phone zooms out until everything fits."""
+        assert await self.browser.look("document.documentElement.scrollWidth") <= width, view
+        cut_off = await self.browser.look(
+            "[...document.querySelectorAll('.table, .alarm')]"
+            ".filter(one => one.scrollWidth > one.clientWidth).map(one => one.innerText)"
+        )
+        assert cut_off == [], view
+
+
+def field(label: str) -> str:
+    """The JavaScript expression for the field with this label."""
+    return f"document.querySelector('#main :is(select, input)[aria-label=\"{label}\"]')"
+
 
 @contextlib.asynccontextmanager
 async def opened(browser, address, script=""):
@@ -149,8 +187,12 @@ async def test_a_newcomer_loses_a_region_by_a_click_and_takes_it_back(demo, brow
         until(lambda: sandbox.region_of() == "eu-west", 30, "clients in Berlin go to eu-west")
         await page.show("switchboard/down/eu-west")
         assert re.search(r"\d+\s% of all clients move to", await page.shows("of all clients move"))
+        preview = await page.section("moves")
+        assert "Sessions move to another region at once" in preview
+        assert "sessions stay" not in preview
         await page.click("Force down eu-west")
-        await page.shows("The order is in force|still gets")
+        await page.shows("The override is active|still gets")
+        assert "eu-west forced down" in await page.section("orders"), "the list changes with the confirmation"
         until(lambda: sandbox.region_of() != "eu-west", 10, "they have moved")
         await page.show("now")
         await page.shows("forced down")
@@ -158,9 +200,67 @@ async def test_a_newcomer_loses_a_region_by_a_click_and_takes_it_back(demo, brow
         row = get(f"{page.node}overrides").json()["overrides"][0]
         assert row["author"] != "somebody"
         await page.show("switchboard/auto/eu-west")
-        await page.click("End the order for eu-west")
+        await page.click("End the override of eu-west")
+        await page.shows("The override has ended")
+        assert "forced down" not in await page.section("orders")
         until(lambda: sandbox.region_of() == "eu-west", 10, "they are back")
         assert page.browser.errors == []
+
+
+async def test_it_opens_on_one_service_and_answers_an_operators_questions(demo, browser):
+    async with opened(browser, demo[1]) as page:
+        assert await page.value("Service") == "www.example.com"
+        await page.shows(r"DNS queries/s\s+[1-9]", 40)
+        for service in ("www", "api", "static"):  # all three share one pool
+            await page.shows(rf"{service}\.example\.com\t\d+\t\d", 40)
+        await page.show("nodes")
+        await page.shows(rf"(?s)(\tup\t{re.escape(__version__)}\t.*){{5}}")
+        assert re.search(r"all requests\s+pool web", await page.show("region/us-east"))
+        await page.show("servers")
+        await page.shows("9 servers")
+        await page.enter("Filter the servers", "us-east/web/web-2")
+        assert "web-1" not in await page.shows("1 of 9 servers match")
+        assert page.browser.errors == []
+
+
+async def test_a_choice_outlasts_refreshes_and_any_address_can_be_looked_up(demo, browser):
+    async with opened(browser, demo[1]) as page:
+        await page.show("service/www.example.com")
+        await page.enter("Country", "JP")
+        await page.shows(r"is in .*JP\.")
+        await page.browser.look(
+            "window.chosen = document.activeElement; window.blinks = 0;"
+            "new MutationObserver(() => { blinks += !document.querySelector('.trace .result'); })"
+            ".observe(document.querySelector('#main'), {childList: true, subtree: true})"
+        )
+        await page.refreshed()
+        assert await page.browser.look("document.activeElement === chosen"), "an open menu stays open"
+        await page.browser.look("chosen.blur()")
+        await page.refreshed()
+        assert (await page.value("Country"), await page.browser.look("blinks")) == ("JP", 0)
+
+        await page.enter("IP address", "141.20.0.0/24")
+        await page.shows("141.20.0.0/24 gets eu-west")
+        await page.enter("Region that is supposed to be down", "eu-west")
+        await page.shows("141.20.0.0/24 gets (us-east|ap-south)")
+        assert page.browser.errors == []
+        await page.enter("IP address", "<img src=x>")
+        await page.shows("'<img src=x>' is not an IP address")
+
+
+@pytest.mark.parametrize(
+    ("path", "status"),
+    [
+        (f"cluster/servers?search={'x' * 256}&most=5000", 200),
+        (f"cluster/servers?search={'x' * 257}", 400),
+        ("cluster/servers?most=5001", 400),
+        (f"explain?name=www.example.com&client={'1' * 257}", 400),
+        ("regions/nowhere/routes", 404),
+    ],
+    ids=["largest search", "longer search", "too many servers", "long address", "unknown region"],
+)
+async def test_the_input_of_the_api_is_limited(demo, path, status):
+    assert get(f"{demo[1].partition('#')[0]}v1/{path}").status == status
 
 
 async def test_every_view_fits_and_hides_nothing_from_anybody(demo, browser):
@@ -174,8 +274,7 @@ async def test_every_view_fits_and_hides_nothing_from_anybody(demo, browser):
             await page.browser.call("Emulation.setEmulatedMedia", features=[feature])
             for view in VIEWS:
                 assert len(await page.show(view)) > 100
-                wide = await page.browser.look("document.documentElement.scrollWidth - innerWidth")
-                assert wide <= 0, f"{view} is {wide} px too wide"
+                await page.assert_fits(width, view)
                 if axe:
                     found = await page.browser.look(
                         "axe.run({resultTypes: ['violations']}).then(found => JSON.stringify(found.violations.map("
@@ -195,6 +294,12 @@ async def test_a_region_dies_and_comes_back_while_the_browsers_clock_is_wrong(de
         os.killpg(int((logs / "ap-south.pid").read_text()), signal.SIGKILL)
         await page.shows("Region ap-south is down", 15)
         await page.shows("Not known: no node of ap-south answers", 30)
+        await page.resize(PHONE)
+        for view in VIEWS[1:]:
+            await page.show(view)
+            await page.shows("Clients of ap-south are sent to other regions, since")
+            await page.assert_fits(PHONE, view)
+        assert "The servers of ap-south aren't known" in await page.show("servers")
         assert re.search(r"Since \d\d:\d\d:\d\d, \d+\ss ago", await page.show("now"))
         os.kill(int(re.search(r"kill -USR1 (\d+)", out)[1]), signal.SIGUSR1)
         text = await page.shows("Clients notice nothing", 60)
@@ -213,9 +318,7 @@ async def test_text_of_others_is_text(demo, browser):
     async with opened(browser, address) as page:
         await page.shows(re.escape(evil))
         assert "stolen" not in await page.browser.look("document.title")
-        async with asyncio.timeout(15 * patience()):  # a stream's first event may be a second old, without the order
-            while "gslb weight ap-south auto" not in await page.show("switchboard/auto/ap-south"):
-                await asyncio.sleep(0.3)
+        assert "gslb weight ap-south auto" in await page.show("switchboard/auto/ap-south")
         assert page.browser.errors == []
 
 

@@ -70,16 +70,16 @@ async function explain(service, client, without) {
 }
 
 // By region, what the history has of the last 15 minutes. It counts by pool, so it lacks services that share one.
-let history = {name: "", at: 0, rows: {}};
+let fetched = {name: "", at: 0, rows: {}};
 async function lately(name) {
-  if (history.name !== name || performance.now() - history.at > HISTORY_MS) {
+  if (fetched.name !== name || performance.now() - fetched.at > HISTORY_MS) {
     const found = await get("/history", {from: "15m", of: name}), rows = {};
     const counted_s = found.counted_to - found.counted_from;
     for (const each of found.traffic.filter(one => one.service === name && one.requests))
       rows[each.region] = {requests_per_s: each.requests / counted_s, failed_share: each.failed / each.requests, p95_s: each.p95_s};
-    history = {name, at: performance.now(), rows};
+    fetched = {name, at: performance.now(), rows};
   }
-  return history.rows;
+  return fetched.rows;
 }
 
 function regionTable(service, past) {

@@ -10,6 +10,7 @@ import pytest
 from gslb.config.compile.region_failover import compile_region_failover
 from gslb.http.region_hop import RegionHop, sign
 from gslb.model import HeadEdits, Location, Region, RegionStatus, Retries, Route, Service, State, Status, World
+from gslb.proxy.service_cells import HOST_MAX, HOSTS_MAX
 from gslb.steering.policy import POLICIES
 from tests.support.proxy_harness import answer_ok, fields_of, one_response, parsed, plan_of, pool_of, talk, until
 
@@ -75,6 +76,34 @@ async def test_a_draining_region_forwards_its_requests_to_the_next_region(two):
     assert "x-gslb-hop" not in fields, "servers never see the mark"
     assert here.count("gslb_stragglers_total", result="proxied") == 1
     assert other.count("gslb_http_requests_total", pool="web", code="2xx") == 1
+    series = {"service": "www.example.com", "result": "ok"}
+    by_service = [one.count("gslb_service_requests_total", **series) for one in (here, other)]
+    assert by_service == [0, 1], "a request counts once, in the region that serves it"
+
+
+async def test_requests_are_counted_by_the_service_of_their_host(start, backend):
+    """Also if one pool serves them all, and whatever hosts a client makes up."""
+    server = await backend()
+    running = await start(region_plan("eu-west", [server], {}))
+
+    async def request(host):
+        return parsed(await talk(running.port, GET.replace(b"www.example.com", host))).status
+
+    def counted(service, result):
+        return running.count("gslb_service_requests_total", service=service, result=result)
+
+    for host in (b"www.example.com", b"WWW.example.com:8080", b"shop.apps.example.com", b"example.org"):
+        assert await request(host) == 200
+    server.reply = b"HTTP/1.1 500 Error\r\nContent-Length: 0\r\n\r\n"
+    assert await request(b"www.example.com") == 500
+    assert (counted("www.example.com", "ok"), counted("www.example.com", "failed"), counted("other", "ok")) == (3, 1, 1)
+
+    cells = running.proxy.pools["web"].services
+    hosts = [f"{number}.apps.example.com" for number in range(2 * HOSTS_MAX)]
+    assert {cells[host] for host in hosts} == {cells["www.example.com"]}
+    assert cells["x" * 30_000] == cells["example.org"]
+    assert len(cells) <= HOSTS_MAX
+    assert max(map(len, cells)) <= HOST_MAX
 
 
 async def test_the_method_and_the_body_are_forwarded(two):

@@ -58,7 +58,8 @@ GOOD = {"at": AT_S, "labels": "x", "counts": [[1]]}
     [[], {}, GOOD | {"at": "1"}, GOOD | {"at": AT_S + 3600}, GOOD | {"at": -1}, GOOD | {"labels": 1},
      GOOD | {"labels": [["a"]]}, GOOD | {"labels": [["a"], [1]]}, GOOD | {"counts": 1}, GOOD | {"counts": [1]},
      GOOD | {"counts": [[-1]]}, GOOD | {"counts": [[1.5]]}, GOOD | {"counts": [[True]]}, GOOD | {"counts": [[2**60]]},
-     GOOD | {"counts": [[]] * 100_000}],
+     GOOD | {"counts": [[]] * 100_000}, GOOD | {"times": 1}, GOOD | {"times": [[]]}, GOOD | {"times": [[0, 999, 1]]},
+     GOOD | {"times": [[-1, 1, 1]]}, GOOD | {"times": [[0, 1, 1]] * 100}],
 )  # fmt: skip
 def test_a_wrong_value_that_is_signed_is_ignored(body):
     assert decode("minutes", message(GOOD), "eu-west/a", SIGNER, NOW_MS) is not None
@@ -90,7 +91,7 @@ def test_minutes_add_up_to_an_hour_also_if_services_come_and_go():
     minutes = [minute(), minute(labels=other, counts=((300, 1), (1, 0), (10_000, 7)), at_s=AT_S + 60)]
     hour = added(minutes, "eu-west/a", AT_S)
     assert hour.labels == Labels(("api", "new", "www"), COUNTED)
-    assert hour.counts == [[10, 1, 400], [0, 0, 6], [2000, 7, 20_000]]
+    assert hour.counts == [[10, 1, 400], [0, 0, 6], pytest.approx([2000, 50, 50_000], rel=0.05)]
     assert added([], "eu-west/a", AT_S) is None
 
 
@@ -99,8 +100,8 @@ def test_a_region_has_the_requests_of_its_nodes_and_its_share_of_the_answers():
             minute("edge-1", ANSWERS, ((0, 60), (0, 20))), minute("edge-2", ANSWERS, ((0, 0), (0, 40)))]  # fmt: skip
     found = region_traffic(rows, "eu-west", 60)
     assert found.nodes == {"eu-west/a", "eu-west/b", "edge-1", "edge-2"}
-    assert found.services["www"] == ServiceTraffic(400 / 60, 0.02, 0.02, 0.5, 2.0)
-    assert found.services["api"] == ServiceTraffic(10 / 60, 0.0, 0.002)
+    assert found.services["www"] == ServiceTraffic(400 / 60, 0.02, pytest.approx(0.05, rel=0.05), 0.5, 2.0)
+    assert found.services["api"] == ServiceTraffic(10 / 60, 0.0, pytest.approx(0.002, rel=0.05))
 
 
 def test_no_signed_row_keeps_the_database_from_writing(tmp_path):

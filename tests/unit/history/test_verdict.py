@@ -2,6 +2,8 @@
 
 from dataclasses import replace
 
+import pytest
+
 from gslb.history.entries import Entry
 from gslb.history.sums import COUNTED, Labels, Sums
 from gslb.history.verdict import causes, concerning, failures, orders, totals
@@ -40,7 +42,7 @@ def test_the_traffic_by_region_and_service():
     assert [(one["region"], one["service"], one["requests"], one["client_share"]) for one in found] == [
         ("ap-south", "www", 0, 0.25), ("eu-west", "api", 20, None), ("eu-west", "www", 2000, 0.75),
     ]  # fmt: skip
-    assert (found[2]["failed"], found[2]["p95_s"]) == (5, 0.05)
+    assert (found[2]["failed"], found[2]["p95_s"]) == (5, pytest.approx(0.05, rel=0.05))
 
 
 def alert(at_s, state="firing", node="edge-1", subject="eu-west"):

@@ -4,7 +4,7 @@ import math
 
 import pytest
 
-from gslb.admin.views.cluster_view import RegionFacts, cluster_view, names
+from gslb.admin.views.cluster_view import RegionFacts, cluster_view, names, node_table
 from gslb.model import State
 from tests.support.cluster_facts import FAILS, NOW_S, cause, event, facts, node
 
@@ -94,6 +94,39 @@ def test_who_is_missing():
     assert found["nodes"] == [3, 7]
 
 
+def test_every_node_has_a_row_with_its_version():
+    nodes = {
+        "eu-west/a": node("eu-west", summary={"release": "0.1.0"}),
+        "eu-west/b": node("eu-west", "silent", summary={"release": "0.2.0"}),
+        "edge-1": node(summary={"release": "0.2.0"}, queries_per_s=12.5),
+    }
+    rows = node_table(facts(nodes=nodes, edges=["edge-1", "edge-2"]))
+    fields = "name", "role", "state", "version", "queries_per_s", "requests_per_s"
+    assert [tuple(row[field] for field in fields) for row in rows] == [
+        ("edge-1", "edge", "up", "0.2.0", 12.5, None),
+        ("edge-2", "edge", "not heard", None, None, None),
+        ("eu-west/a", "region", "up", "0.1.0", None, 100.0),
+        ("eu-west/b", "region", "silent", "0.2.0", None, None),
+        ("us-east", "region", "not heard", None, None, None),
+    ]
+
+
+def test_queries_and_requests_by_service_are_summed_over_the_nodes_that_answer():
+    nodes = {
+        "edge-1": node(queries_per_s=10.0),
+        "edge-2": node(queries_per_s=5.0),
+        "edge-3": node(gone="silent", queries_per_s=99.0),
+        "eu-west/a": node("eu-west", traffic=failing(services=[["api", 20.0, 0.0], ["www", 10.0, 0.4]])),
+        "us-east/a": node("us-east", traffic=failing(services=[["www", 30.0, 0.0]])),
+    }
+    found = cluster_view(facts(nodes=nodes))
+    assert found["totals"]["queries_per_s"] == 15.0
+    www, api = found["services"]["busiest"]
+    assert (www["service"], www["requests_per_s"], www["failed_share"], api["service"]) == ("www", 40.0, 0.1, "api")
+    assert www["regions"]["eu-west"] == {"requests_per_s": 10.0, "failed_share": 0.4}
+    assert cluster_view(facts())["totals"]["queries_per_s"] is None
+
+
 def test_all_nodes_of_a_region_report_its_servers():
     worst = [["web/web-1", "slow", 3.0, 0.01], ["web/web-2", "failing", 0.5, 0.0]]
     nodes = {f"eu-west/{name}": node("eu-west", traffic=failing(worst=worst)) for name in "abc"}
@@ -108,8 +141,10 @@ def test_all_nodes_of_a_region_report_its_servers():
     [["www", 5, 0.5, 1, {"GB": 1}]], [["www", 5, 9e9, 9e99, [["GB", 9e9], [7, 7], 7]]], {"www": 1},
 ], ids=str)  # fmt: skip
 def test_a_report_that_lies_is_no_more_than_wrong(lie):
-    told = failing(worst=lie, servers=lie) | {"failing": lie}
-    nodes = facts().nodes | {"eu-west/a": node("eu-west", traffic=told, unusual=lie)}
+    told = failing(worst=lie, servers=lie) | {"failing": lie, "services": lie, "times": lie}
+    nodes = facts().nodes | {"eu-west/a": node("eu-west", traffic=told, unusual=lie, summary=lie)}
+    nodes["edge-1"] = node(queries_per_s=lie, summary={"release": lie})
+    assert len(node_table(facts(nodes=nodes))) == 3
     found = cluster_view(facts(nodes=nodes))
     assert all(0 < one["failed_share"] <= 1 and 0 < one["since_unix_s"] <= NOW_S for one in found["failing"])
     assert found["nodes"] == [3, 3]

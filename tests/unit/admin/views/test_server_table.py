@@ -4,7 +4,7 @@ import zlib
 
 import pytest
 
-from gslb.admin.views.server_table import PACKED_MAX_BYTES, ROWS_MAX, ServerRow, merge, pack, table_of, unpack
+from gslb.admin.views.server_table import PACKED_MAX_BYTES, ROWS_MAX, ServerRow, merge, pack, search, table_of, unpack
 
 ROW = ServerRow("web", "web-1", "10.0.0.1:80", "up", "status 200", 0.5, 60.0, 1, 3, 10.0, 0.0, 0.0, 0.02, 0.05)
 
@@ -55,3 +55,20 @@ def test_nodes_share_the_requests_of_a_server_and_may_see_it_differently():
     assert (one["state"], one["why"], one["seen"]) == ("down", "refused", {"eu/a": "up", "eu/b": "down"})
     [same] = merge({"eu/a": table_of([ROW]), "eu/b": table_of([ROW])})
     assert same["seen"] == {}
+
+
+def test_a_slow_server_is_not_averaged_away():
+    slow = ROW._replace(requests_per_s=1.0, p95_s=5.0)
+    [one] = merge({"eu/a": table_of([ROW]), "eu/b": table_of([slow])})
+    assert one["p95_s"] == 5.0
+
+
+def test_a_search_finds_names_addresses_and_states_and_puts_unhealthy_servers_first():
+    servers = ROW, ROW._replace(server="web-2", failed_share=0.5), ROW._replace(server="web-3", state="down")
+    rows = [{"region": "eu", **row} for row in merge({"eu/a": table_of(servers)})]
+
+    def found(text):
+        return [row["server"] for row in search(rows, text)]
+
+    assert found("") == found("10.0.0.1") == ["web-3", "web-2", "web-1"]
+    assert (found("EU/web/web-1 "), found("down"), found(".*")) == (["web-1"], ["web-3"], [])

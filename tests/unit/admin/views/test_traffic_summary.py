@@ -6,7 +6,8 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from gslb.admin.views.traffic_summary import PoolSample, TrafficSample, percentile, summary
+from gslb.admin.views.traffic_summary import PoolSample, TrafficSample, summary
+from gslb.history.latency import percentile
 from gslb.metrics import SECONDS, TIMES
 from gslb.telemetry import Counters
 

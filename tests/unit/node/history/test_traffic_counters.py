@@ -3,7 +3,7 @@
 from types import SimpleNamespace
 
 from gslb.admin.views.traffic_summary import PoolSample, TrafficSample
-from gslb.history.sums import COUNTED, Labels
+from gslb.history.sums import ALL, COUNTED, Labels
 from gslb.metrics import TIMES
 from gslb.model import Balancer, Location, Plan, Region, Route, Service
 from gslb.node.history.traffic_counters import AnswerCounter, RequestCounter
@@ -28,10 +28,12 @@ def test_the_pools_of_a_service_are_counted_together():
                {"web": pool(190, 3, 9), "img": pool(20, 0, 0), "api": pool(5, 0, 0)}]  # fmt: skip
     counter = RequestCounter(plans, SimpleNamespace(measure=lambda now: TrafficSample(now, samples.pop(0))))
     counter.take(0.0)
-    labels, ((api, www), failed, (idle_us, p95_us)) = counter.take(60.0)
+    labels, ((api, www), failed, (idle_us, p95_us)), times = counter.take(60.0)
     assert labels == Labels(("api", "www"), COUNTED)
     assert (api, www, tuple(failed), idle_us) == (0, 100, (0, 2), 0)
     assert 900_000 < p95_us <= 1_000_000
+    assert times.keys() == {"www", ALL}
+    assert (sum(times[ALL][1:]), times[ALL][-1]) == (100, 9)
 
 
 def test_the_answers_of_an_edge_are_counted_by_region():
@@ -45,4 +47,4 @@ def test_the_answers_of_an_edge_are_counted_by_region():
     rows[0][1] += 10
     rows[1][2] += 5
     rows[0][3] += 1
-    assert counter.take(60.0) == (Labels(("api", "www"), ("eu", "us")), [[1, 10], [0, 5]])
+    assert counter.take(60.0) == (Labels(("api", "www"), ("eu", "us")), [[1, 10], [0, 5]], {})
