@@ -58,8 +58,8 @@ image: .venv/.tools  ## build the image without Docker, on a Debian of its own, 
 	.ci/apt buildah:buildah mmdebstrap:mmdebstrap
 	$(BIN)/pytest -m image tests/repo/test_image.py
 
-screenshots: .venv/.tools  ## make pictures of the page in light, dark and phone width, before and after the loss of a region; TO=folder
-	.ci/apt redis-server:redis-server chromium:chromium
+screenshots: .venv/.tools  ## make pictures of the dashboard in light, dark and phone width, and an animation of a failover; TO=folder
+	.ci/apt redis-server:redis-server chromium:chromium img2webp:webp
 	$(BIN)/python -m tests.support.screenshots $(or $(TO),screenshots)
 
 bench: .venv/.tools  ## compare CPU time with gdnsd, nginx and HAProxy; BENCH="--only dns" runs a part

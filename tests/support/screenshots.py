@@ -1,21 +1,25 @@
-"""Makes pictures of the page: `make screenshots` runs the demo, loses a region, and looks at every view.
+"""Makes pictures of the dashboard: `make screenshots` runs the demo, kills a region, and looks at every view.
 
-`python -m tests.support.screenshots FOLDER`: in light and dark, on a desk and on a phone.
+`python -m tests.support.screenshots FOLDER` writes each view in light and dark, on a desk and on a phone, before and
+after the loss; and `failover.webp`, an animation of the loss in real time, which the README has as docs/failover.webp.
 """
 
 from __future__ import annotations
 
 import asyncio
 import base64
-import os
 import re
 import signal
 import subprocess
 import sys
 import tempfile
+import time
+from functools import cache
+from itertools import pairwise
 from pathlib import Path
 
 from tests.support.browser import Browser
+from tests.support.sandbox import ROOT, free_port
 
 VIEWS = {
     "now": "now", "service": "service/www.example.com", "region": "region/us-east", "servers": "servers",
@@ -23,21 +27,34 @@ VIEWS = {
 }  # fmt: skip
 FORMS = {"light": (1280, "light"), "dark": (1280, "dark"), "phone": (375, "light")}
 HEIGHT_MAX = 2400
-TRAFFIC_S, LOST_S = 40, 15  # how long visitors come before the pictures, and after the loss
+TRAFFIC_S = 40  # how long visitors come before the first picture
+ANIMATION_SIZE = 1280, 900
+BEFORE_S, AFTER_S, FRAME_S = 2.5, 12.0, 0.3  # the animation before and after the click, and between two frames
+PORT = re.compile(r"(?<=127\.0\.0\.1:)\d{4,5}|(?<=port: )\d{4,5}")
+KILL = "document.querySelector('.demo-panel [data-region=eu-west] button')"
+
+
+async def _emulate(browser: Browser, width: int, height: int, scheme: str) -> None:
+    await browser.call(
+        "Emulation.setDeviceMetricsOverride", width=width, height=height, deviceScaleFactor=1, mobile=width < 500
+    )
+    await browser.call("Emulation.setEmulatedMedia", features=[{"name": "prefers-color-scheme", "value": scheme}])
+
+
+async def _open(browser: Browser, address: str) -> None:
+    await browser.open("about:blank")
+    await browser.open(address)
+    async with asyncio.timeout(60):
+        while not await browser.look("document.querySelector('#main')?.children.length"):
+            await asyncio.sleep(0.1)
+    await asyncio.sleep(1.0)  # the map's labels, and the first numbers of the last minutes
 
 
 async def _take(browser: Browser, folder: Path, node: str, prefix: str) -> None:
     for form, (width, scheme) in FORMS.items():
-        await browser.call("Emulation.setDeviceMetricsOverride", width=width, height=800, deviceScaleFactor=1,
-                           mobile=width < 500)  # fmt: skip
-        feature = {"name": "prefers-color-scheme", "value": scheme}
-        await browser.call("Emulation.setEmulatedMedia", features=[feature])
+        await _emulate(browser, width, 800, scheme)
         for name, view in VIEWS.items():
-            await browser.open("about:blank")
-            await browser.open(f"{node}#{view}")
-            while not await browser.look("document.querySelector('#main')?.children.length"):
-                await asyncio.sleep(0.1)
-            await asyncio.sleep(1.0)  # the map's labels, and the first numbers of the last minutes
+            await _open(browser, f"{node}#{view}")
             size = await browser.call("Page.getLayoutMetrics")
             height = min(HEIGHT_MAX, size["cssContentSize"]["height"])
             clip = {"x": 0, "y": 0, "width": width, "height": height, "scale": 1}
@@ -47,33 +64,71 @@ async def _take(browser: Browser, folder: Path, node: str, prefix: str) -> None:
             (folder / f"{prefix}{name}-{form}.webp").write_bytes(base64.b64decode(shot["data"]))
 
 
-async def _look(folder: Path, out: Path, scratch: Path) -> None:
-    while "Logs are in" not in out.read_text():
-        await asyncio.sleep(0.2)
-    address, logs = re.findall(r"http://\S+#token=\S+|(?<=Logs are in )\S+", out.read_text())
+async def _record_failover(browser: Browser, node: str, scratch: Path, target: Path) -> None:
+    """Clicks on Kill, and records the overview meanwhile. Each frame lasts as long as it did on the screen."""
+    await _emulate(browser, *ANIMATION_SIZE, "light")
+    await _open(browser, f"{node}#now")
+    times: list[float] = []
+
+    async def record(seconds: float) -> None:
+        end = time.monotonic() + seconds
+        while (now := time.monotonic()) < end:
+            shot = await browser.call("Page.captureScreenshot", format="png", optimizeForSpeed=True)
+            (scratch / f"{len(times)}.png").write_bytes(base64.b64decode(shot["data"]))
+            times.append(now)
+            await asyncio.sleep(now + FRAME_S - time.monotonic())
+
+    await record(BEFORE_S)
+    await browser.look(f"{KILL}.focus({{focusVisible: true}}); {KILL}.click()")
+    await record(AFTER_S)
+    command = ["img2webp", "-min_size", "-lossless"]
+    for number, (begin, end) in enumerate(pairwise([*times, time.monotonic()])):
+        command += ["-d", str(round((end - begin) * 1000)), str(scratch / f"{number}.png")]
+    await asyncio.to_thread(subprocess.run, [*command, "-o", str(target)], check=True)
+
+
+async def _look(folder: Path, address: str, scratch: Path) -> None:
     await asyncio.sleep(TRAFFIC_S)
     async with Browser(scratch / "browser") as browser:
-        await browser.open(address)
-        await asyncio.sleep(2.0)
+        await _open(browser, address)
         node = address.partition("#")[0]
         await _take(browser, folder, node, "")
-        os.killpg(int((Path(logs) / "eu-west.pid").read_text()), signal.SIGKILL)
-        await asyncio.sleep(LOST_S)
+        await _record_failover(browser, node, scratch, folder / "failover.webp")
         await _take(browser, folder, node, "lost-")
+
+
+def _sample_with_free_ports(scratch: Path) -> Path:
+    """A copy of regions/, so that another demo may run at the same time."""
+    config, new_port = scratch / "regions", cache(lambda _old: str(free_port()))
+    config.mkdir()
+    (scratch / "data").symlink_to(ROOT / "data")
+    for source in (ROOT / "regions").glob("*.yaml"):
+        text = PORT.sub(lambda port: new_port(port[0]), source.read_text())
+        (config / source.name).write_text(text)
+    return config
+
+
+def _printed_address(demo: subprocess.Popen[bytes], out: Path) -> str:
+    while not (found := re.search(r"http://\S+#token=\S+", out.read_text())):
+        if demo.poll() is not None:
+            sys.exit(f"The demo has ended: {out.read_text()}")
+        time.sleep(0.2)
+    return found[0]
 
 
 def main(folder: Path) -> None:
     """Writes the pictures into `folder`."""
     folder.mkdir(parents=True, exist_ok=True)
-    with tempfile.TemporaryDirectory() as scratch:
-        out = Path(scratch) / "out"
+    with tempfile.TemporaryDirectory() as name:
+        scratch = Path(name)
+        out = scratch / "out"
         with out.open("w") as log:
-            words = [sys.executable, "-m", "gslb", "demo"]
+            words = [sys.executable, "-m", "gslb", "demo", "--config", str(_sample_with_free_ports(scratch))]
             demo = subprocess.Popen(words, stdout=log, stderr=log, start_new_session=True)
         try:
-            asyncio.run(_look(folder, out, Path(scratch)))
+            asyncio.run(_look(folder, _printed_address(demo, out), scratch))
         finally:
-            os.killpg(demo.pid, signal.SIGINT)
+            demo.send_signal(signal.SIGINT)
             demo.wait(30)
     print(f"{len(list(folder.glob('*.webp')))} pictures are in {folder}")
 

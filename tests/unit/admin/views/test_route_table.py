@@ -13,7 +13,7 @@ POOL = {"servers": [{"id": "a", "host": "127.0.0.1", "port": 80}]}
 def table(*routes):
     pools = {"web": POOL, "canary": POOL} if routes else {"only": POOL}
     section = {"listen": ["127.0.0.1:8101"], "routes": list(routes), "pools": pools}
-    return route_table(BalancerSection.model_validate(section), REGION)
+    return route_table(BalancerSection.model_validate(section, strict=False), REGION)
 
 
 def test_each_kind_of_destination():
