@@ -1,4 +1,4 @@
-// The report of a drill: what was measured, and the time line of the page. html_report.py makes the file.
+// The report of a drill: what was measured, and the timeline of the dashboard. html_report.py makes the file.
 import {h, shape} from "/page/draw.js";
 import {known, saved} from "/page/api.js";
 import {link, section, sentence, table} from "/page/parts.js";

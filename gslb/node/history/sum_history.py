@@ -63,11 +63,11 @@ class MinuteSums(SumHistory):
     """By the minute for a day."""
 
     kind, title, polls = "minutes", "the traffic by the minute", 5
-    span_s, keep_s, bytes_max = 60, 86_400, 240_000_000
+    span_s, keep_s, bytes_max = 60, 86_400, 320_000_000
 
 
 class HourSums(SumHistory):
     """By the hour for 30 days."""
 
     kind, title, polls = "hours", "the traffic by the hour", 60
-    span_s, keep_s, bytes_max = 3600, KEEP_S, 130_000_000
+    span_s, keep_s, bytes_max = 3600, KEEP_S, 170_000_000
