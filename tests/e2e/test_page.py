@@ -214,7 +214,7 @@ async def test_it_opens_on_one_service_and_answers_an_operators_questions(demo, 
         for service in ("www", "api", "static"):  # all three share one pool
             await page.shows(rf"{service}\.example\.com\t\d+\t\d", 40)
         await page.show("nodes")
-        await page.shows(rf"(?s)(\tup\t{re.escape(__version__)}\t.*){{5}}")
+        await page.shows(rf"(?s)(\tup\t{re.escape(__version__)}\t.*){{4}}")  # an edge and three regions
         assert re.search(r"all requests\s+pool web", await page.show("region/us-east"))
         await page.show("servers")
         await page.shows("9 servers")

@@ -97,13 +97,15 @@ const what = {failed_share: ["fail", percent], p95_s: ["p95", value => millis(se
   client_share: ["of the clients", share]};
 
 function requestsByService() {
-  const {busiest} = known.now.services;
+  const MOST = 8, {busiest} = known.now.services;
+  const byName = (a, b) => a.service.localeCompare(b.service); // by their rates, rows would change places all the time
+  const rows = [...busiest.slice(0, MOST).sort(byName), ...busiest.slice(MOST).sort(byName)];
   const name = each => known.services.some(one => one.name === each.service) ? link(`#service/${each.service}`, each.service) : "other hosts";
   const content = busiest.length ? table("Requests by service", [
     ["Service", name, "wrap"],
     ["Requests/s", each => count(each.requests_per_s), "number"],
     ["Failing", each => h(each.failed_share > 0.01 ? "span.odd" : "span", {}, percent(each.failed_share)), "number"],
-  ], busiest, {most: 8, rest: "more"}) : h("p.empty", {}, "No HTTP requests were counted in the last seconds.");
+  ], rows, {most: MOST, rest: "more"}) : h("p.empty", {}, "No HTTP requests were counted in the last seconds.");
   return section("busiest", "Requests by service", link("#service", "All services"), content);
 }
 
