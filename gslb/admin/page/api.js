@@ -41,12 +41,7 @@ const tell = what => listeners.forEach(listener => listener(what));
 // What decides where clients go: if it changes, their ways are asked for again.
 const steering = now => JSON.stringify([now.regions.map(each => [each.name, each.state, each.weight]), now.orders.length]);
 
-// An event of the stream may be a second older than an answer that was asked for. A greater step back is the clock's.
-const OVERTAKEN_MAX_S = 5;
-
 function take(now) {
-  const older_s = known.now ? known.now.at - now.at : 0;
-  if (older_s > 0 && older_s < OVERTAKEN_MAX_S && !known.silentSince) return;
   const moved = known.now && steering(known.now) !== steering(now);
   Object.assign(known, {now, silentSince: 0});
   receivedAt = performance.now();
@@ -54,8 +49,20 @@ function take(now) {
   tell("now");
 }
 
+// An event of the stream may be older than an answer that has overtaken it. Later, an earlier time is the clock's doing.
+const OVERTAKEN_MS = 5000;
+let fetchedAt = 0;
+function takeFetched(now) {
+  fetchedAt = performance.now();
+  take(now);
+}
+function takeEvent(now) {
+  const isOvertaken = now.at < known.now.at && performance.now() - fetchedAt < OVERTAKEN_MS && !known.silentSince;
+  if (!isOvertaken) take(now);
+}
+
 // After a change by the user, who shouldn't have to wait for the stream.
-export const refreshCluster = () => get("/cluster").then(take, () => {});
+export const refreshCluster = () => get("/cluster").then(takeFetched, () => {});
 
 export async function places(service = "") {
   known.places[service] ??= await get("/clients", service && {service});
@@ -94,7 +101,7 @@ function listen() {
   stream.addEventListener("beat", hear);
   stream.onmessage = event => {
     hear();
-    take(JSON.parse(event.data));
+    takeEvent(JSON.parse(event.data));
   };
   stream.onerror = () => {
     lose();
@@ -115,7 +122,7 @@ export async function start() {
   known.places[""] = all;
   known.services = services.services;
   known.service = known.services[0]?.name ?? "";
-  take(now);
+  takeFetched(now);
   refreshRecent().catch(() => {});
   setInterval(() => { if (!document.hidden) refreshRecent().catch(() => {}); }, 15_000);
   setInterval(() => { if (!document.hidden) refreshPlaces(); }, 60_000);

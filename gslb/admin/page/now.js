@@ -137,7 +137,7 @@ export async function now(country = "", encodedService = "") {
   if (asked === ALL) known.service = "";
   else if (known.services.some(each => each.name === asked)) known.service = asked;
   const {service} = known;
-  await places(service);
+  await places(service).catch(() => {}); // the problems matter more than the map
   return [verdict(), h("div.columns", {},
     h("div.side", {}, causes(), orders(link("#switchboard", "Set an override")), besideTable(), unusualServices(), events(known.now.events)),
     h("div.wider", {}, numbers(), mapSection(service, country), regionTable(service),

@@ -20,7 +20,7 @@ function observers(evidence) {
 
 function load(region) {
   const past = known.recent?.regions[region.name] || [], fact = (title, value) => h("div", {}, h("dt", {}, title), h("dd", {}, value));
-  return section("load", "Requests/s, lately", null, h("div.clients.tall", {}, recentPlot(past, scales.rate)), h("dl.numbers", {},
+  return section("load", "Requests/s, lately", h("p", {}, "all services"), h("div.clients.tall", {}, recentPlot(past, scales.rate)), h("dl.numbers", {},
     fact("Requests/s", count(region.requests_per_s)), fact("Clients", share(region.share)), fact("Full", share(region.load)),
     fact("Failing", percent(region.failed_share)), fact("p95", millis(seconds(region.p95_s)))));
 }
