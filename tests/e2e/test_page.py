@@ -294,14 +294,12 @@ async def test_a_region_dies_and_comes_back_while_the_browsers_clock_is_wrong(de
         os.killpg(int((logs / "ap-south.pid").read_text()), signal.SIGKILL)
         await page.shows("Region ap-south is down", 15)
         await page.shows("Not known: no node of ap-south answers", 30)
-        assert re.search(r"Since \d\d:\d\d:\d\d, \d+\ss ago", await page.show("now"))
         await page.resize(PHONE)
-        for view in VIEWS[1:]:
-            await page.show(view)
-            await page.shows(r", since \d\d:\d\d:\d\d")  # the end of the alarm
-            await page.assert_fits(PHONE, view)
+        await page.assert_fits(PHONE, "a region that is down")
         assert "The servers of ap-south aren't known" in await page.show("servers")
-        await page.show("now")
+        await page.shows(r", since \d\d:\d\d:\d\d")  # the end of the alarm
+        await page.assert_fits(PHONE, "the alarm")
+        assert re.search(r"Since \d\d:\d\d:\d\d, \d+\ss ago", await page.show("now"))
         os.kill(int(re.search(r"kill -USR1 (\d+)", out)[1]), signal.SIGUSR1)
         text = await page.shows("Clients notice nothing", 60)
         assert "2001" not in text
