@@ -1,4 +1,4 @@
-// Asks this node's admin API, and keeps what it said last. Everything that the page shows comes from here.
+// Asks this node's admin API, and keeps what it said last. Everything that the dashboard shows comes from here.
 
 export class Refused extends Error {
   constructor(status, answer) {
@@ -26,8 +26,9 @@ export const post = (path, body, query) => ask("POST", path, query, body);
 export const remove = path => ask("DELETE", path);
 
 // now: the answer of /cluster. places: by service ("" for all), the answers of /clients. silentSince: when this node
-// answered last, if it doesn't any more. me: who is signed in.
-export const known = {now: null, places: {}, services: [], recent: null, silentSince: 0, me: {name: "", may_operate: false}};
+// answered last, if it doesn't any more. me: who is signed in. service: the one that the user has chosen, at first the
+// first of the configuration; "" for all.
+export const known = {now: null, places: {}, services: [], service: "", recent: null, silentSince: 0, me: {name: "", may_operate: false}};
 let receivedAt = 0;
 
 // The time by the node's clock: that of the browser may be wrong.
@@ -48,16 +49,35 @@ function take(now) {
   tell("now");
 }
 
+// An event of the stream may be older than an answer that has overtaken it. Later, an earlier time is the clock's doing.
+const OVERTAKEN_MS = 5000;
+let fetchedAt = 0;
+function takeFetched(now) {
+  fetchedAt = performance.now();
+  take(now);
+}
+function takeEvent(now) {
+  const isOvertaken = now.at < known.now.at && performance.now() - fetchedAt < OVERTAKEN_MS && !known.silentSince;
+  if (!isOvertaken) take(now);
+}
+
+// After a change by the user, who shouldn't have to wait for the stream.
+export const refreshCluster = () => get("/cluster").then(takeFetched, () => {});
+
 export async function places(service = "") {
   known.places[service] ??= await get("/clients", service && {service});
   return known.places[service];
 }
 async function refreshPlaces() {
   for (const service of Object.keys(known.places)) {
+    if (service && service !== known.service) { // it is asked for again when somebody looks at it
+      delete known.places[service];
+      continue;
+    }
     try {
       known.places[service] = await get("/clients", service && {service});
     } catch {
-      delete known.places[service];
+      // the last answer stays
     }
   }
   tell("places");
@@ -68,13 +88,8 @@ async function refreshRecent() {
   known.recent = await get("/timeline", {from: "15m"});
   if (first) tell("places");
 }
-// Where the values of `known.recent` are on an axis that begins with the first of them, from 0 to 1.
-export const recentPlaces = () => {
-  const [first] = known.recent.times, length = Math.max(60, known.recent.to - first);
-  return known.recent.times.map(at => 1 - (known.recent.to - at) / length);
-};
 
-// One stream for each page that can be seen: browsers open only six connections to one address.
+// One stream for each tab that can be seen: browsers open only six connections to one address.
 const SILENT_MS = 12_000;
 let stream = null, heardAt = 0;
 const hear = () => { heardAt = performance.now(); };
@@ -86,7 +101,7 @@ function listen() {
   stream.addEventListener("beat", hear);
   stream.onmessage = event => {
     hear();
-    take(JSON.parse(event.data));
+    takeEvent(JSON.parse(event.data));
   };
   stream.onerror = () => {
     lose();
@@ -106,7 +121,8 @@ export async function start() {
   const [now, all, services] = await Promise.all([get("/cluster"), get("/clients"), get("/services")]);
   known.places[""] = all;
   known.services = services.services;
-  take(now);
+  known.service = known.services[0]?.name ?? "";
+  takeFetched(now);
   refreshRecent().catch(() => {});
   setInterval(() => { if (!document.hidden) refreshRecent().catch(() => {}); }, 15_000);
   setInterval(() => { if (!document.hidden) refreshPlaces(); }, 60_000);
@@ -169,14 +185,4 @@ export function regions(service = "") {
     cause: known.now.causes.find(cause => concerns(cause.place, each.name)),
     order: known.now.orders.find(order => order.target === each.name),
   }));
-}
-
-export function totals() {
-  const counted = known.now.regions.filter(each => each.requests_per_s !== null);
-  const rate = counted.reduce((sum, each) => sum + each.requests_per_s, 0);
-  const mean = key => {
-    const some = counted.filter(each => each[key] !== null);
-    return rate && some.length ? some.reduce((sum, each) => sum + each[key] * each.requests_per_s, 0) / rate : null;
-  };
-  return {rate: counted.length ? rate : null, failed: mean("failed_share"), p95: mean("p95_s")};
 }
