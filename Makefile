@@ -147,7 +147,7 @@ oldest:  ## run the tests with the lowest release of each package that pyproject
 	sed -nE 's/^[^#"]*"([a-z0-9.-]+)(\[[a-z]+\])?>=([0-9.]+).*/\1==\3/p' pyproject.toml > .cache/oldest/bounds.txt
 	.cache/oldest/bin/python -m pip --quiet install --only-binary :all: --constraint .cache/oldest/bounds.txt \
 		--editable '.[build,test]'
-	$(MAKE) --assume-old=.venv/.tools BIN=.cache/oldest/bin test
+	$(MAKE) --assume-old=.venv/.tools BIN=.cache/oldest/bin test-all
 
 clean:  ## remove .venv and all generated files
 	rm -rf .venv .gslb build dist *.egg-info .coverage .cache

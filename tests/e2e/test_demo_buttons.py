@@ -2,7 +2,6 @@
 
 import asyncio
 import re
-import shutil
 
 import pytest
 
@@ -11,7 +10,7 @@ from tests.support.live_demo import START_S, live_demo
 from tests.support.sandbox import until
 
 pytestmark = [
-    pytest.mark.e2e, pytest.mark.slow, pytest.mark.skipif(shutil.which("chromium") is None, reason="install chromium"),
+    pytest.mark.e2e, pytest.mark.slow, pytest.mark.needs("chromium"),
 ]  # fmt: skip
 
 CARD = ".demo-panel [data-region=eu-west]"

@@ -177,6 +177,7 @@ def test_any_flood_of_signals_stops_it_and_leaves_nothing(small, moment):
     assert "Traceback" not in demo.output
 
 
+@pytest.mark.slow
 def test_sigkill_ends_all_its_processes_and_the_next_demo_works_and_removes_its_folder(small):
     with live_demo(small, "first", forked=False) as first:
         first.wait_until_printed()

@@ -57,7 +57,7 @@ def wait_for_clients(edges: list[Edge], region: str) -> None:
 def store_url():
     with tempfile.TemporaryDirectory(prefix="gslb-") as folder:  # short, for the socket
         path = Path(folder, "store.sock")
-        with program([sys.executable, "-m", "tests.support.embedded_store", path], Path(folder, "log")):
+        with program([sys.executable, "-m", "gslb.demo.embedded_store", path], Path(folder, "log")):
             until(path.exists, DEADLINE_S, "the store starts")
             yield f"unix://{path}"
 

@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 import os
-import shutil
 import stat
 import tempfile
 from pathlib import Path
@@ -63,7 +62,7 @@ async def test_without_redis_it_is_fakeredis_on_a_private_unix_socket(programs, 
     assert sockets_of_store(folder) == set()
 
 
-@pytest.mark.skipif(shutil.which("redis-server") is None, reason="install redis-server")
+@pytest.mark.needs("redis-server")
 async def test_an_installed_redis_is_preferred(tmp_path):
     with shared_store(tmp_path) as store:
         assert store.name == "redis-server"

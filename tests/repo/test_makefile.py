@@ -12,9 +12,7 @@ ROOT = Path(__file__).resolve().parents[2]
 TARGETS = {
     "help", ".venv", "demo", "check", "test", "lint", "guards", "image", "screenshots", "bench", "judge", "sessions",
     "clients", "drill-report", "soak", "attack", "combinations", "fuzz", "fuzz-codec", "lock", "newest", "clean",
-    "differential", "failover-load", "apps", "test-all",
-    "differential", "failover-load", "apps", "fresh",
-    "differential", "failover-load", "apps", "oldest",
+    "differential", "failover-load", "apps", "test-all", "fresh", "oldest",
 }  # fmt: skip
 SCRIPTS = [".ci/run", ".ci/apt", ".ci/venv"]
 

@@ -142,7 +142,7 @@ def test_after_an_interrupted_installation_it_starts_from_scratch(checkout, inde
     assert checkout.has_pip() and not (checkout.venv / "half-written").exists()
 
 
-@pytest.mark.skipif(shutil.which("flock") is None, reason="install util-linux")
+@pytest.mark.needs("flock")
 def test_a_second_installation_leaves_the_first_alone(checkout):
     checkout.venv.mkdir()
     (checkout.venv / ".unfinished").touch()

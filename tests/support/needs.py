@@ -27,6 +27,7 @@ PACKAGES = {  # Debian's package for each program
     "chromium": "chromium",
     "curl": "curl",
     "dig": "bind9-dnsutils",
+    "flock": "util-linux",
     "git": "git",
     "haproxy": "haproxy",
     "ip": "iproute2",
