@@ -34,6 +34,7 @@ ZONE = "gslb.example.com"
 CLUSTER = f"""
 cluster: delegation
 state: {{directory: state}}
+geo: {{database: null}}
 edge: {{workers: 0, dns: {{listen: ["0.0.0.0:53"]}}}}
 zones:
   {ZONE}:
@@ -247,7 +248,7 @@ def test_a_name_server_has_other_files(with_faulty):
 
 def test_a_name_server_steers_otherwise(with_faulty):
     """Both have the same zone, but only one knows where clients are."""
-    with_faulty.configure("located", CLUSTER + f"geo: {{database: {small_geo()}}}\n")
+    with_faulty.configure("located", CLUSTER.replace("database: null", f"database: {small_geo()}"))
     with_faulty.edge("faulty", "located")
     assert with_faulty.found(config="faulty") == {"steered_unequal"}
 
