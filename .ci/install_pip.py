@@ -88,9 +88,9 @@ def wheel_from_index(index: str, folder: Path) -> Path:
         content, _ = download(urljoin(address, html.unescape(link)), index)
     except (OSError, ValueError, http.client.HTTPException) as error:
         # the server may have chosen it
-        why = "".join(filter(str.isprintable, str(getattr(error, "reason", error))))
+        reason = "".join(filter(str.isprintable, str(getattr(error, "reason", error))))
         sys.exit(
-            f"The package index {shown} can't be reached ({why}): check the network, and try again."
+            f"The package index {shown} can't be reached ({reason}): check the network, and try again."
         )
     if hashlib.sha256(content).hexdigest() != SHA256:
         sys.exit(f"{WHEEL} from {shown} has the wrong hash, so it is not installed.")

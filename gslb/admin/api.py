@@ -50,6 +50,7 @@ from gslb.admin.operators import (
 )
 from gslb.admin.request_schema import ExplainQuery, NodeCommandQuery, ReloadQuery, SignIn
 from gslb.balancer.own_address import is_loopback
+from gslb.common.json_documents import JsonObject
 from gslb.config.files.accepted import AUTHOR_MAX
 from gslb.errors import ChangeRefused, ConfigError, DatabaseUnavailable, GslbError
 from gslb.http.request import host_name
@@ -78,8 +79,11 @@ class NodeView(Protocol):
     def metrics(self) -> bytes:
         """Returns the metrics in the Prometheus text format."""
 
-    def status(self) -> dict[str, Any]:
-        """Returns the complete state of the node."""
+    def status(self) -> JsonObject:
+        """Returns the complete state of the node: the fields of all `status_sections`."""
+
+    def status_sections(self) -> Sequence[type]:
+        """Returns the dataclasses that make up the status."""
 
     def health(self) -> dict[str, Any]:
         """Returns the body of `/healthz`, whose `ok` says whether the node is serving."""
@@ -317,7 +321,12 @@ class AdminApi:
             "POST", SESSION, "Signs a browser in with a cookie", self._sign_in, self._verify_token
         )
         api.change("DELETE", SESSION, "Signs a browser out", self._sign_out, dict)
-        api.get("/status", "Everything that this node knows", node.status)
+        api.get(
+            "/status",
+            "The complete state of this node",
+            node.status,
+            sections=node.status_sections(),
+        )
         api.get("/explain", "Why a client gets its region", self._explain)
         api.get("/answers", "What a sample of clients gets, for `gslb plan`", self._answers)
         api.change(

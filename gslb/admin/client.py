@@ -14,15 +14,21 @@ from collections.abc import Mapping
 from contextlib import closing, suppress
 from http import HTTPStatus
 from http.client import HTTPConnection, HTTPException, HTTPSConnection
-from typing import Any
+from typing import Any, TypeVar
 
+from pydantic import ValidationError
+
+from gslb import __version__
 from gslb.admin import unix_socket
 from gslb.admin.operators import OPEN_PATHS, V1
 from gslb.balancer.own_address import is_loopback
 from gslb.common import logs
+from gslb.common.json_documents import JsonObject, from_json
 from gslb.config.compile.plan import edge_settings
 from gslb.config.schema.config import Config
 from gslb.errors import GslbError
+
+T = TypeVar("T")
 
 TIMEOUT_S = 5.0
 REPLY_MAX_BYTES = 64 << 20
@@ -51,9 +57,9 @@ class NodeUnreachable(GslbError):
         super().__init__(message)
 
     @property
-    def answer(self) -> dict[str, Any]:
+    def answer(self) -> JsonObject:
         """A JSON object to show in place of the node's response."""
-        body: dict[str, Any] = {"error": str(self)}
+        body: JsonObject = {"error": str(self)}
         if self.silent:
             body["silent"] = True
         return body
@@ -62,10 +68,14 @@ class NodeUnreachable(GslbError):
 class NodeRefused(GslbError):
     """A node refused a request; `body` is its response."""
 
-    def __init__(self, message: str, status: int, body: dict[str, Any]) -> None:
+    def __init__(self, message: str, status: int, body: JsonObject) -> None:
         self.status = status
         self.body = body
         super().__init__(message)
+
+
+class InvalidResponse(GslbError):
+    """A response doesn't have the expected type, for example because the node is much older."""
 
 
 def admin_urls(config: Config) -> dict[str, str]:
@@ -88,7 +98,7 @@ def named(node: str, *, as_json: bool) -> dict[str, str]:
     if as_json:
         return {"node": node}
     with suppress(GslbError):
-        return {str(ask(node, "/version").get("node", node)): node}
+        return {str(request_json(node, "/version").get("node", node)): node}
     return {node: node}
 
 
@@ -115,13 +125,38 @@ def _label_urls(kind: str, addresses: Mapping[str, str], config: Config) -> dict
     return urls
 
 
-def ask(node: str, path: str, **request: Any) -> dict[str, Any]:
+def request(node: str, path: str, response_type: type[T], **options: Any) -> T:
+    """Sends a request to a node, and returns its validated response.
+
+    The other arguments and the errors are as for `request_json` and `parse`.
+    """
+    return parse(response_type, request_json(node, path, **options), node)
+
+
+def parse(response_type: type[T], document: JsonObject, node: str) -> T:
+    """Validates the response of a node, or one section of its `/status`.
+
+    Raises:
+        InvalidResponse: If it doesn't have this type.
+    """
+    try:
+        return from_json(response_type, document)
+    except ValidationError as error:
+        first = error.errors()[0]
+        field = ".".join(map(str, first["loc"]))
+        raise InvalidResponse(
+            f"unexpected response from {node}: {field}: {first['msg']}; "
+            f"check that it runs gslb {__version__}, like this command"
+        ) from error
+
+
+def request_json(node: str, path: str, **options: Any) -> JsonObject:
     """Sends a request to a node, and returns the JSON object in its response.
 
     Args:
         node: The node's admin URL.
         path: The path, without the `/v1` prefix.
-        **request: The keyword arguments of `_request`: `method`, `body`, `token`, `answer_s`, and
+        **options: The keyword arguments of `_request`: `method`, `body`, `token`, `timeout_s`, and
             query parameters.
 
     Raises:
@@ -129,7 +164,7 @@ def ask(node: str, path: str, **request: Any) -> dict[str, Any]:
         NodeRefused: If the response is an error, or another user may be impersonating the node.
         GslbError: If the URL is invalid, or the response isn't JSON.
     """
-    return _request(node, path if path in OPEN_PATHS else V1 + path, **request)
+    return _request(node, path if path in OPEN_PATHS else V1 + path, **options)
 
 
 def _request(
@@ -137,12 +172,12 @@ def _request(
     path: str,
     *,
     method: str = "GET",
-    body: Mapping[str, Any] | None = None,
+    body: Mapping[str, object] | None = None,
     token: str | None = None,
-    answer_s: float = TIMEOUT_S,
+    timeout_s: float = TIMEOUT_S,
     **query: str,
-) -> dict[str, Any]:
-    """Sends one request. The result and the errors are as for `ask`.
+) -> JsonObject:
+    """Sends one request. The result and the errors are as for `request_json`.
 
     Args:
         node: The node's admin URL.
@@ -150,7 +185,7 @@ def _request(
         method: The HTTP method.
         body: Sent as JSON.
         token: Defaults to the environment variable GSLB_ADMIN_TOKEN.
-        answer_s: How long to wait for the response once connected.
+        timeout_s: How long to wait for the response once connected.
         **query: The query parameters.
     """
     address = urllib.parse.urlsplit(node)
@@ -184,7 +219,7 @@ def _request(
                 headers["Authorization"] = f"Bearer {token}"
             if connection.sock is None:  # it needs TLS, or a proxy has closed it
                 connection.connect()
-            connection.sock.settimeout(answer_s)
+            connection.sock.settimeout(timeout_s)
             connection.request(method, target, data, headers)
             reply = connection.getresponse()
             answer = _parse_json(reply.read(REPLY_MAX_BYTES), node + path)
@@ -231,7 +266,7 @@ def _connect_unix(connection: HTTPConnection, *, secure: bool) -> socket.socket 
     return unix_socket.connect(version.get("socket"), TIMEOUT_S)
 
 
-def _parse_json(data: bytes, url: str) -> dict[str, Any]:
+def _parse_json(data: bytes, url: str) -> JsonObject:
     try:
         value = json.loads(data)
     except ValueError as error:

@@ -6,12 +6,11 @@ Their annotations also describe the requests and responses in the OpenAPI docume
 from __future__ import annotations
 
 import asyncio
-import json
 import socket
-from collections.abc import Awaitable, Callable, Mapping
-from dataclasses import asdict
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import dataclass
 from inspect import isawaitable
-from typing import Any, TypeVar, get_type_hints
+from typing import Any, Generic, TypeVar, get_args, get_origin, get_type_hints
 
 from aiohttp import web
 from multidict import istr
@@ -19,9 +18,11 @@ from multidict import istr
 from gslb.admin import unix_socket
 from gslb.admin.operators import V1, Identity
 from gslb.admin.request_schema import ChangeQuery, read, read_query
+from gslb.common import json_documents
 from gslb.model.keys import StrictModel
 
 M = TypeVar("M", bound=StrictModel)
+T = TypeVar("T")
 IDENTITY = web.RequestKey("identity", Identity)
 # Repeats the permission check, because a token can be revoked during a long request.
 STILL_ALLOWED: web.RequestKey[Callable[[], bool]] = web.RequestKey("still_allowed")
@@ -34,8 +35,16 @@ def respond(
     value: object, status: int = 200, headers: Mapping[istr, str] | None = None
 ) -> web.Response:
     """Returns a JSON response. `value` may contain dataclasses."""
-    text = json.dumps(value, default=asdict) + "\n"
+    text = json_documents.dumps(value) + "\n"
     return web.json_response(text=text, status=status, headers=headers)
+
+
+@dataclass(frozen=True, slots=True)
+class Reply(Generic[T]):
+    """The result of a handler whose status isn't always 200."""
+
+    body: T
+    status: int = 200
 
 
 def is_dry_run(request: web.Request) -> bool:
@@ -79,13 +88,20 @@ class Call:
     """A function that handles requests, with its type hints.
 
     Arguments are passed by name: `query` and `body` are validated models, `request` is the request
-    itself, and all others are path parameters. The function returns a JSON value or a response.
+    itself, and all others are path parameters. The function returns a dataclass or a `Reply`, which
+    is sent as JSON, or else a complete response.
+
+    Attributes:
+        takes: The type of each parameter.
+        returns: The type of the response's body.
     """
 
     def __init__(self, function: Function) -> None:
         self.function = function
         self.takes = get_type_hints(function, include_extras=True)
         self.returns = self.takes.pop("return", None)
+        if get_origin(self.returns) is Reply:
+            [self.returns] = get_args(self.returns)
 
 
 class Operation:
@@ -99,6 +115,7 @@ class Operation:
         preview: Called in place of `answer` with `?dry_run=yes`. It must have no side effects,
             because users with read-only access may call it.
         media: The media type of the response.
+        sections: The dataclasses whose fields make up the response, if it has no type of its own.
     """
 
     def __init__(
@@ -109,11 +126,13 @@ class Operation:
         answer: Function,
         preview: Function | None = None,
         media: str = JSON,
+        sections: Sequence[type] = (),
     ) -> None:
         self.method = method
         self.path = path
         self.about = about
         self.media = media
+        self.sections = sections
         self.answer = Call(answer)
         self.preview = None if preview is None else Call(preview)
         self.query: type[StrictModel] | None = self.answer.takes.get(
@@ -131,6 +150,8 @@ class Operation:
         result = call.function(**{name: arguments[name] for name in call.takes})
         if isawaitable(result):
             result = await result
+        if isinstance(result, Reply):
+            return respond(result.body, result.status)
         return result if isinstance(result, web.StreamResponse) else respond(result)
 
 
@@ -141,9 +162,17 @@ class Operations:
         self._router = router
         self.known: list[Operation] = []
 
-    def get(self, path: str, about: str, answer: Function, *, media: str = JSON) -> None:
-        """Adds a read-only operation under `/v1`."""
-        self._add(Operation("GET", V1 + path, about, answer, media=media))
+    def get(
+        self,
+        path: str,
+        about: str,
+        answer: Function,
+        *,
+        media: str = JSON,
+        sections: Sequence[type] = (),
+    ) -> None:
+        """Adds a read-only operation under `/v1`. See Operation for the arguments."""
+        self._add(Operation("GET", V1 + path, about, answer, media=media, sections=sections))
 
     def change(
         self, method: str, path: str, about: str, answer: Function, preview: Function

@@ -72,6 +72,8 @@ def _typed_payloads(operations: Iterable[Operation]) -> Iterator[tuple[Key, Json
         for name, call in (("answer", operation.answer), ("preview", operation.preview)):
             if call is not None and is_dataclass(call.returns):
                 yield (operation, name), "serialization", call.returns
+        for section in operation.sections:
+            yield (operation, section.__name__), "serialization", section
 
 
 def _operation(operation: Operation, schemas: Mapping[Key, Any]) -> dict[str, Any]:
@@ -108,6 +110,8 @@ def _response_schema(operation: Operation, schemas: Mapping[Key, Any]) -> Any:
     """Returns the schema of a successful response, including that of a dry run."""
     if operation.media != JSON:
         return {"type": "string"}
+    if operation.sections:
+        return {"allOf": [schemas[operation, section.__name__] for section in operation.sections]}
     answer = schemas.get((operation, "answer"), {"type": "object"})
     if not operation.preview:
         return answer

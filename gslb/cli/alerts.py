@@ -50,17 +50,17 @@ def alerts(
     metavar="TIME",
     help="How long the silence lasts [default: 1h].",
 )
-@click.option("--why", default="", help="The reason, which is shown with the silence.")
+@click.option("--reason", default="", help="The reason, which is shown with the silence.")
 @node_options
 def silence(
-    rule: str, for_s: float, why: str, directory: Path, node: str | None, as_json: bool
+    rule: str, for_s: float, reason: str, directory: Path, node: str | None, as_json: bool
 ) -> int:
     """Suppress notifications for the alert rule RULE.
 
     RULE may contain the wildcards * and ?. Without RULE, all rules are silenced. Alerts that are
     still firing when the silence expires are sent then.
     """
-    return _send_silence(rule, for_s, why, directory, node, as_json=as_json)
+    return _send_silence(rule, for_s, reason, directory, node, as_json=as_json)
 
 
 @alerts.command()
@@ -75,7 +75,7 @@ def unsilence(rule: str, directory: Path, node: str | None, as_json: bool) -> in
 
 
 def _send_silence(
-    rule: str, for_s: float, why: str, directory: Path, node: str | None, *, as_json: bool
+    rule: str, for_s: float, reason: str, directory: Path, node: str | None, *, as_json: bool
 ) -> int:
     """Send a silence to the nodes. A ``for_s`` of 0 ends it.
 
@@ -83,7 +83,7 @@ def _send_silence(
         The exit code: 0 if a node accepts it and none refuses, 1 if no node is running, 2 if a node
             refuses.
     """
-    request = {"rule": rule, "for_s": for_s, "why": why, "author": client.operator()}
+    request = {"rule": rule, "for_s": for_s, "reason": reason, "author": client.operator()}
     answers = query_all(
         node_urls(directory, node, as_json=as_json), "/silence", method="POST", body=request
     )

@@ -3,24 +3,27 @@
 from __future__ import annotations
 
 import contextlib
-import json
 import os
 import socket
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
 from pathlib import Path
 from queue import Empty, SimpleQueue
 from threading import Thread
-from typing import Any
+from typing import Any, Generic, Self, TypeVar
 from urllib.parse import urlsplit
 
 import click
 
 from gslb.admin import client
-from gslb.common import packaged_data
+from gslb.common import json_documents, packaged_data
+from gslb.common.json_documents import JsonObject
 from gslb.config.files.zone_cache import NoZones
 from gslb.config.load import NAME_FOLDER, load
 from gslb.config.schema.config import Config
 from gslb.errors import ConfigError, GslbError
+
+T = TypeVar("T")
 
 EXIT_OK = 0
 EXIT_FAILURE = 1  # a negative result: an alert is firing, no node is running, something differs
@@ -59,6 +62,119 @@ def node_urls(directory: Path, node: str | None, *, as_json: bool = True) -> dic
     return client.admin_urls(load_usable(directory))
 
 
+@dataclass(frozen=True, slots=True)
+class Failure:
+    """A request to a node that failed.
+
+    Attributes:
+        message: The error.
+        is_not_running: Whether the connection was refused.
+    """
+
+    message: str
+    is_not_running: bool = False
+
+
+@dataclass(slots=True)
+class Responses(Generic[T]):
+    """The outcome of one request to several nodes, by node name.
+
+    Attributes:
+        received: The successful responses.
+        failures: The requests that failed.
+        documents: Both of them as JSON, for ``--json``.
+    """
+
+    received: dict[str, T] = field(default_factory=dict)
+    failures: dict[str, Failure] = field(default_factory=dict)
+    documents: dict[str, JsonObject] = field(default_factory=dict)
+
+    def add(self, name: str, document: JsonObject, response_type: type[T]) -> None:
+        """Record the response of a node. An invalid one counts as a failure."""
+        try:
+            self.received[name] = client.parse(response_type, document, name)
+        except client.InvalidResponse as error:
+            self.add_failure(name, error)
+        else:
+            self.documents[name] = document
+
+    def add_failure(self, name: str, error: GslbError) -> None:
+        """Record that the request to a node failed."""
+        is_not_running = isinstance(error, client.NodeUnreachable) and error.silent
+        self.failures[name] = Failure(str(error), is_not_running)
+        self.documents[name] = {"error": str(error)}
+        if is_not_running:
+            self.documents[name]["not_running"] = True
+
+    def show(self, print_text: Callable[[Self], object], *, as_json: bool) -> None:
+        """Print the responses as JSON, or as text by calling ``print_text``."""
+        show(self.documents, lambda _: print_text(self), as_json=as_json)
+
+
+def request_all(
+    urls: Mapping[str, str],
+    path: str,
+    response_type: type[T],
+    *,
+    strict: bool = False,
+    **options: Any,
+) -> Responses[T]:
+    """Send a request to each node in turn.
+
+    Args:
+        urls: The admin URLs by node name.
+        path: The path in the admin API.
+        response_type: The type of a successful response.
+        strict: Whether to raise an exception if a node refuses the request.
+        **options: Passed to `client.request_json`.
+
+    Raises:
+        NodeRefused: If a node refuses the request and ``strict`` is set.
+    """
+    responses = Responses[T]()
+    for name, url in urls.items():
+        try:
+            responses.add(name, client.request_json(url, path, **options), response_type)
+        except client.NodeUnreachable as error:
+            responses.add_failure(name, error)
+        except client.NodeRefused as error:
+            if strict:
+                raise
+            responses.add_failure(name, error)
+    return responses
+
+
+def request_first(urls: Mapping[str, str], path: str, response_type: type[T]) -> Responses[T]:
+    """Send a request to nodes until one responds, starting with those on this host.
+
+    While there is no response, another node is tried every `HEDGE_S` seconds.
+
+    Returns:
+        The first successful response, if any, and the failures before it.
+    """
+    waiting = sorted(urls.items(), key=lambda item: not _is_local(item[1]))
+    responses = Responses[T]()
+    results: SimpleQueue[tuple[str, JsonObject | GslbError]] = SimpleQueue()
+
+    def send(name: str, url: str) -> None:
+        try:
+            results.put((name, client.request_json(url, path)))
+        except GslbError as error:
+            results.put((name, error))
+
+    while not responses.received and len(responses.failures) < len(urls):
+        if waiting:
+            Thread(target=send, args=waiting.pop(0), daemon=True).start()
+        with contextlib.suppress(Empty):
+            name, result = results.get(timeout=HEDGE_S if waiting else None)
+            if isinstance(result, GslbError):
+                responses.add_failure(name, result)
+            else:
+                responses.add(name, result, response_type)
+    return responses
+
+
+# TRANSITION: query_all, query_first and any_answered go once nothing uses them.
 def query_all(
     urls: Mapping[str, str], path: str, *, strict: bool = False, **request: Any
 ) -> dict[str, Any]:
@@ -68,7 +184,7 @@ def query_all(
         urls: The admin URLs by node name.
         path: The path in the admin API.
         strict: Whether to raise an exception if a node refuses the request.
-        **request: Passed to `client.ask`.
+        **request: Passed to `client.request_json`.
 
     Returns:
         The response of each node by name. For a failed request, it has the key "error".
@@ -79,7 +195,7 @@ def query_all(
     answers: dict[str, Any] = {}
     for name, url in urls.items():
         try:
-            answers[name] = client.ask(url, path, **request)
+            answers[name] = client.request_json(url, path, **request)
         except client.NodeUnreachable as error:
             answers[name] = error.answer
         except client.NodeRefused as error:
@@ -129,10 +245,10 @@ def _is_local(url: str) -> bool:
     return True
 
 
-def show(answer: Any, print_text: Callable[[Any], object], *, as_json: bool) -> None:
+def show(answer: T, print_text: Callable[[T], object], *, as_json: bool) -> None:
     """Print a response as JSON, or as text by calling ``print_text`` with it."""
     if as_json:
-        click.echo(json.dumps(answer, indent=2))
+        click.echo(json_documents.dumps(answer, indent=2))
     else:
         print_text(answer)
 

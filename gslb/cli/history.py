@@ -62,7 +62,7 @@ def history(
     first_error: client.NodeUnreachable | None = None
     for url in node_urls(directory, node).values():
         try:
-            answer = client.ask(url, "/history", answer_s=TIMEOUT_S, **query)
+            answer = client.request_json(url, "/history", timeout_s=TIMEOUT_S, **query)
         except client.NodeUnreachable as error:
             first_error = first_error or error
         else:
@@ -111,7 +111,7 @@ def _summary(answer: Mapping[str, Any]) -> Iterator[str]:
             if "text" in entry:
                 text = entry["text"]
             else:
-                text = f"{entry['action']} {entry['target']} by {entry['by']}: {entry['why']}"
+                text = f"{entry['action']} {entry['target']} by {entry['by']}: {entry['reason']}"
             end = _format_time(entry["to"]) if entry["to"] else "now"
             yield f"  {_format_time(entry['from'])} to {end:5}  {text}"
         if len(entries) > SUMMARY_MAX:
@@ -178,7 +178,7 @@ def _describe(row: Mapping[str, Any], width: int) -> str:
     """Describe an event with its author and reason. The author is never truncated."""
     author = f" by {row['by']}" if row["by"] else ""
     text = row["text"].removesuffix(author)
-    reason = row["details"].get("why", "")
+    reason = row["details"].get("reason", "")
     if not width:
         return f"{text}{author}: {reason}" if reason else f"{text}{author}"
     text = cut(text, max(10, width - len(author))) + author

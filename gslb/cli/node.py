@@ -120,7 +120,7 @@ def _explain(directory: Path, name: str, client_text: str, node: str | None) -> 
     """Get the explanation from a running node, or else from the configuration alone."""
     url = next(iter(node_urls(directory, node).values()))  # the first edge
     try:
-        return client.ask(url, "/explain", name=name, client=client_text)
+        return client.request_json(url, "/explain", name=name, client=client_text)
     except client.NodeUnreachable:
         if node:
             raise
@@ -241,8 +241,8 @@ def _reload(name: str, url: str, path: str, **query: Any) -> dict[str, Any]:
     with _progress(name):
         while (left_s := RELOAD_MAX_S - (time.monotonic() - started)) > 0:
             try:
-                return client.ask(
-                    url, path, method="POST", answer_s=left_s, author=client.operator(), **query
+                return client.request_json(
+                    url, path, method="POST", timeout_s=left_s, author=client.operator(), **query
                 )
             except client.NodeUnreachable as error:
                 if not error.asked:
@@ -285,7 +285,7 @@ def restart(directory: Path, node: str | None, as_json: bool) -> int:
     answers = {}
     for name, url in urls.items():
         try:
-            before = client.ask(url, "/restart", method="POST", author=client.operator())
+            before = client.request_json(url, "/restart", method="POST", author=client.operator())
         except client.NodeUnreachable as error:
             answers[name] = error.answer
             continue
@@ -314,7 +314,7 @@ def _wait_for_restart(url: str, before: dict[str, Any]) -> dict[str, Any]:
     while time.monotonic() < deadline:
         time.sleep(RESTART_POLL_S)
         try:
-            status = client.ask(url, "/status")
+            status = client.request_json(url, "/status")
         except client.NodeUnreachable:
             continue  # the old control process has exited, and the new one isn't ready
         if (

@@ -36,7 +36,7 @@ override_options = together(
         metavar="TIME",
         help="How long the override lasts, such as 30m [default: no expiry].",
     ),
-    click.option("--why", default="", help="The reason, which is shown with the override."),
+    click.option("--reason", default="", help="The reason, which is shown with the override."),
     click.option(
         "--author", default=None, help="Who sets the override [default: the current user]."
     ),
@@ -180,7 +180,7 @@ def _override(
     refusing = ""
     for name, url in urls.items():
         try:
-            answers[name] = client.ask(url, "/overrides", method="POST", body=override)
+            answers[name] = client.request_json(url, "/overrides", method="POST", body=override)
             code = EXIT_OK
         except client.NodeUnreachable as error:
             answers[name] = error.answer
@@ -235,8 +235,8 @@ def _drain_cost(
     failure: client.NodeUnreachable | client.NodeRefused | None = None
     for name, url in urls.items():
         try:
-            answer = client.ask(
-                url, "/drain-cost", answer_s=timeout_s, target=override["target"], leave=leave
+            answer = client.request_json(
+                url, "/drain-cost", timeout_s=timeout_s, target=override["target"], leave=leave
             )
         except client.NodeRefused as error:
             failure = error
@@ -258,7 +258,7 @@ def _print_cost(cost: Iterable[Mapping[str, Any]]) -> None:
         users = "its users"
         if count:
             users = f"users from about {count} {'networks' if count > 1 else 'network'}"
-        click.echo(f"{loss['region']}: {users} will have to log in again: {loss['why']}")
+        click.echo(f"{loss['region']}: {users} will have to log in again: {loss['reason']}")
     if cost:
         click.echo(
             "Logins that all regions can read are not affected; see docs/sessions.md for the "
@@ -296,7 +296,7 @@ def _unreached_warning(config: Config, accepted: Iterable[str]) -> str:
         accepted: The admin URLs of the nodes that accepted the override.
     """
     try:
-        statuses = [client.ask(url, "/status") for url in accepted]
+        statuses = [client.request_json(url, "/status") for url in accepted]
     except (client.NodeUnreachable, client.NodeRefused):
         return ""
     shared = [
@@ -393,7 +393,7 @@ def _dns_ends_in_s(urls: Mapping[str, str], target: str) -> float | None:
         with contextlib.suppress(client.NodeUnreachable, client.NodeRefused):
             remaining_s += [
                 override["dns_ends_in_s"] or 0.0
-                for override in client.ask(url, "/overrides")["overrides"]
+                for override in client.request_json(url, "/overrides")["overrides"]
                 if override["action"] == "drain" and override["target"] == target
             ]
     return max(remaining_s, default=None)
@@ -401,6 +401,6 @@ def _dns_ends_in_s(urls: Mapping[str, str], target: str) -> float | None:
 
 def _drain_progress(url: str) -> Any:
     try:
-        return client.ask(url, "/status").get("drain")
+        return client.request_json(url, "/status").get("drain")
     except (client.NodeUnreachable, client.NodeRefused):
         return None

@@ -154,7 +154,9 @@ def _active_answers(urls: list[str]) -> SampleAnswers:
     """Fetch sample answers from the first running node, or raise `NodeUnreachable`."""
     for url in urls:
         with contextlib.suppress(client.NodeUnreachable):
-            return SampleAnswers.from_json(client.ask(url, "/answers", answer_s=ANSWER_MAX_S))
+            return SampleAnswers.from_json(
+                client.request_json(url, "/answers", timeout_s=ANSWER_MAX_S)
+            )
     raise client.NodeUnreachable(
         f"no node answers at {', '.join(urls)}: name one with --node, or the active configuration "
         "with --against"
@@ -282,9 +284,9 @@ async def _probe(targets: Mapping[str, ProbeTarget]) -> dict[str, str]:
     prober = Prober()
     results = await asyncio.gather(*map(prober.probe, targets.values()))
     return {
-        address: result.why
+        address: result.reason
         for address, result in zip(targets, results, strict=True)
-        if not result.ok and _NO_ROUTE not in result.why
+        if not result.ok and _NO_ROUTE not in result.reason
     }
 
 

@@ -11,6 +11,7 @@ from typing import Any
 from rich.markup import escape
 from rich.table import Table
 
+from gslb.cli.answers import Failure
 from gslb.cli.terminal import new_console
 
 COLOURS = {
@@ -122,10 +123,10 @@ def print_explanation(answer: Mapping[str, Any]) -> None:
 
 
 def _print_regions(regions: Iterable[Mapping[str, Any]]) -> None:
-    rows = table("region", "distance", "health", "evidence", "", "why")
+    rows = table("region", "distance", "health", "evidence", "", "reason")
     for region in regions:
         distance = f"{region['distance_km']:,} km" if region["distance_km"] is not None else "?"
-        reasons = "; ".join(f"{note['stage']}: {note['why']}" for note in region["notes"])
+        reasons = "; ".join(f"{note['stage']}: {note['reason']}" for note in region["notes"])
         chosen = "[green]in[/]" if region["in"] else "out"
         rows.add_row(
             region["name"],
@@ -162,14 +163,29 @@ def evidence(region: Mapping[str, Any]) -> str:
             items.append(f"{kind}: {item.get('says', '')}{age}")
     region_state = region["region_state"]
     if region_state == region["state"]:
-        return "; ".join([region["why"], *items] if region["why"] else items)
+        return "; ".join([region["reason"], *items] if region["reason"] else items)
     source = "override for this service" if region["forced"] else "check of this service"
-    text = f"{source}: {region['why']}; the region itself is {region_state}"
+    text = f"{source}: {region['reason']}; the region itself is {region_state}"
     if items:
         text += ": " + "; ".join(items)
     return text
 
 
+def print_failures(failures: Mapping[str, Failure], prefix: str = "") -> None:
+    """Print the errors of nodes, each after ``prefix``, and then the nodes that aren't running."""
+    print_grouped(
+        {
+            name: f"[red]{prefix}{escape(failure.message)}[/]"
+            for name, failure in failures.items()
+            if not failure.is_not_running
+        }
+    )
+    not_running = [name for name, failure in failures.items() if failure.is_not_running]
+    if not_running:
+        console.print(f"not running here: {escape(', '.join(not_running))}")
+
+
+# TRANSITION: use print_failures.
 def _answered(
     answers: Mapping[str, Any], refusal: str = ""
 ) -> Iterator[tuple[str, Mapping[str, Any]]]:
@@ -185,13 +201,13 @@ def _answered(
         for name, answer in answers.items()
         if "error" in answer and "silent" not in answer
     }
-    _print_grouped({name: f"[red]{refusal}{escape(error)}[/]" for name, error in errors.items()})
+    print_grouped({name: f"[red]{refusal}{escape(error)}[/]" for name, error in errors.items()})
     silent = [name for name, answer in answers.items() if "silent" in answer]
     if silent:
         console.print(f"not running here: {escape(', '.join(silent))}")
 
 
-def _print_grouped(texts: Mapping[str, str]) -> None:
+def print_grouped(texts: Mapping[str, str]) -> None:
     """Print one line for each distinct text, with the names of its nodes. The texts are markup."""
     names: dict[str, list[str]] = {}
     for name, text in texts.items():
@@ -221,11 +237,17 @@ def status(answers: Mapping[str, Any]) -> None:
         if answer.get("isolated"):
             heading += " [red]isolated[/]"
         console.print(heading)
-        rows = table("  what", "state", "why")
+        rows = table("  what", "state", "reason")
         for component, markup, reason in (
-            *_cluster_rows(answer),
+            *_alert_rows(answer),
+            *_override_rows(answer),
+            *_health_rows(answer),
             *_server_rows(answer),
-            *_node_rows(answer),
+            *_breaker_rows(answer),
+            *_registry_rows(answer),
+            *_certificate_rows(answer),
+            *_process_rows(answer),
+            *_store_rows(answer),
         ):
             rows.add_row(f"  {escape(component)}", markup, escape(reason))
         console.print(rows)
@@ -234,10 +256,11 @@ def status(answers: Mapping[str, Any]) -> None:
 _Rows = Iterator[tuple[str, str, str]]  # a component, its state as markup, and the reason
 
 
-def _cluster_rows(answer: Mapping[str, Any]) -> _Rows:
+def _alert_rows(answer: Mapping[str, Any]) -> _Rows:
+    """Yield the alerts, and the differences between nodes that have no alert yet."""
     regions = answer.get("regions", {})
     held = answer.get("held", {})
-    reasons = [*held.values(), *(region["why"] for region in regions.values())]
+    reasons = [*held.values(), *(region["reason"] for region in regions.values())]
     for alert in answer.get("alerts", []):
         level = f"[red]{escape(alert['level'])}[/]"
         yield f"alert {alert['rule']}", level, _strip_reason(alert["text"], reasons)
@@ -245,6 +268,10 @@ def _cluster_rows(answer: Mapping[str, Any]) -> _Rows:
     for text in answer.get("node_problems", []):
         if text not in alert_texts:  # its alert fires only later
             yield "nodes", "[yellow]problem[/]", text
+
+
+def _override_rows(answer: Mapping[str, Any]) -> _Rows:
+    """Yield the progress of a drain, and the active overrides."""
     if answer.get("drain"):
         yield "drain", state("draining"), drained(answer["drain"])
     for override in answer.get("overrides", []):
@@ -253,24 +280,30 @@ def _cluster_rows(answer: Mapping[str, Any]) -> _Rows:
             escape(override["action"]),
             _describe_override(override),
         )
+
+
+def _health_rows(answer: Mapping[str, Any]) -> _Rows:
+    """Yield the health of services and regions."""
+    regions = answer.get("regions", {})
+    held = answer.get("held", {})
     for observer in answer.get("suspect_observers", []):
         yield f"observer {observer}", "[yellow]suspect[/]", "sees no region up, while others do"
     for service, health in answer.get("services", {}).items():
-        yield f"service {service}", state(health["state"]), health["why"]
+        yield f"service {service}", state(health["state"]), health["reason"]
     for service, leader in answer.get("leaders", {}).items():
         colour = "green" if leader["passing"] == [leader["region"]] else "red"
-        yield f"leader of {service}", f"[{colour}]{leader['region'] or 'none'}[/]", leader["why"]
+        yield f"leader of {service}", f"[{colour}]{leader['region'] or 'none'}[/]", leader["reason"]
     for region, health in regions.items():
         markup = state(health["state"])
         if region in held:
             markup += " [red]held[/]"
-        yield f"region {region}", markup, health["why"]
+        yield f"region {region}", markup, health["reason"]
     share = answer.get("share", {})
-    if share.get("why"):
+    if share.get("reason"):
         yield (
             "share",
             f"[yellow]{share['share']:.0%}[/]",
-            f"of its clients can be served: {share['why']}",
+            f"of its clients can be served: {share['reason']}",
         )
 
 
@@ -280,15 +313,19 @@ def _server_rows(answer: Mapping[str, Any]) -> _Rows:
     changed = registry.get("servers", {})
     for server, health in servers.items():
         text = _differences(changed[server]) if server in changed else ""
-        yield f"server {server}", state(health["state"]), health.get("why", "") + text
+        yield f"server {server}", state(health["state"]), health.get("reason", "") + text
     for server, entry in changed.items():
         if server not in servers:
             yield f"server {server}", "not used", _differences(entry).removeprefix("; ")
+
+
+def _breaker_rows(answer: Mapping[str, Any]) -> _Rows:
+    """Yield the circuit breakers, and the pools in panic mode."""
     for server, breaker in answer.get("breakers", {}).items():
         yield (
             f"breaker {server}",
             state(breaker["state"]),
-            f"{breaker['why']}; for {breaker['age_s']:.0f} s",
+            f"{breaker['reason']}; for {breaker['age_s']:.0f} s",
         )
     for pool, panic in answer.get("panic", {}).items():
         if panic["panic"]:
@@ -297,13 +334,19 @@ def _server_rows(answer: Mapping[str, Any]) -> _Rows:
                 state("panic"),
                 f"{panic['available']} of {panic['total']} servers are available",
             )
+
+
+def _registry_rows(answer: Mapping[str, Any]) -> _Rows:
+    """Yield the problems of the server registry."""
+    registry = answer.get("registry", {})
     if registry and not registry["ok"]:
-        yield "registry", "[red]no changes[/]", registry["why"]
+        yield "registry", "[red]no changes[/]", registry["reason"]
     for file in registry.get("set_aside", []):
         yield "registry", "[yellow]recreated[/]", f"a corrupt file is set aside as {file}"
 
 
-def _node_rows(answer: Mapping[str, Any]) -> _Rows:
+def _certificate_rows(answer: Mapping[str, Any]) -> _Rows:
+    """Yield the certificates that have a problem."""
     for certificate in answer.get("certificates", []):
         if certificate["problem"]:
             yield (
@@ -311,6 +354,10 @@ def _node_rows(answer: Mapping[str, Any]) -> _Rows:
                 "[yellow]problem[/]",
                 certificate["problem"],
             )
+
+
+def _process_rows(answer: Mapping[str, Any]) -> _Rows:
+    """Yield the processes of the node, and their failed tasks."""
     for process in answer.get("processes", []):
         markup = "[green]ready[/]" if process["ready"] else "starting"
         yield process["title"], markup, f"pid {process['pid']}"
@@ -333,6 +380,10 @@ def _node_rows(answer: Mapping[str, Any]) -> _Rows:
             f"ago: {task['error']}"
         )
         yield f"{task['process']}: {task['task']}", "[red]failed[/]", reason
+
+
+def _store_rows(answer: Mapping[str, Any]) -> _Rows:
+    """Yield the endpoints of the shared store."""
     for store in answer.get("store", []):
         yield (
             f"store {store['endpoint']}",
@@ -345,7 +396,7 @@ def _describe_store(endpoint: Mapping[str, Any]) -> str:
     """Describe the state of an endpoint of the shared store."""
     if endpoint.get("kind") == "memory":
         return "in this process: nothing is shared"
-    parts = [endpoint["why"]] if endpoint["why"] else []
+    parts = [endpoint["reason"]] if endpoint["reason"] else []
     if endpoint["age_s"] is not None:
         parts.append(f"{endpoint['age_s']:.1f} s ago, in {1000 * endpoint['round_trip_s']:.1f} ms")
     if endpoint["failures"]:
@@ -442,7 +493,7 @@ def print_override(answers: Mapping[str, Any], override: Mapping[str, Any]) -> N
         texts[name] = f"[green]{escape(result)}[/]"
         if others:
             texts[name] += f"; other overrides: {escape(others)}"
-    _print_grouped(texts)
+    print_grouped(texts)
 
 
 def drained(drain: Mapping[str, Any]) -> str:
@@ -482,7 +533,7 @@ def _describe_override(override: Mapping[str, Any]) -> str:
         details.append("its sessions had to leave")
     if override["broke_glass"]:
         details.append("against a safety rule")
-    reason = f"{override['why']} " if override["why"] else ""
+    reason = f"{override['reason']} " if override["reason"] else ""
     return f"{reason}({', '.join(details)})"
 
 
@@ -506,7 +557,7 @@ def print_alerts(answers: Mapping[str, Any]) -> None:
         )
     silences = {silence["rule"]: silence for report in reports for silence in report["silences"]}
     for rule, silence in silences.items():
-        reason = f"{silence['why']} ({silence['author']})".strip()
+        reason = f"{silence['reason']} ({silence['author']})".strip()
         remaining = f"{silence['ends_in_s']:.0f} s"
         rows.add_row(escape(rule), "[cyan]silenced[/]", "", remaining, escape(reason))
     receivers: dict[str, list[Mapping[str, Any]]] = {}
@@ -537,7 +588,7 @@ def print_silence(answers: Mapping[str, Any], silence: Mapping[str, Any]) -> Non
     """Print the result of ``gslb alerts silence`` or ``unsilence``."""
     result = f"silenced for {silence['for_s']:.0f} s" if silence["for_s"] else "no longer silenced"
     text = f"{escape(silence['rule'])} is {result}"
-    _print_grouped({name: text for name, _ in _answered(answers)})
+    print_grouped({name: text for name, _ in _answered(answers)})
 
 
 def print_scaling(answers: Mapping[str, Any]) -> None:
@@ -560,7 +611,7 @@ def print_scaling(answers: Mapping[str, Any]) -> None:
                 )
         for event in answer["events"]:
             action = f"{event['at']} {event['pool']} {event['action']} {event['count']}"
-            reason = f": {event['why']}" if event.get("why") else ""
+            reason = f": {event['reason']}" if event.get("reason") else ""
             console.print(escape(f"  {action}{reason}; {event['result']}: {event['outcome']}"))
 
 

@@ -204,7 +204,7 @@ def _single_url(directory: Path, node: str | None, region: str | None) -> str:
 
 def _is_running(url: str) -> bool:
     try:
-        client.ask(url, "/version")
+        client.request_json(url, "/version")
     except GslbError:
         return False
     return True
@@ -225,7 +225,7 @@ def _send_change(
 ) -> int:
     """Send a change, print the resulting server, and return the exit code."""
     try:
-        answer = client.ask(url, path, method=method, body=body)
+        answer = client.request_json(url, path, method=method, body=body)
     except client.NodeRefused as error:
         if as_json:
             click.echo(json.dumps(error.body, indent=2))

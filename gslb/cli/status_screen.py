@@ -126,7 +126,7 @@ class StatusScreen:
         missing: dict[str, list[str]] = {}
         for node in self._answer["missing"]:
             since = f" since {self._time(node['since_unix_s'])}" if node["since_unix_s"] else ""
-            missing.setdefault(f"{node['why']}{since}", []).append(node["node"])
+            missing.setdefault(f"{node['reason']}{since}", []).append(node["node"])
         text = f"{responding} of {expected} nodes answered at {at:%H:%M:%S %Z}"
         if missing:
             groups = [f"{names(nodes)} ({reason})" for reason, nodes in missing.items()]
@@ -156,8 +156,8 @@ class StatusScreen:
             else:
                 text = f"{action} {override['target']}"
             text += f" by {override['who']}"
-            if override["why"]:
-                text += f": {override['why']}"
+            if override["reason"]:
+                text += f": {override['reason']}"
             text += f", since {self._time(override['since_unix_s'])}"
             until = override["until_unix_s"]
             if until is None:
@@ -199,7 +199,7 @@ class StatusScreen:
         """Describe an event on one line, with its author and as much of the reason as fits."""
         node = "" if row["kind"] in SHARED_KINDS else f"{row['node']}: "
         author = f" by {row['by']}" if row["by"] else ""
-        reason = row["details"].get("why", "")
+        reason = row["details"].get("reason", "")
         text = f"  {self._time(row['at'], seconds=True)}  {node}{row['text'].removesuffix(author)}"
         line = f"{cut(text, max(40, self._width - len(author)))}{author}"
         if reason and reason not in line:

@@ -3,7 +3,7 @@
 The message says what happened. Details go into ``extra``, and are written as ``key="value"`` or as
 members of the JSON object::
 
-    2026-01-31T12:00:01Z WARNING control region eu-west is down why="3 of 3 views: down"
+    2026-01-31T12:00:01Z WARNING control region eu-west is down reason="3 of 3 views: down"
 
 The supervisor configures logging before it forks. Nothing on a worker's hot path logs.
 """

@@ -69,11 +69,11 @@ class _Level:
 
 
 class ShareController:
-    """Adjusts the share of one region node. `why` has the reason if it is below 1."""
+    """Adjusts the share of one region node. `reason` has the reason if it is below 1."""
 
     def __init__(self) -> None:
         self.share = 1.0
-        self.why = ""
+        self.reason = ""
         self._healthy = _Level(RETURN_S)
         self._load = _Level(BACK_S)
         self._failing = _Level(BACK_S)
@@ -103,7 +103,7 @@ class ShareController:
             f"{score:.0%} of its requests fail": self._failing.share,
         }
         self.share = min(reasons.values())
-        self.why = "; ".join(
+        self.reason = "; ".join(
             reason for reason, share in reasons.items() if share == self.share < 1.0
         )
         return self.share

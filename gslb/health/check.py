@@ -93,12 +93,12 @@ class Result:
 
     Attributes:
         ok: Whether the probe succeeded.
-        why: The reason, in one line.
+        reason: The reason, in one line.
         excerpt: A short, validated part of the reply. Control parses nothing else of it.
     """
 
     ok: bool
-    why: str
+    reason: str
     excerpt: bytes = b""
 
 

@@ -63,7 +63,7 @@ class AgentReply:
 def update_reply(before: AgentReply, body: bytes) -> AgentReply:
     """Apply another reply of the agent to its settings."""
     line = body[:LINE_MAX].partition(b"\n")[0].decode("ascii", "replace").strip()
-    words, _, reason = line.partition("#")
+    words, _, comment = line.partition("#")
     settings = before
     refused = []
     for word in filter(None, _WORDS.split(words.strip())):
@@ -79,8 +79,8 @@ def update_reply(before: AgentReply, body: bytes) -> AgentReply:
         elif lower == "up":
             settings = replace(settings, down="")
         elif lower in _DOWN:
-            why = "".join(char for char in reason.strip()[:REASON_MAX] if char.isprintable())
-            settings = replace(settings, down=f"{lower}: {why}" if why else lower)
+            reason = "".join(char for char in comment.strip()[:REASON_MAX] if char.isprintable())
+            settings = replace(settings, down=f"{lower}: {reason}" if reason else lower)
         else:
             refused.append(word[:32])
     return replace(settings, refused=tuple(refused[:8]))

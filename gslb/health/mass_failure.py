@@ -105,12 +105,12 @@ class MassFailureGuard:
                 doubt = f"{share:.0%} of the capacity would be gone at once"
             else:
                 doubt = "no other region has answered since"
-            why = f"{statuses[name].why}; but {doubt}: suspect"
+            reason = f"{statuses[name].reason}; but {doubt}: suspect"
             # Don't alert at once: the next probes of the other regions may settle it.
             if now - self._down_since[name] >= self.together_s:
-                self.held[name] = why
+                self.held[name] = reason
             result[name] = replace(
-                statuses[name], state=self._before[name], why=f"held: {why}", changes_in_s=0.0
+                statuses[name], state=self._before[name], reason=f"held: {reason}", changes_in_s=0.0
             )
         self._before = {name: status.state for name, status in result.items()}
         return result

@@ -95,7 +95,7 @@ class Override:
 
     target: Annotated[str, Strict(), MaxLen(TARGET_MAX), AfterValidator(parse_target)]
     action: Annotated[str, Strict(), MaxLen(TEXT_MAX), Predicate(_is_action)]
-    why: Annotated[str, Strict(), MaxLen(TEXT_MAX)]
+    reason: Annotated[str, Strict(), MaxLen(TEXT_MAX)]
     author: Annotated[str, Strict(), MaxLen(TEXT_MAX)]
     stamp: EntryStamp
     expires_ms: UnixMilliseconds = 0
@@ -145,7 +145,7 @@ class Override:
     @property
     def text(self) -> str:
         """The reason and the author, for display."""
-        return f"{self.why or 'no reason given'} ({self.author})"
+        return f"{self.reason or 'no reason given'} ({self.author})"
 
     def row(self, now_ms: int, ttls: Mapping[str, float]) -> dict[str, Any]:
         """Return the override for the admin API.
@@ -161,7 +161,7 @@ class Override:
         return {
             "target": self.target,
             "action": self.action,
-            "why": self.why,
+            "reason": self.reason,
             "author": self.author,
             "said_by": self.stamp[2],
             "age_s": round(age_s, 1),
@@ -211,7 +211,7 @@ class Overrides(LwwMap[Override]):
         target: str,
         action: str,
         *,
-        why: str,
+        reason: str,
         author: str,
         now_ms: int,
         expires_ms: int = 0,
@@ -227,7 +227,7 @@ class Overrides(LwwMap[Override]):
         override = Override(
             target,
             action,
-            why[:TEXT_MAX],
+            reason[:TEXT_MAX],
             author[:TEXT_MAX],
             self.tick(now_ms),
             expires_ms,

@@ -37,7 +37,7 @@ def judge(
     before: State | None = None,
     recovering: bool = False,
 ) -> RegionStatus:
-    """Return the status of one region. Its `why` names the evidence that decided.
+    """Return the status of one region. Its `reason` names the evidence that decided.
 
     Args:
         override: The state that an operator has set, and the reason for it.
@@ -56,13 +56,13 @@ def judge(
     votes = {observer: state for observer, state in views.items() if state is not State.UNKNOWN}
     if self_report is SelfReportState.UP:
         votes[THE_REGION] = State.UP
-    state, why = (
+    state, reason = (
         _by_self_report(self_report, votes)
         or _by_quorum(votes, before)
         or _by_one_view(votes, before, isolated=isolated, recovering=recovering)
         or _by_last_good(last_good, isolated=isolated)
     )
-    return RegionStatus(state, why, changes_in_s=changes_in_s)
+    return RegionStatus(state, reason, changes_in_s=changes_in_s)
 
 
 def _by_self_report(report: SelfReportState | None, views: Mapping[str, State]) -> _Verdict | None:
@@ -84,11 +84,11 @@ def _by_quorum(views: Mapping[str, State], before: State | None) -> _Verdict | N
         return State.DOWN, f"{len(down)} of {len(views)} see it down"
     if 2 * len(down) == len(views) and before is State.DOWN:
         return State.DOWN, f"{len(down)} of {len(views)} see it down, no majority: it stays down"
-    why = f"{len(views) - len(down)} of {len(views)} see it up"
+    reason = f"{len(views) - len(down)} of {len(views)} see it up"
     if down:
         verb = "sees" if len(down) == 1 else "see"
-        why += f"; {some_names(down)} {verb} it down"
-    return State.UP, why
+        reason += f"; {some_names(down)} {verb} it down"
+    return State.UP, reason
 
 
 def _by_one_view(
@@ -104,8 +104,8 @@ def _by_one_view(
 
 def _by_last_good(last_good: State | None, *, isolated: bool) -> _Verdict:
     if isolated:
-        why = "isolated: all probes fail here and no peer sees anything up; last known good"
-        return last_good or State.UNKNOWN, why
+        reason = "isolated: all probes fail here and no peer sees anything up; last known good"
+        return last_good or State.UNKNOWN, reason
     if last_good is None:
         return State.UNKNOWN, "no evidence yet"
     return last_good, "no fresh evidence; last known good"

@@ -16,7 +16,7 @@ from gslb.model import State
 from gslb.model.keys import FromText
 from gslb.model.regions import REGIONS_MAX
 
-WHY_MAX = 100  # characters of the reason why a probe failed
+REASON_MAX = 100  # characters of the reason why a probe failed
 
 # A share is rounded to the steps in which regions report it.
 CapacityShare = Annotated[
@@ -36,7 +36,7 @@ VIEW: ReportField[Mapping[str, State] | None] = declare_field(
 )
 FAILURES: ReportField[Mapping[str, str]] = declare_field(
     "region_failures",
-    Annotated[Mapping[Name, Annotated[str, Displayed(WHY_MAX)]], Entries(REGIONS_MAX)],
+    Annotated[Mapping[Name, Annotated[str, Displayed(REASON_MAX)]], Entries(REGIONS_MAX)],
     default={},
 )
 

@@ -18,7 +18,7 @@ from gslb.health.capacity_share import LEAST
 from gslb.health.mass_failure import LastProbes, MassFailureGuard
 from gslb.health.probe_options import ProbeOptions
 from gslb.health.quorum import SelfReportState, judge
-from gslb.health.region_reports import SHARE, WHY_MAX, RegionReport
+from gslb.health.region_reports import REASON_MAX, SHARE, RegionReport
 from gslb.health.tracker import Tracker
 from gslb.health.uptimes import Uptimes
 from gslb.model import RegionStatus, State
@@ -47,7 +47,7 @@ class RegionObservation:
     options: ProbeOptions = field(default_factory=ProbeOptions)
     ok: bool | None = None
     at: float = 0.0
-    why: str = "not probed yet"
+    reason: str = "not probed yet"
     # The last probe got a response, even if a wrong one, so this node's network works.
     answered: bool = False
     last: LastProbes = field(default_factory=LastProbes)
@@ -165,7 +165,7 @@ class RegionHealth:
 
     # ------------------------------------------------------------ evidence
     def take_probe(
-        self, name: str, ok: bool, why: str, body: bytes | None, now: float, took_s: float = 0.0
+        self, name: str, ok: bool, reason: str, body: bytes | None, now: float, took_s: float = 0.0
     ) -> None:
         """Take the result of a probe. The body of a successful response is a self-report."""
         observation = self.observations.get(name)
@@ -174,7 +174,7 @@ class RegionHealth:
         observation.tracker.observe(ok, now)
         observation.ok = ok
         observation.at = now
-        observation.why = why
+        observation.reason = reason
         observation.answered = body is not None
         if ok:
             observation.last = LastProbes(now)
@@ -209,7 +209,7 @@ class RegionHealth:
         failures: Mapping[str, str],
         now: float,
     ) -> None:
-        observed = {name: why for name, why in failures.items() if name in self.observations}
+        observed = {name: reason for name, reason in failures.items() if name in self.observations}
         _put(self.views, node, View(vantage, states, now, observed))
 
     def view_of(self, node: str) -> list[State | None]:
@@ -229,7 +229,7 @@ class RegionHealth:
     def own_failures(self) -> dict[str, str]:
         """Return the last probe error of each region that this observer sees down."""
         return {
-            name: observation.why[:WHY_MAX]
+            name: observation.reason[:REASON_MAX]
             for name, observation in self.observations.items()
             if observation.ok is False and observation.tracker.state is State.DOWN
         }
@@ -249,11 +249,13 @@ class RegionHealth:
     def failures(self) -> str:
         """Describe why this observer's last probes failed, with one region for each reason."""
         regions = {
-            observation.why: name
+            observation.reason: name
             for name, observation in self.observations.items()
             if observation.ok is False
         }
-        return "; ".join(f"{name}: {why}" for why, name in list(regions.items())[:FAILURES_MAX])
+        return "; ".join(
+            f"{name}: {reason}" for reason, name in list(regions.items())[:FAILURES_MAX]
+        )
 
     def self_report(self, name: str, now: float) -> SelfReportState | None:
         """Return the best state in a region's fresh self-reports: one node is enough to serve.
@@ -332,8 +334,8 @@ class RegionHealth:
                 status = _with_reason(status, observation)
             share = 1.0 if status.forced else self.share(name, now)
             if share < 1.0 and status.state is not State.DOWN:
-                why = f"{status.why}; it can have {share:.0%} of its clients"
-                status = replace(status, share=share, why=why)
+                reason = f"{status.reason}; it can have {share:.0%} of its clients"
+                status = replace(status, share=share, reason=reason)
             statuses[name] = status
 
         self.judged = {name: status.state for name, status in statuses.items()}
@@ -424,7 +426,7 @@ class RegionHealth:
         for name, observation in self.observations.items():
             rows: dict[str, Any] = {
                 "probe": {
-                    "says": f"{observation.tracker.state.value}: {observation.why}",
+                    "says": f"{observation.tracker.state.value}: {observation.reason}",
                     "age_s": None if observation.ok is None else round(now - observation.at, 3),
                 }
             }
@@ -479,13 +481,13 @@ def _with_reason(status: RegionStatus, observation: RegionObservation) -> Region
     """Add the result of the last probe, if the status or this observer sees the region down."""
     if observation.ok is None or State.DOWN not in (status.state, observation.tracker.state):
         return status
-    result = met(observation.why, observation.tracker, ok=observation.ok)
-    return replace(status, why=f"{status.why}; from here: {result}")
+    result = met(observation.reason, observation.tracker, ok=observation.ok)
+    return replace(status, reason=f"{status.reason}; from here: {result}")
 
 
-def met(why: str, tracker: Tracker, *, ok: bool) -> str:
+def met(reason: str, tracker: Tracker, *, ok: bool) -> str:
     """Describe the result of a check. One success may not be enough for a target to be up."""
-    return f"{why}; it needs more good checks" if ok and tracker.state is State.DOWN else why
+    return f"{reason}; it needs more good checks" if ok and tracker.state is State.DOWN else reason
 
 
 def _suspects(views: Mapping[str, Mapping[str, State]]) -> tuple[str, ...]:

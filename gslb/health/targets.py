@@ -46,7 +46,7 @@ class RegionResult:
     """The result of one round of probes, for RegionHealth. `body` is the best self-report."""
 
     ok: bool
-    why: str
+    reason: str
     took_s: float
     body: bytes | None = None
 
@@ -142,14 +142,20 @@ class Targets:
         return reasons
 
     def take_probe(
-        self, address: str, ok: bool, why: str, now: float, took_s: float, body: bytes | None = None
+        self,
+        address: str,
+        ok: bool,
+        reason: str,
+        now: float,
+        took_s: float,
+        body: bytes | None = None,
     ) -> RegionResult | None:
         """Record the result of a probe.
 
         Args:
             address: The address that was probed.
             ok: Whether the probe succeeded.
-            why: The reason.
+            reason: The reason.
             now: The time at which the probe ended.
             took_s: The duration of the probe.
             body: The self-report, if the address is one of our nodes.
@@ -161,8 +167,8 @@ class Targets:
             return None
         needed = [other for other in self.trackers if not self._is_down(other)] or [*self.trackers]
         self.trackers[address].observe(ok, now)
-        self._round[address] = ok, why, now - took_s
-        self._last[address] = met(why, self.trackers[address], ok=ok)
+        self._round[address] = ok, reason, now - took_s
+        self._last[address] = met(reason, self.trackers[address], ok=ok)
         report = parse_self_report(body) if ok and body else None
         if report is not None and body is not None:
             self._reports[address] = report[0], body

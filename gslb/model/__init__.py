@@ -35,6 +35,7 @@ from gslb.model.balancing import (
 from gslb.model.breakers import BreakerPhase, BreakerRule, BreakerState, OutlierRule, SlowStart
 from gslb.model.builtin_limits import BuiltinLimit
 from gslb.model.forwarding import Forwarding, FrontDoorMode
+from gslb.model.identifiers import NodeId, OverrideTarget, ServerKey, service_key
 from gslb.model.limits import Adaptive, ConcurrencyLimit, Limits, Priority, RateLimit, Shedding
 from gslb.model.listeners import UNIX, KeyPair, Listener, ListenTls, ServerTls
 from gslb.model.regions import (

@@ -143,11 +143,11 @@ class BreakerState:
     Attributes:
         gate: Its phase.
         epoch: Increases with every change of phase, so that results of older requests are ignored.
-        why: The reason for the phase.
+        reason: The reason for the phase.
         since_s: When the phase changed, on this host's monotonic clock.
     """
 
     gate: BreakerPhase
     epoch: int
-    why: str = ""
+    reason: str = ""
     since_s: float = 0.0

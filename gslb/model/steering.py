@@ -35,7 +35,7 @@ class Note:
     stage: str
     region: str
     kept: bool
-    why: str
+    reason: str
 
 
 @dataclass(frozen=True, slots=True)

@@ -141,7 +141,7 @@ class RegionStatus:
     """The state of a region, as steering uses it.
 
     Attributes:
-        why: The reason, in one line.
+        reason: The reason, in one line.
         forced: Whether an override set the state.
         changes_in_s: The shortest time after which the state could change, or None while it is
             stable. TTLs depend on it.
@@ -151,7 +151,7 @@ class RegionStatus:
     """
 
     state: State
-    why: str = ""
+    reason: str = ""
     forced: bool = False
     changes_in_s: float | None = None
     share: float = 1.0
@@ -164,13 +164,13 @@ class Leadership:
 
     Attributes:
         region: The leader, or the last single leader, or "" if none was ever known.
-        why: The reason, in one line.
+        reason: The reason, in one line.
         checks: For each region, whether the service's check passes (UP), fails (DOWN) or has no
             result.
     """
 
     region: str = ""
-    why: str = "no check has a result here, so no leader is known"
+    reason: str = "no check has a result here, so no leader is known"
     checks: Mapping[str, RegionStatus] = field(default_factory=dict)
 
     @property

@@ -186,7 +186,7 @@ class StatusEvaluator:
             previous = old.regions.get(name)
             if region.state is not (previous.state if previous else State.UNKNOWN):
                 level = logging.INFO if region.state is State.UP else logging.WARNING
-                emit(log, "region", name, region.state.value, level=level, why=region.why)
+                emit(log, "region", name, region.state.value, level=level, reason=region.reason)
         self._components.servers.log_changes(old.servers, new.servers)
 
     # ------------------------------------------------------------ ahead of a new Plan

@@ -69,9 +69,13 @@ class Component:
         """
         return ()
 
-    def describe(self) -> Mapping[str, Any]:
-        """Returns this component's fields of `/status`."""
-        return {}
+    def describe(self) -> object:
+        """Returns this component's fields of `/status` as a dataclass, or None if it has none.
+
+        Every field needs a default, because not all nodes have all components. The return
+        annotation describes the fields in the OpenAPI document.
+        """
+        return None
 
     def gauge(self, put: Callable[..., None]) -> None:
         """Sets this component's metrics, by calling `put(metric, value, **labels)`."""

@@ -226,12 +226,12 @@ class LostUpdates(Message):
 
 @dataclass(frozen=True, slots=True)
 class DnsUpdateAnswer(Message):
-    """The RCODE or TSIG error for a DnsUpdate. `why` is the reason of a refusal, for the log."""
+    """The RCODE or TSIG error for a DnsUpdate. `reason` is the reason of a refusal, for the log."""
 
     mac: bytes
     is_forwarded: bool
     result: int
-    why: str = ""
+    reason: str = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -45,7 +45,7 @@ async def watch_descriptors() -> None:
         except OSError as error:
             limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
             whose = f"this process's {limit}" if error.errno == errno.EMFILE else "this machine's"
-            why = f"all of {whose} file descriptors are in use: raise the limit"
-            record_failure("opening connections", NodeError(why))
+            reason = f"all of {whose} file descriptors are in use: raise the limit"
+            record_failure("opening connections", NodeError(reason))
             missing = True
         await asyncio.sleep(LOOK_S)

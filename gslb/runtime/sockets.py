@@ -303,6 +303,6 @@ def open_admin_socket(
         log.warning(
             "can't create the socket %s: commands that change something need the admin token",
             path,
-            extra={"why": str(error)},
+            extra={"reason": str(error)},
         )
         return [], ""

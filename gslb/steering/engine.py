@@ -166,9 +166,9 @@ def decide(
     ):
         fallback = _of_family(service.fallback, family)
         if fallback:
-            why = "all are down: the fallback answers"
+            reason = "all are down: the fallback answers"
             notes.extend(
-                Note("answer", candidate.region.name, kept=False, why=why)
+                Note("answer", candidate.region.name, kept=False, reason=reason)
                 for candidate in candidates
             )
             return Decision(
@@ -198,9 +198,9 @@ def decide(
     address_limit = min(
         (result.address_limit for result in results if result.address_limit), default=ADDRESSES_MAX
     )
-    why = f"an answer holds {address_limit} addresses"
+    reason = f"an answer holds {address_limit} addresses"
     notes.extend(
-        Note("answer", candidate.region.name, kept=False, why=why)
+        Note("answer", candidate.region.name, kept=False, reason=reason)
         for candidate in rankings[0][address_limit:]
     )
     rankings = [ranking[:address_limit] for ranking in rankings]
@@ -248,12 +248,12 @@ def _reachable(
     """
     if family == 6 and service.ipv4_only:
         if service.is_ipv4:
-            why = "`families: ipv4`"
+            reason = "`families: ipv4`"
         else:
             names = ", ".join(service.ipv4_only)
-            why = f"`families: together`, and there is no IPv6 address of {names}"
+            reason = f"`families: together`, and there is no IPv6 address of {names}"
         notes.extend(
-            Note("address", region.name, kept=False, why=why) for region in service.regions
+            Note("address", region.name, kept=False, reason=reason) for region in service.regions
         )
         return [], views
     regions = [status.place(region) for region in service.regions]
@@ -271,7 +271,7 @@ def _reachable(
         internal_regions = cast("tuple[str, ...]", views[0])
         views = views[1:]
         notes.extend(
-            Note("address", name, kept=True, why="the client gets its internal addresses")
+            Note("address", name, kept=True, reason="the client gets its internal addresses")
             for name in internal_regions
         )
         regions = [
@@ -290,13 +290,15 @@ def _reachable(
             )
             candidates.append(Candidate(region, State.DOWN if family_down else health.state))
             if region.alias and family is not None:
-                why = f"a CNAME to {region.alias} answers for it, unless the name has other records"
-                notes.append(Note("address", region.name, kept=True, why=why))
+                reason = (
+                    f"a CNAME to {region.alias} answers for it, unless the name has other records"
+                )
+                notes.append(Note("address", region.name, kept=True, reason=reason))
         else:
             missing = "no URL" if family is None else f"no IPv{family} address"
             if region.names and not (region.ipv4 or region.ipv6):
                 missing = f"no address of {', '.join(region.names)} is known"
-            notes.append(Note("address", region.name, kept=False, why=missing))
+            notes.append(Note("address", region.name, kept=False, reason=missing))
     return candidates, views
 
 
@@ -310,7 +312,7 @@ def _permitted(
         if name in restricted.regions:
             permitted.append(candidate)
         else:
-            notes.append(Note(restricted.policy, name, kept=False, why=restricted.why))
+            notes.append(Note(restricted.policy, name, kept=False, reason=restricted.reason))
     return permitted
 
 
@@ -381,9 +383,10 @@ def _run_chain(
         views = views[1:]
         if location:
             chain = service.chains_by_location[location]
-            why = f"the policies for {location} decide"
+            reason = f"the policies for {location} decide"
             notes.extend(
-                Note("by_location", candidate.region.name, kept=True, why=why) for candidate in pool
+                Note("by_location", candidate.region.name, kept=True, reason=reason)
+                for candidate in pool
             )
     for policy, view in zip(chain, views, strict=True):
         next_rankings: list[Ranking] = []
@@ -393,8 +396,8 @@ def _run_chain(
             if index == 0:  # the trace follows the first order
                 notes.extend(result.notes)
             if not result.candidates:
-                why = "it kept no region, so it is ignored"
-                notes.append(Note(policy.name, ranking[0].region.name, kept=True, why=why))
+                reason = "it kept no region, so it is ignored"
+                notes.append(Note(policy.name, ranking[0].region.name, kept=True, reason=reason))
             next_rankings.extend(
                 _up_first(kept or ranking) for kept in result.alternatives or (result.candidates,)
             )
@@ -402,14 +405,14 @@ def _run_chain(
     if not any(result.address_limit for result in results):
         first, *rest = rankings[0]
         notes.append(
-            Note("answer", first.region.name, kept=True, why="first: an answer holds one region")
+            Note("answer", first.region.name, kept=True, reason="first: an answer holds one region")
         )
         for candidate in rest:
             if candidate.state is first.state:
-                why = "an answer holds one region"
+                reason = "an answer holds one region"
             else:
-                why = "unknown ranks behind up"
-            notes.append(Note("answer", candidate.region.name, kept=False, why=why))
+                reason = "unknown ranks behind up"
+            notes.append(Note("answer", candidate.region.name, kept=False, reason=reason))
         rankings = [ranking[:1] for ranking in rankings]
     return rankings, results
 
@@ -505,8 +508,8 @@ def _spill(
                         substitutes[name] = up[other]
                         result = f"this client goes to {other}"
                         break
-            why = f"can have {share:.0%} of its clients: {result}"
-            notes.append(Note("share", name, stays or not with_room, why))
+            reason = f"can have {share:.0%} of its clients: {result}"
+            notes.append(Note("share", name, stays or not with_room, reason))
     remaining = tuple(
         candidate
         for candidate in pool
@@ -523,8 +526,8 @@ def _apply_overflow(
         name = candidate.region.name
         if name in substitutes:
             other = substitutes[name].region.name
-            notes.append(Note("overflow", name, kept=False, why=f"{other} takes this client"))
-            notes.append(Note("overflow", other, kept=True, why=f"takes this client of {name}"))
+            notes.append(Note("overflow", name, kept=False, reason=f"{other} takes this client"))
+            notes.append(Note("overflow", other, kept=True, reason=f"takes this client of {name}"))
     return tuple(
         dict.fromkeys(substitutes.get(candidate.region.name, candidate) for candidate in ranking)
     )
@@ -558,10 +561,10 @@ def _note_health(
         name = candidate.region.name
         health = status.of(service.name, name) or _NO_EVIDENCE
         kept = candidate in pool
-        why = f"{health.state.value}: {health.why}" if health.why else health.state.value
+        reason = f"{health.state.value}: {health.reason}" if health.reason else health.state.value
         if candidate.state is not health.state:
-            why = f"down for IPv{status.addresses[name].lost}: none of its addresses answers"
-        notes.append(Note("health", name, kept, why + (if_kept if kept else if_removed)))
+            reason = f"down for IPv{status.addresses[name].lost}: none of its addresses answers"
+        notes.append(Note("health", name, kept, reason + (if_kept if kept else if_removed)))
 
 
 def _ttl_and_expiry(

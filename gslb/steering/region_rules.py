@@ -66,14 +66,16 @@ def apply_rules(
         notes = []
         for name, candidate in by_name.items():
             if name in named:
-                notes.append(Note(policy, name, kept=True, why=f"{title} names it"))
+                notes.append(Note(policy, name, kept=True, reason=f"{title} names it"))
             elif others == "last":
                 ranked.append(candidate)
-                notes.append(Note(policy, name, kept=True, why=f"{title} does not name it: last"))
+                notes.append(
+                    Note(policy, name, kept=True, reason=f"{title} does not name it: last")
+                )
             else:
-                notes.append(Note(policy, name, kept=False, why=f"{title} does not name it"))
+                notes.append(Note(policy, name, kept=False, reason=f"{title} does not name it"))
         return PolicyResult(tuple(ranked), tuple(notes))
-    why = "no rule for this client has a region left: all are kept"
+    reason = "no rule for this client has a region left: all are kept"
     return PolicyResult(
-        candidates, tuple(Note(policy, name, kept=True, why=why) for name in by_name)
+        candidates, tuple(Note(policy, name, kept=True, reason=reason) for name in by_name)
     )

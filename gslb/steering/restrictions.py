@@ -29,13 +29,13 @@ class Restriction:
     Attributes:
         regions: The names of the permitted regions.
         policy: The policy that excludes all other regions.
-        why: The reason, for the trace.
+        reason: The reason, for the trace.
         may_change: Other regions may be permitted soon, so answers get the shortest TTL.
     """
 
     regions: frozenset[str]
     policy: str
-    why: str
+    reason: str
     may_change: bool = False
 
 
@@ -68,7 +68,7 @@ def restriction(
         return Restriction(
             frozenset({leadership.region} - {""}),
             Leader.name,
-            leadership.why,
+            leadership.reason,
             may_change=not leadership.is_settled,
         )
     locations = cast("tuple[str, ...]", views)

@@ -210,12 +210,12 @@ class StateDirectory:
             emit(log, "state file", name, "saved", text, level=logging.INFO)
         return True
 
-    def _failed(self, name: str, why: str) -> None:
+    def _failed(self, name: str, reason: str) -> None:
         """Record a failure to save, and log it once."""
-        if self.unsaved.get(name) != why:
+        if self.unsaved.get(name) != reason:
             text = f"can't save {self.path / name}: a restart would use an older one"
-            emit(log, "state file", name, "unsaved", text, level=logging.ERROR, why=why)
-        self.unsaved[name] = why
+            emit(log, "state file", name, "unsaved", text, level=logging.ERROR, reason=reason)
+        self.unsaved[name] = reason
 
     def load(self, name: Part) -> dict[str, Any]:
         """Return the value in a file; {} if it is missing or broken. A broken file is renamed."""
@@ -241,7 +241,7 @@ class StateDirectory:
             "%s is broken; it is renamed to %s.broken",
             self.path / name,
             name,
-            extra={"why": str(error)},
+            extra={"reason": str(error)},
         )
         with contextlib.suppress(OSError):
             (self.path / name).replace(self.path / f"{name}.broken")
@@ -297,14 +297,14 @@ def open_own(path: Path) -> BinaryIO:
     descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)
     file = os.fdopen(descriptor, "rb")
     status = os.fstat(file.fileno())
-    why = ""
+    reason = ""
     if not stat.S_ISREG(status.st_mode):
-        why = "not a regular file"
+        reason = "not a regular file"
     elif status.st_uid != os.geteuid() or status.st_mode & _WRITABLE_BY_ALL:
-        why = "others could have written it"
-    if why:
+        reason = "others could have written it"
+    if reason:
         file.close()
-        raise ValueError(why)
+        raise ValueError(reason)
     return file
 
 

@@ -69,9 +69,9 @@ def connect(url: str, timeout_s: float) -> Redis:
             return _cluster(url, timeout_s)
         return _single(url, timeout_s)
     except (ValueError, TypeError) as error:
-        why = "user and password must be percent-encoded" if public(url) == "?" else str(error)
+        reason = "user and password must be percent-encoded" if public(url) == "?" else str(error)
         # The original exception may contain a password.
-        raise StateError(f"{public(url)!r} is not a Redis URL: {why}") from None
+        raise StateError(f"{public(url)!r} is not a Redis URL: {reason}") from None
 
 
 def _timeouts(timeout_s: float) -> dict[str, Any]:

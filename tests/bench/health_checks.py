@@ -54,7 +54,7 @@ async def _check(port: int, seconds: float) -> tuple[float, int, int]:
     counts = [0, 0]
 
     def result(
-        key: object, ok: bool, why: str, rtt_s: float, body: bytes | None, now: float
+        key: object, ok: bool, reason: str, rtt_s: float, body: bytes | None, now: float
     ) -> None:
         counts[0] += 1
         counts[1] += not ok

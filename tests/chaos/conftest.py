@@ -55,7 +55,7 @@ def healed(hosts) -> Iterator[None]:
         lambda: (
             hosts.answers() == BOTH_EU
             and all(
-                len(re.findall(r'"why": "(\d) of \1 see it up"', hosts.status(edge))) == 2
+                len(re.findall(r'"reason": "(\d) of \1 see it up"', hosts.status(edge))) == 2
                 for edge in ("edge-1", "edge-2")
             )
         ),

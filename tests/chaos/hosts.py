@@ -323,12 +323,12 @@ class Hosts:
         request = {
             "target": target,
             "action": action,
-            "why": "a test",
+            "reason": "a test",
             "author": "chaos",
             "break_glass": True,
         }
         with self.on(host):
-            client.ask(self.admin(host), "/overrides", method="POST", body=request)
+            client.request_json(self.admin(host), "/overrides", method="POST", body=request)
 
 
 @contextlib.contextmanager

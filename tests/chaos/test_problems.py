@@ -192,8 +192,8 @@ class Cluster(Hosts):
         """Orders of the day before yesterday, as edge-1 has them on its disk."""
         clock, made = NodeClock(), Overrides("edge-1")
         then_ms = clock.now_ms() - 2 * DAY_MS
-        made.set("us-east/shop/shop-2", "drain", why="new disks", author="ada", now_ms=then_ms)
-        made.set("ap-south", "weight:10", why="canary", author="ada", now_ms=then_ms)
+        made.set("us-east/shop/shop-2", "drain", reason="new disks", author="ada", now_ms=then_ms)
+        made.set("ap-south", "weight:10", reason="canary", author="ada", now_ms=then_ms)
         directory = StateDirectory(self.disk.parent, "edge-1")
         assert directory.save("overrides", {"overrides": made.rows(), **clock.mark()})
         directory.close()
@@ -329,7 +329,7 @@ def test_every_node_names_every_fault_and_its_place(hosts):
     # a node with another cluster key hears nobody, and nobody hears it: so this fault comes last
     (hosts.own_files["edge-2"] / "cluster.key").write_text("c" * 64)
     with hosts.on("edge-2"):
-        client.ask(hosts.admin("edge-2"), "/reload", method="POST")
+        client.request_json(hosts.admin("edge-2"), "/reload", method="POST")
     text = r"the cluster key of edge-2 differs from that of 4 other nodes: make `secrets\.cluster` the same there"
     until(
         lambda: all(re.search(text, "\n".join(hosts.problems(node))) for node in NODES),

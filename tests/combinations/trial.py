@@ -10,7 +10,7 @@ from functools import partial
 from typing import Any
 from urllib.parse import urlsplit
 
-from gslb.admin.client import ask
+from gslb.admin.client import request_json
 from gslb.tools.demo.clients import get
 from tests.combinations.settings import EDGE, REGIONS, WWW, Files, server_address
 from tests.support.constants import NO_PREFIX_TABLES
@@ -201,7 +201,7 @@ class Trial:
         if chosen["region_failover"] != "refuse":
             self._expect("the states in eu", lambda: self._not_up(REGIONS["eu"]), [])
             drain = {"target": "eu", "action": "drain", "sessions_until": "0s"}
-            ask(self._admin(REGIONS["eu"]), "/overrides", method="POST", body=drain)
+            request_json(self._admin(REGIONS["eu"]), "/overrides", method="POST", body=drain)
             self._expect_served("while eu drains", region, direct[0], "us")
             self._expect_served("through the front door while eu drains", door, door[0], "us")
 
@@ -232,7 +232,7 @@ class Trial:
         states = {
             name: status["regions"][name] for name in REGIONS if REGIONS[name] != address
         } | status["services"]
-        return [f"{name}: {one['why']}" for name, one in states.items() if one["state"] != "up"]
+        return [f"{name}: {one['reason']}" for name, one in states.items() if one["state"] != "up"]
 
     def _server_states(self, address: str) -> set[str]:
         return {one["state"] for one in get(f"{self._admin(address)}/v1/servers").json()["servers"]}

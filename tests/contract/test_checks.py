@@ -51,8 +51,8 @@ def test_judges_any_reply_purely(name, reply):
     check = made(name)
     verdict = check.judge(reply)
     assert isinstance(verdict, Result)
-    assert verdict.why
-    assert "\n" not in verdict.why
+    assert verdict.reason
+    assert "\n" not in verdict.reason
     assert verdict == check.judge(reply)
 
 

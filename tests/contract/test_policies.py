@@ -168,7 +168,7 @@ def test_keeps_some_notes_each_and_goes_by_the_view_and_the_unit_alone(
     assert said == {
         candidate.region.name: candidate.region.name in kept for candidate in candidates
     }
-    assert all(note.stage == policy.name and note.why for note in sifted.notes)
+    assert all(note.stage == policy.name and note.reason for note in sifted.notes)
     assert len(sifted.alternatives) <= ALTERNATIVES_MAX
     assert not sifted.alternatives or sifted.alternatives[0] == sifted.candidates
     moved = policy.apply(candidates, view, Client(unit, elsewhere.location))

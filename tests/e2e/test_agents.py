@@ -87,7 +87,7 @@ def test_a_text_agent_takes_its_server_out_by_share_by_drain_and_by_its_word_tha
             until(lambda: row()["state"] == "up", 5, "ready")
             server.said = b"100% down#no disk\n"
             until(
-                lambda: row()["state"] == "down" and "no disk" in row()["why"],
+                lambda: row()["state"] == "down" and "no disk" in row()["reason"],
                 5,
                 "down by its own word",
             )

@@ -84,21 +84,23 @@ def test_what_is_silenced_is_told_when_the_silence_ends_if_it_still_fires(cluste
     box, members, hook = cluster
     before = len(hook.of("region_lost"))
     done = box.gslb(
-        "alerts", "silence", "region_*", "--for", "1h", "--why", "a drill", "--node", box.admin
+        "alerts", "silence", "region_*", "--for", "1h", "--reason", "a drill", "--node", box.admin
     )
     assert done.returncode == 0, done.stderr
     members.kill("us-east-backends")
     until(lambda: "region_lost" in firing(box), 10, "it fires")
     assert "a drill" in box.gslb("alerts", "--node", box.admin).stdout
     assert len(hook.of("region_lost")) == before
-    ended = client.ask(box.admin, "/silence", method="POST", body={"rule": "region_*", "for_s": 0})
+    ended = client.request_json(
+        box.admin, "/silence", method="POST", body={"rule": "region_*", "for_s": 0}
+    )
     assert ended == {"silenced_until_ms": 0, "rules": ["region_lost", "region_held"]}
     until(lambda: hook.of("region_lost")[before:] == [("firing", "us-east")], 5, "now it is told")
-    client.ask(
+    client.request_json(
         box.admin,
         "/silence",
         method="POST",
-        body={"for_s": 60, "why": "x", "author": "y", "rule": "*"},
+        body={"for_s": 60, "reason": "x", "author": "y", "rule": "*"},
     )
     members.start("us-east-backends")
     until(lambda: "region_lost" not in firing(box), 20, "it is back")
@@ -204,11 +206,11 @@ def test_of_two_edges_one_tells_and_the_other_if_that_one_is_gone_and_a_silence_
         )
         for node in (second, f"http://127.0.0.1:{box.ports['9472']}"):
             assert "certificate_expiry" in str(alerts(node))
-        client.ask(
+        client.request_json(
             second,
             "/silence",
             method="POST",
-            body={"rule": "latency", "for_s": 60, "why": "x", "author": "y"},
+            body={"rule": "latency", "for_s": 60, "reason": "x", "author": "y"},
         )
         until(
             lambda: hook.of("node_lost") == [("firing", "edge-1")],

@@ -75,12 +75,12 @@ def test_a_server_comes_with_the_load_and_goes_after_it(box):
             until(lambda: len(serving(box)) == 4, 30, "a fourth server")
         (came,) = events(box, "up")
         assert (came["result"], came["servers"], came["wanted"]) == ("done", 3, 4)
-        assert "requests/s, over 6" in came["why"]
+        assert "requests/s, over 6" in came["reason"]
         (pid,) = scaled(box)
         assert alive(pid)
         until(lambda: len(events(box, "end")) == 1, 30, "its end")
         assert events(box, "end")[0]["result"] == "done"
-        assert "under 2" in events(box, "down")[0]["why"]
+        assert "under 2" in events(box, "down")[0]["reason"]
         until(lambda: not alive(pid), 5, "the process")
         assert len(serving(box)) == 3
         assert (
@@ -108,7 +108,7 @@ def test_a_driver_that_fails_is_told_and_left_alone_for_a_while(box):
         (event,) = events(box, "up")
         assert event["result"] == "failed"
         assert "no quota" in event["outcome"]
-        assert event["why"] == "3 servers are fewer than min, 4"
+        assert event["reason"] == "3 servers are fewer than min, 4"
         assert scaling(box)["pools"]["web"]["held_s"] > 0
         assert len(serving(box)) == 3
 
@@ -255,7 +255,7 @@ def test_a_dead_server_is_replaced_at_max_but_not_if_half_of_the_pool_is_down(bo
             60,
             "another one in its place",
         )
-        assert "down for more than 2 s" in events(box, "up")[0]["why"]
+        assert "down for more than 2 s" in events(box, "up")[0]["reason"]
         assert first not in cloud.servers
         cluster.kill("us-east-backends")
         until(

@@ -36,12 +36,12 @@ def test_what_one_worker_sees_opens_the_breaker_in_every_worker(sandbox):
         shown = breakers(sandbox)["web/web-3"]
         assert shown["state"] == "open" and shown["age_s"] >= 0
         # more than 3 where several came at once
-        why = re.match(r"(\d+) failures in a row", shown["why"])
-        assert why and int(why[1]) >= 3
+        reason = re.match(r"(\d+) failures in a row", shown["reason"])
+        assert reason and int(reason[1]) >= 3
         assert sandbox.metric('gslb_breaker_state{pool="web",server="web-3",state="open"}') == 1
         assert sandbox.metric('gslb_breaker_opened_total{pool="web",server="web-3"}') == 1
         told = sandbox.gslb("status", "--node", f"http://127.0.0.1:{sandbox.ports['9471']}").stdout
-        assert "breaker web/web-3" in told and why[0] in told
+        assert "breaker web/web-3" in told and reason[0] in told
 
 
 def test_a_half_open_server_gets_one_probe_a_node_and_comes_back_by_steps(sandbox):

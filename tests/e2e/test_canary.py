@@ -192,7 +192,9 @@ def test_a_change_with_a_problem_stops_at_the_first_edge(edges):
         # control dies while the files wait: the next one waits, too
         edges.send_to("us-east", SHORT_S)
         control, asked_at = edges.status(1)["processes"][0]["pid"], time.time()
-        assert ["waits" in client.ask(one, "/reload", method="POST") for one in edges.admin] == [
+        assert [
+            "waits" in client.request_json(one, "/reload", method="POST") for one in edges.admin
+        ] == [
             False,
             True,
         ]

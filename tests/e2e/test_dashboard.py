@@ -415,7 +415,7 @@ async def test_text_of_others_is_text(demo, browser):
     sandbox, address = demo
     evil = "<img src=x onerror=document.title='stolen'>"
     connection = sandbox.own_socket()
-    order = {"target": "ap-south", "action": "weight", "percent": 90, "why": evil}
+    order = {"target": "ap-south", "action": "weight", "percent": 90, "reason": evil}
     connection.request("POST", "/v1/overrides", json.dumps(order))
     assert connection.getresponse().status == 200
     connection.close()

@@ -29,11 +29,11 @@ def test_orders_states_and_dead_processes_are_events(box):
             (one for one in found if (one["kind"], one["subject"], one["state"]) == wanted), None
         )
 
-    assert box.gslb("drain", "us-east", "--why", "new disks", "--author", "ada").returncode == 0
+    assert box.gslb("drain", "us-east", "--reason", "new disks", "--author", "ada").returncode == 0
     until(lambda: event("region", "us-east", "draining"), 20, "the region drains")
     order = event("override", "us-east", "drain")
     assert "ada" in order["by"]
-    assert order["details"]["why"] == "new disks"
+    assert order["details"]["reason"] == "new disks"
     assert abs(order["at"] - time.time()) < 60
     assert box.gslb("undrain", "us-east").returncode == 0
 

@@ -76,7 +76,7 @@ def test_germans_stay_in_their_region_whatever_happens_to_it(small):
         explained = json.loads(small.gslb("explain", WWW, "--client", BERLIN, "--json").stdout)
         (outside,) = (one for one in explained["regions"] if one["name"] == "us-east")
         assert outside["notes"] == [
-            {"stage": "fence", "kept": False, "why": "outside the fence for country DE"}
+            {"stage": "fence", "kept": False, "reason": "outside the fence for country DE"}
         ]
 
 

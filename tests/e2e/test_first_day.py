@@ -30,7 +30,7 @@ def test_servers_without_a_configured_check_are_missed_and_the_log_says_which_an
         down = log_lines(cluster, "eu-west", "server web/web-1 is down")
         assert len(down) == 1
         assert re.match(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ WARNING ", down[0])
-        assert 'why="no connection: Connection refused"' in down[0]
+        assert 'reason="no connection: Connection refused"' in down[0]
         cluster.start("eu-west-backends")
         until(
             lambda: log_lines(cluster, "eu-west", "server web/web-1 is up") != [],
@@ -67,7 +67,7 @@ def test_why_a_region_is_down_is_said_everywhere_and_a_private_authority_can_be_
         until(alerts, 20, "an alert")
         [alert] = alerts()
         [logged] = log_lines(cluster, "edge-1", "control region eu-west is down")
-        for text in (region()["why"], logged, alert["text"]):
+        for text in (region()["reason"], logged, alert["text"]):
             assert (
                 "from here: TLS failed: this node doesn't know the authority of its certificate"
                 in text
@@ -131,7 +131,7 @@ def test_a_mistake_in_the_files_keeps_nobody_from_the_nodes_that_run(sandbox):
         shown = sandbox.gslb("status")
         assert "did you mean 'nearest'?" in shown.stderr
         assert "edge-1 reports only its own view at " in shown.stdout
-        assert sandbox.gslb("drain", "eu-west", "--why", "a test").returncode == 0
+        assert sandbox.gslb("drain", "eu-west", "--reason", "a test").returncode == 0
         assert sandbox.gslb("reload").returncode == 2
         cluster.stop()
         assert log_lines(cluster, "edge-1", "stopped") != []

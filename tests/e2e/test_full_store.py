@@ -23,7 +23,7 @@ def largest(node):
     override = {
         "target": "no-region",
         "action": "drain",
-        "why": "x" * 250,
+        "reason": "x" * 250,
         "author": "",
         "expires_ms": 0,
         "broke_glass": False,

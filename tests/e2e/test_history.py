@@ -73,7 +73,7 @@ def test_who_drained_it(tmp_path):
                 30,
                 "edge-2 knows its clock",
             )
-            ask("edge-2", "drain", "eu-west", "--why", "new disks", "--author", "ada")
+            ask("edge-2", "drain", "eu-west", "--reason", "new disks", "--author", "ada")
             for node in ("edge-1", "us-east"):
                 until(lambda node=node: lines(node), 20, f"{node} knows it")
             moved = "clients of eu-west moved to us-east"
@@ -91,7 +91,11 @@ def test_who_drained_it(tmp_path):
                 )
                 answer = json.loads(ask(node, "history", "--json", "--of", "eu-west"))
                 (order,) = answer["orders"]
-                assert (order["action"], order["why"], order["to"]) == ("drain", "new disks", None)
+                assert (order["action"], order["reason"], order["to"]) == (
+                    "drain",
+                    "new disks",
+                    None,
+                )
                 events = answer["events"]
                 # whatever the clock of edge-2 shows
                 assert all(abs(time.time() - one["at"]) < 600 for one in events)

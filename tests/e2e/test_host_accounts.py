@@ -79,12 +79,14 @@ def test_another_account_changes_nothing_and_learns_who_may(edge):
 def test_a_member_of_the_group_commands_the_node_in_its_own_name(edge):
     box, _, _ = edge
     assert (
-        gslb_as(NOBODY, GROUP, "drain", "eu-west", "--why", "ada says so", "--node", box.admin)[0]
+        gslb_as(NOBODY, GROUP, "drain", "eu-west", "--reason", "ada says so", "--node", box.admin)[
+            0
+        ]
         == 0
     )
     assert [one["author"] for one in box.status()["overrides"]] == ["nobody"]
     order = {"target": "eu-west", "action": "up", "author": "root"}
-    ask = lambda: client.ask(box.admin, "/overrides", method="POST", body=order)  # noqa: E731 - for another account
+    ask = lambda: client.request_json(box.admin, "/overrides", method="POST", body=order)  # noqa: E731 - for another account
     assert as_account(12_345, GROUP, ask) == (0, "")
     assert [one["author"] for one in box.status()["overrides"]] == ["uid 12345 for root"]
 

@@ -112,11 +112,13 @@ def test_clients_leave_a_lost_region_and_come_back(healthy, lost):
 def test_an_override_at_one_edge_reaches_the_other(healthy):
     _, edges = healthy
     first, second = (edge.admin_url for edge in edges)
-    client.ask(first, "/overrides", method="POST", body={"target": "eu-west", "action": "down"})
+    client.request_json(
+        first, "/overrides", method="POST", body={"target": "eu-west", "action": "down"}
+    )
     try:
         wait_for_clients(edges, "us-east")
     finally:
-        client.ask(
+        client.request_json(
             second, "/overrides", method="POST", body={"target": "eu-west", "action": "auto"}
         )
     wait_for_clients(edges, "eu-west")

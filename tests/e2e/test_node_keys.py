@@ -130,7 +130,7 @@ def orders(*targets, node="thief"):
         {
             "target": target,
             "action": "drain",
-            "why": "",
+            "reason": "",
             "author": "thief",
             "stamp": [now_ms, number, node],
             "expires_ms": 0,

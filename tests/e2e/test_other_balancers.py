@@ -82,14 +82,14 @@ def test_regions_with_other_balancers(tmp_path):
         location = get(f"{small.front}/", host="www.example.com").headers["location"]
         assert get(location).status == 200
 
-        for right, wrong, why in (
+        for right, wrong, reason in (
             ("/health}", "/health, expect: 201}", "status 200, expected 201"),
             (f"{NGINX}:{ports['nginx']}", f"{NGINX}:1", "no connection: Connection refused"),
         ):
             small.edit("us-east.yaml", right, wrong)
             refused = small.gslb("reload", "--node", small.admin)
             assert refused.returncode == 2, refused.stdout
-            assert f"it is up, but not with this configuration: {why}" in " ".join(
+            assert f"it is up, but not with this configuration: {reason}" in " ".join(
                 (refused.stdout + refused.stderr).split()
             )
             small.edit("us-east.yaml", wrong, right)
@@ -101,8 +101,8 @@ def test_regions_with_other_balancers(tmp_path):
             3,
             "DNS moves away from the region whose nginx has stopped",
         )
-        why = "sees it down, the only fresh view; from here: no connection"
-        until(lambda: why in small.status()["regions"]["us-east"]["why"], 5, "the reason")
+        reason = "sees it down, the only fresh view; from here: no connection"
+        until(lambda: reason in small.status()["regions"]["us-east"]["reason"], 5, "the reason")
         nginx.enter_context(proxy("nginx", NGINX))
         until(lambda: answer(NEW_YORK) == [NGINX], 20, "DNS returns")
 
@@ -118,7 +118,7 @@ def test_regions_with_other_balancers(tmp_path):
         ]["lost_log_ins"]
         assert (cost["region"], cost["networks"]) == ("ap-south", 10)
         assert small.status()["overrides"] == []
-        late = small.gslb("drain", "ap-south", "--why", "a test", "--wait", "100ms")
+        late = small.gslb("drain", "ap-south", "--reason", "a test", "--wait", "100ms")
         assert late.stdout.startswith(lost), "said before the order"
         assert (late.returncode, "resolvers may send clients for another" in late.stderr) == (
             1,
@@ -130,7 +130,7 @@ def test_regions_with_other_balancers(tmp_path):
             True,
         ), waited.stderr
         until(lambda: answer(MUMBAI) != [HAPROXY], 3, "a drain by DNS")
-        again = json.loads(small.gslb("drain", "ap-south", "--why", "a test", "--json").stdout)[
+        again = json.loads(small.gslb("drain", "ap-south", "--reason", "a test", "--json").stdout)[
             "edge-1"
         ]
         assert (again["lost_log_ins"], again["overrides"][0]["action"]) == ([], "drain"), (
@@ -169,10 +169,10 @@ def test_a_target_with_a_host_name(small):
                 "the state of each address",
             )
             until(lambda: answer()[0] == [second], 3, "the address alone that answers")
-            why = "127.0.0.6 is left out: no connection: Connection refused"
+            reason = "127.0.0.6 is left out: no connection: Connection refused"
             explain = "explain", "www.example.com", "--client", NEW_YORK, "--json"
             for command in (("status", "--node", small.admin), explain):
-                assert why in " ".join(small.gslb(*command).stdout.split()), command
+                assert reason in " ".join(small.gslb(*command).stdout.split()), command
             until(lambda: has_alert(small, "address_down"), 15, "an alert")
             assert ask(small.dns, "www.example.com", "AAAA", NEW_YORK)[0] != [second]
 
@@ -281,11 +281,13 @@ def test_targets_that_lead_nowhere(small, tmp_path):
         resolver.records["circle.example.net", "CNAME"] = (60, ["www.example.com."])
         small.edit("gslb.yaml", "probe: {", f'probe: {{resolvers: ["127.0.0.1:{resolver.port}"], ')
         with running(cluster, "edge-1"):
-            for name, why in reasons.items():
+            for name, reason in reasons.items():
                 until(
-                    lambda name=name, why=why: why in small.status()["regions"][name]["why"],
+                    lambda name=name, reason=reason: (
+                        reason in small.status()["regions"][name]["reason"]
+                    ),
                     20,
-                    f"{name}: {why}",
+                    f"{name}: {reason}",
                 )
 
 

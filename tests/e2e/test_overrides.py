@@ -52,7 +52,7 @@ def cleared(request):
 
 def say(box, target, action, port="9470", **words):
     """As the commands do, to one node: a command costs a process."""
-    client.ask(
+    client.request_json(
         admin(box, port),
         "/overrides",
         method="POST",
@@ -71,15 +71,15 @@ def region_state(box, name="eu-west"):
 def test_a_region_drains_everywhere_and_comes_back(whole):
     box, _ = whole
     until(lambda: box.region_of() == box.front_region() == "eu-west", 10, "eu-west")
-    done = box.gslb("drain", "eu-west", "--why", "new disks", "--author", "ada")
+    done = box.gslb("drain", "eu-west", "--reason", "new disks", "--author", "ada")
     assert done.returncode == 0, done.stderr
     until(
         lambda: box.region_of() != "eu-west" and box.front_region() != "eu-west",
         5,
         "another region",
     )
-    why = box.status()["regions"]["eu-west"]["why"]
-    assert f"an override forces it: new disks ({getpass.getuser()} for ada)" in why
+    reason = box.status()["regions"]["eu-west"]["reason"]
+    assert f"an override forces it: new disks ({getpass.getuser()} for ada)" in reason
     word = json.loads(get(f"http://127.0.0.1:{box.ports['8101']}/.well-known/gslb").body)
     assert word["state"] == "draining"
     # what comes is served
@@ -91,7 +91,10 @@ def test_a_region_drains_everywhere_and_comes_back(whole):
     asked = ("explain", "www.example.com", "--client", "141.20.1.1", "--json", "--node", box.admin)
     told = json.loads(box.gslb(*asked).stdout)
     notes = [
-        note["why"] for row in told["regions"] if row["name"] == "eu-west" for note in row["notes"]
+        note["reason"]
+        for row in told["regions"]
+        if row["name"] == "eu-west"
+        for note in row["notes"]
     ]
     assert any("new disks" in note for note in notes)
     assert box.metric('gslb_overrides{action="drain"}', "9470") == 1
@@ -202,7 +205,7 @@ def test_rules_are_kept_unless_the_glass_is_broken(whole):
 def test_what_can_not_be_meant_is_told(whole, words, status, text):
     box, _ = whole
     with pytest.raises(client.NodeRefused, match=text) as refused:
-        client.ask(box.admin, "/overrides", method="POST", body=words)
+        client.request_json(box.admin, "/overrides", method="POST", body=words)
     assert refused.value.status == status
     assert box.status()["overrides"] == []
 
@@ -212,7 +215,7 @@ def test_one_node_is_told_and_tells_the_others_and_remembers(small):
     with RedisServer() as redis, running(small.cluster(redis.url)) as cluster:
         small.wait_ready()
         # another region's node
-        done = small.gslb("drain", "eu-west", "--why", "x", "--node", admin(small, "9472"))
+        done = small.gslb("drain", "eu-west", "--reason", "x", "--node", admin(small, "9472"))
         assert done.returncode == 0, done.stdout
         until(lambda: small.region_of() != "eu-west", 5, "the edge has heard")
         until(lambda: small.status("9471")["draining"], 5, "the region itself has heard")
@@ -233,7 +236,7 @@ def test_a_region_keeps_the_share_of_its_clients_that_it_is_given(whole):
         15,
         "eu-west has all of them",
     )
-    done = box.gslb("weight", "eu-west", "50%", "--why", "canary")
+    done = box.gslb("weight", "eu-west", "50%", "--reason", "canary")
     assert done.returncode == 0, done.stderr
     until(lambda: len({box.region_of(subnet) for subnet in subnets}) > 1, 5, "some go elsewhere")
     kept = [subnet for subnet in subnets if box.region_of(subnet) == "eu-west"]
@@ -243,7 +246,7 @@ def test_a_region_keeps_the_share_of_its_clients_that_it_is_given(whole):
     )
     assert (
         "an operator gives it 50% of its clients: canary"
-        in box.status()["regions"]["eu-west"]["why"]
+        in box.status()["regions"]["eu-west"]["reason"]
     )
     assert box.gslb("weight", "eu-west", "auto").returncode == 0
     until(lambda: all(box.region_of(subnet) == "eu-west" for subnet in subnets), 5, "all are back")

@@ -95,7 +95,7 @@ async def drained(box, url: str) -> None:
         assert home.startswith("eu-west/")
         news = await ada.ws_connect(f"{url}/news")
         done = await asyncio.to_thread(
-            box.gslb, "drain", "eu-west", "--sessions-until", "10m", "--why", "disks"
+            box.gslb, "drain", "eu-west", "--sessions-until", "10m", "--reason", "disks"
         )
         assert done.returncode == 0, done.stderr
         await strangers_get("us-east/")

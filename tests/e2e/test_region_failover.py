@@ -67,11 +67,11 @@ def test_a_drained_regions_clients_are_served_by_the_next_and_the_end_can_be_wai
     box, _ = cluster
     with Stubborn(box) as client:
         until(lambda: client.now == "eu-west", 10, "eu-west serves")
-        done = box.gslb("drain", "eu-west", "--why", "new disks")
+        done = box.gslb("drain", "eu-west", "--reason", "new disks")
         assert done.returncode == 0, done.stderr
         until(lambda: client.now not in {"", "eu-west"}, 5, "another region serves it")
         drain = box.status("9471")["drain"]
-        assert drain["why"].startswith("new disks")
+        assert drain["reason"].startswith("new disks")
         until(
             lambda: box.status("9471")["drain"]["region_failover"]["proxied"] > 0,
             5,
@@ -111,4 +111,4 @@ def test_only_the_drain_of_a_region_can_be_awaited(cluster):
     done = box.gslb("drain", "eu-west/web/web-1", "--wait", "5s")
     assert done.returncode == 2
     assert "gslb servers" in done.stderr
-    assert client.ask(box.admin, "/overrides")["overrides"] == [], "nothing was changed"
+    assert client.request_json(box.admin, "/overrides")["overrides"] == [], "nothing was changed"

@@ -65,7 +65,7 @@ def test_all_edges_answer_with_the_same_last_good_regions_if_all_are_lost(tmp_pa
         # Two edges and two regions, and while it is fresh its own last word.
         quorum = r"[234] of [45] see it down; from here: no connection: Connection refused"
         until(
-            lambda: re.fullmatch(quorum, small.status()["regions"]["ap-south"]["why"]),
+            lambda: re.fullmatch(quorum, small.status()["regions"]["ap-south"]["reason"]),
             5,
             "it is lost by quorum",
         )

@@ -444,7 +444,7 @@ def test_a_locked_database_refuses_changes_and_stops_no_traffic(started):
         region.wait()
         assert set(region.servers_seen()) == {region.port(f"web-{n}") for n in (1, 2, 3)}
         until(
-            lambda: "locked by another process" in region.registry()["why"],
+            lambda: "locked by another process" in region.registry()["reason"],
             5,
             "the status says why",
         )

@@ -73,7 +73,7 @@ def test_a_rows_own_check_takes_its_server_out_and_in(region):
     )
     region.ask("PATCH", "/v1/servers/web/checked", {"health_check_url": None, "protocol": "tcp"})
     until(
-        lambda: region.ask("GET", "/v1/servers/web/checked")[1]["why"] == "connected",
+        lambda: region.ask("GET", "/v1/servers/web/checked")[1]["reason"] == "connected",
         15,
         "a bare connection",
     )

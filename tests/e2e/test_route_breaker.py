@@ -31,7 +31,7 @@ def test_it_opens_in_every_worker_and_closes_by_probes(failing):
 
     for _ in range(4):
         clients[0].get()
-    until(lambda: "failures in a row" in breakers(box)[NAME]["why"], 10, "open")
+    until(lambda: "failures in a row" in breakers(box)[NAME]["reason"], 10, "open")
     for client in clients:
         until(lambda client=client: answers_itself(client), 10, "no request reaches a server")
     assert box.metric('gslb_breaker_opened_total{pool="route:any",server="all"}') >= 1

@@ -121,7 +121,7 @@ def test_observers_agree_and_failback_decides_when_the_service_returns(small, si
     def seen():
         """What both edges say of the API in eu-west."""
         return [
-            small.status(one)["services"].get(f"{API}@eu-west", {"state": "", "why": ""})
+            small.status(one)["services"].get(f"{API}@eu-west", {"state": "", "reason": ""})
             for one in edges
         ]
 
@@ -141,7 +141,9 @@ def test_observers_agree_and_failback_decides_when_the_service_returns(small, si
         )
         ours.status[API] = 503
         until(
-            lambda: all("2 of 2 see it down" in one["why"] for one in seen()), 5, "both see it down"
+            lambda: all("2 of 2 see it down" in one["reason"] for one in seen()),
+            5,
+            "both see it down",
         )
         cluster.kill("edge-1")
         cluster.start("edge-1")
@@ -197,7 +199,8 @@ def test_a_region_that_forwards_requests_to_another_one_has_lost_the_service(sma
             "the API moves",
         )
         assert (
-            "the region has no server for it" in small.status()["services"][f"{API}@eu-west"]["why"]
+            "the region has no server for it"
+            in small.status()["services"][f"{API}@eu-west"]["reason"]
         )
         assert get(f"http://127.0.0.1:{small.ports['8101']}/", host=API).status == 200, (
             "by the detour"

@@ -215,7 +215,7 @@ def test_a_region_with_a_new_name_keeps_its_users_and_its_drain(sandbox, shops):
         for user in users:
             until(lambda user=user: user.ask() == 401, 20, "the pool is served")
             assert user.visit() == 1
-        assert sandbox.gslb("drain", "eu-west", "--why", "new disks").returncode == 0
+        assert sandbox.gslb("drain", "eu-west", "--reason", "new disks").returncode == 0
 
         sandbox.edit("eu-west.yaml", "region: eu-west", "region: dublin\nwas: eu-west")
         path = sandbox.config / "gslb.yaml"
@@ -234,7 +234,7 @@ def test_a_region_with_a_new_name_keeps_its_users_and_its_drain(sandbox, shops):
             5,
             "it still drains",
         )
-        assert sandbox.status("9471")["drain"]["why"].startswith("new disks")
+        assert sandbox.status("9471")["drain"]["reason"].startswith("new disks")
         assert sandbox.gslb("undrain", "dublin").returncode == 0
         until(lambda: states("9470")["dublin"] == "up", 10, "the drain is over")
 

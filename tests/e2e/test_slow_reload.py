@@ -140,7 +140,7 @@ def test_a_hup_is_never_lost(box):
         slow.finish()
 
         before = box.status()["incarnation"]
-        client.ask(box.admin, "/restart", method="POST")
+        client.request_json(box.admin, "/restart", method="POST")
         box.edit("gslb.yaml", chain("eu-west"), chain("us-east"))
         hup(cluster)
         until(lambda: box.status()["incarnation"] > before, 60, "the restart")

@@ -254,7 +254,7 @@ def test_a_running_cluster_moves_to_signed_reports_in_two_steps(sandbox, last_re
             lie = {
                 "target": "*",
                 "action": "drain",
-                "why": "",
+                "reason": "",
                 "author": "",
                 "stamp": [1, 1, "x"],
                 "expires_ms": 0,

@@ -271,7 +271,7 @@ def wrong_name(name: str) -> str:
 
 def test_modules_and_folders_are_named_by_nouns_of_the_field() -> None:
     names = {part for name in MODULES for part in Path(name).with_suffix("").parts}
-    assert {name: why for name in sorted(names) if (why := wrong_name(name))} == {}
+    assert {name: reason for name in sorted(names) if (reason := wrong_name(name))} == {}
 
 
 @pytest.mark.parametrize("name", ["planning", "turns", "alert_turns", "region_watching"])
@@ -311,7 +311,7 @@ def core_modules() -> list[str]:
 def test_a_core_module_has_a_unit_test_in_the_same_place() -> None:
     modules = core_modules()
     assert len(modules) > 100
-    assert {name: why for name in modules if (why := lacks_unit_test(name))} == {}
+    assert {name: reason for name in modules if (reason := lacks_unit_test(name))} == {}
 
 
 def lacks_unit_test(name: str) -> str:

@@ -151,7 +151,7 @@ class ShopCluster:
                 host="www.example.com",
             )
             known = self.box.status()["regions"][region]
-            takes_all = known["state"] == "up" and "of its clients" not in known["why"]
+            takes_all = known["state"] == "up" and "of its clients" not in known["reason"]
             return page.status == 401 and takes_all and self.region_near(region) == region
         return False
 

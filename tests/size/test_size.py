@@ -41,7 +41,7 @@ def status(port):
 
     def answers():
         with contextlib.suppress(client.NodeUnreachable):
-            found.update(client.ask(f"http://127.0.0.1:{port}", "/status", answer_s=60))
+            found.update(client.request_json(f"http://127.0.0.1:{port}", "/status", timeout_s=60))
         return bool(found)
 
     until(answers, 60, "the status")
@@ -118,7 +118,9 @@ def test_a_large_cluster_answers_rightly_whatever_happens_to_it(box):
         until(lambda: set(map(mapped_files, workers)) == {2}, 30, "the newest files only")
 
         body = {"target": size.NAMES[size.HERE], "action": "drain"}
-        client.ask(f"http://127.0.0.1:{box.admin_port}", "/overrides", method="POST", body=body)
+        client.request_json(
+            f"http://127.0.0.1:{box.admin_port}", "/overrides", method="POST", body=body
+        )
         until(lambda: right(box, version=1, drained=True), 10, "other regions")
 
         cluster.kill("edge-1")

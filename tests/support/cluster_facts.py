@@ -47,7 +47,7 @@ def event(at_s: float = NOW_S, kind: str = "region", **more: Any) -> dict[str, A
         "text": "region eu-west is down",
         "by": "",
     }
-    return {"at": at_s, "kind": kind, **row, "details": {"why": "3 of 3 see it down"}, **more}
+    return {"at": at_s, "kind": kind, **row, "details": {"reason": "3 of 3 see it down"}, **more}
 
 
 def order(**changes: Any) -> dict[str, Any]:
@@ -55,7 +55,7 @@ def order(**changes: Any) -> dict[str, Any]:
         "target": "eu-west",
         "action": "drain",
         "author": "ada",
-        "why": "new disks",
+        "reason": "new disks",
         "age_s": 7377.0,
     }
     return {**row, "ends_in_s": 2400.0, "without": "healthy", **changes}

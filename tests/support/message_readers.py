@@ -332,7 +332,7 @@ SIGNER.configure(("secret",), required=False, node_key="11" * 32, senders=SENDER
 OVERRIDE = {
     "target": "eu*/a?/b",
     "action": "drain",
-    "why": "a",
+    "reason": "a",
     "author": "b",
     "stamp": [1, 0, "n"],
     "expires_ms": 0,
@@ -372,7 +372,7 @@ def read_sums(data: bytes) -> None:
 
 
 EVENT = entries.Entry(
-    "n", 1, 2, 3, 4, "region", "eu", "down", "eu is down", "ada", {"why": "disks"}
+    "n", 1, 2, 3, 4, "region", "eu", "down", "eu is down", "ada", {"reason": "disks"}
 )
 
 

@@ -86,7 +86,7 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
         "service_checks": {
             "regions": [regions[0]],
             "states": {service: "d"},
-            "why": [[service, regions[0], "status 503"]],
+            "reason": [[service, regions[0], "status 503"]],
         },
         "name_servers": [["ns1.example.com", "192.0.2.53", "UDP", "no answer", "edge-1"]],
         "configuration": {"version": "0a1b", "since_ms": now_ms, "problem": "", "refused": ""},
@@ -110,7 +110,7 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
             {
                 "rule": "latency",
                 "until_ms": now_ms + 3_600_000,
-                "why": "a load test",
+                "reason": "a load test",
                 "author": "ada",
                 "stamp": stamp,
             }
@@ -119,7 +119,7 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
             {
                 "target": region,
                 "action": "drain",
-                "why": "new disks",
+                "reason": "new disks",
                 "author": "ada",
                 "stamp": stamp,
                 "expires_ms": now_ms + 3_600_000,

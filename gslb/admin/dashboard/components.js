@@ -166,7 +166,7 @@ function overrideItem(override) {
       {},
       h("b", {}, override.target),
       ` ${actionLabel(override.action)}`,
-      h("p", {}, h("strong", {}, override.who), override.why && `: ${override.why}`),
+      h("p", {}, h("strong", {}, override.who), override.reason && `: ${override.reason}`),
       h(
         "small",
         {},
@@ -201,7 +201,7 @@ export const isoTime = (unix_ms) => new Date(unix_ms).toISOString().slice(0, 19)
 
 function eventItem(event, withSeconds) {
   const reporter = event.nodes > 1 ? `${event.nodes} nodes` : event.node;
-  const details = [event.details?.why, reporter].filter(Boolean).join("; ");
+  const details = [event.details?.reason, reporter].filter(Boolean).join("; ");
   return h(
     "li",
     {},

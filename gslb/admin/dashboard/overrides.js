@@ -47,7 +47,7 @@ const hasWeightOverride = (target) =>
 // The body for POST /overrides. The action "weight" without a percentage removes a weight, and
 // "auto" removes a drain or a forced state.
 function requestBody(form) {
-  const body = { target: form.target, action: form.action, why: form.why };
+  const body = { target: form.target, action: form.action, reason: form.reason };
   if (form.action === "auto") {
     if (hasWeightOverride(form.target)) body.action = "weight";
     return body;
@@ -58,7 +58,7 @@ function requestBody(form) {
 }
 
 // The command that does the same as the form.
-function shellCommand({ action, target, percent, duration, why }) {
+function shellCommand({ action, target, percent, duration, reason }) {
   if (action === "auto") {
     return hasWeightOverride(target) ? `gslb weight ${target} auto` : `gslb undrain ${target}`;
   }
@@ -66,7 +66,7 @@ function shellCommand({ action, target, percent, duration, why }) {
   if (action === "drain") command = `gslb drain ${target}`;
   if (action === "weight") command = `gslb weight ${target} ${percent}%`;
   if (duration) command += ` --for ${duration}`;
-  if (why) command += ` --why '${why.replaceAll("'", "'\\''")}'`;
+  if (reason) command += ` --reason '${reason.replaceAll("'", "'\\''")}'`;
   return command;
 }
 
@@ -129,9 +129,9 @@ function remainingClientsEffect(preview) {
   );
 }
 
-function logoutEffect({ region, networks, why }) {
+function logoutEffect({ region, networks, reason }) {
   const extent = networks ? ` (${count(networks)} networks)` : "";
-  return effect("ticket", `Users of ${region} may have to log in again${extent}: ${why}.`);
+  return effect("ticket", `Users of ${region} may have to log in again${extent}: ${reason}.`);
 }
 
 function capacityEffect(receivers) {
@@ -224,7 +224,7 @@ function showProgress(form, container, onUndone) {
     clearInterval(timer);
     const action = form.action === "weight" ? "weight" : "auto";
     try {
-      await post("/overrides", { target: form.target, action, why: "undone" });
+      await post("/overrides", { target: form.target, action, reason: "undone" });
     } catch (error) {
       container.replaceChildren(errorMessage(error), undoButton);
       return;
@@ -285,7 +285,7 @@ function formControls(form, onInput, onChange) {
       }),
     ],
     " because ",
-    field("Reason", "why", { placeholder: "reason", maxlength: 300 }),
+    field("Reason", "reason", { placeholder: "reason", maxlength: 300 }),
   );
 }
 
@@ -297,7 +297,7 @@ async function render(action = "drain", encodedTarget = "") {
     action: ACTIONS[action] ? action : "drain",
     target: decodeURIComponent(encodedTarget) || state.cluster.regions[0]?.name || "",
     duration: "2h",
-    why: "",
+    reason: "",
     percent: 50,
   };
   const mayOperate = state.user.may_operate;

@@ -146,7 +146,7 @@ const serverNameCell = (server) => [
   h("b", {}, server.server),
 ];
 const lastCheckCell = (server) => [
-  disagreement(server) || server.why,
+  disagreement(server) || server.reason,
   h("small", {}, ` ${age(server.checked_s)}`),
 ];
 const noResponseCell = (server) =>
@@ -244,7 +244,7 @@ function heading(region, allRegions) {
     "header.title",
     {},
     h("h1", {}, regionIcon(region), " Region ", menu),
-    h("p", {}, [region.why, weightText].filter(Boolean).join("; ")),
+    h("p", {}, [region.reason, weightText].filter(Boolean).join("; ")),
     button,
   );
 }

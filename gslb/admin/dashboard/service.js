@@ -71,7 +71,7 @@ function reasonText(region) {
     return region.in ? note.stage !== "health" : !note.kept;
   });
   const notes = decisive.length ? decisive : region.notes.slice(-2);
-  return notes.map((note) => `${note.stage}: ${note.why}`).join("; ") || region.why;
+  return notes.map((note) => `${note.stage}: ${note.reason}`).join("; ") || region.reason;
 }
 
 const distanceCell = ({ distance_km }) => (distance_km === null ? "–" : `${count(distance_km)} km`);

@@ -47,15 +47,15 @@ class Breaker:
         "_successes",
         "_window",
         "gate",
+        "reason",
         "since_s",
-        "why",
     )
 
     def __init__(self, rule: BreakerRule) -> None:
         self._rule = rule
         self._window = FailureWindow(rule)
         self.gate = BreakerPhase.CLOSED
-        self.why = ""
+        self.reason = ""
         self.since_s = 0.0
         self._growth = 1  # multiplies `open_for`
         self._open_for_s = 0.0  # how long it stays open this time, or stayed open last time
@@ -64,7 +64,7 @@ class Breaker:
         self._expired: dict[int, _Lease] = {}
         self._successes = 0
 
-    def _enter(self, phase: BreakerPhase, why: str, now: float) -> None:
+    def _enter(self, phase: BreakerPhase, reason: str, now: float) -> None:
         if phase is BreakerPhase.OPEN:
             # It stays open twice as long each time, unless it has been closed for as long as it was
             # open.
@@ -72,9 +72,9 @@ class Breaker:
             fresh = was_closed and (not self._open_for_s or now - self.since_s >= self._open_for_s)
             self._growth = 1 if fresh else min(2 * self._growth, OPEN_GROWTH_MAX)
             self._open_for_s = self._rule.open_for_s * self._growth
-            why += f"; tried again after {format_duration(self._open_for_s)}"
+            reason += f"; tried again after {format_duration(self._open_for_s)}"
         self.gate = phase
-        self.why = why
+        self.reason = reason
         self.since_s = now
         self._successes = 0
         self._window.clear()
@@ -94,9 +94,9 @@ class Breaker:
         """
         if self.gate is not BreakerPhase.CLOSED:
             return
-        why = self._window.add(successes, failures, run, now) or tripped
-        if why:
-            self._enter(BreakerPhase.OPEN, why, now)
+        reason = self._window.add(successes, failures, run, now) or tripped
+        if reason:
+            self._enter(BreakerPhase.OPEN, reason, now)
 
     def tick(self, now: float) -> None:
         """Advance the time: an open breaker becomes half-open, and leases expire."""

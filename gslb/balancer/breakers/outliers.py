@@ -39,13 +39,15 @@ class OutlierDetector:
         self.rule = rule
         self._records = {server: _ServerRecord() for server in servers}
         self._due_s = now + rule.interval_s
-        self.why: dict[str, str] = {}  # the reason for each ejected server
+        self.reason: dict[str, str] = {}  # the reason for each ejected server
 
     def configure(self, rule: OutlierRule, servers: Iterable[str]) -> None:
         """Apply a new Plan. Servers that stay keep their records."""
         self.rule = rule
         self._records = {server: self._records.get(server) or _ServerRecord() for server in servers}
-        self.why = {server: why for server, why in self.why.items() if server in self._records}
+        self.reason = {
+            server: reason for server, reason in self.reason.items() if server in self._records
+        }
 
     @property
     def allowed(self) -> int:
@@ -80,7 +82,7 @@ class OutlierDetector:
             Why the server should be ejected, or "".
         """
         record = self._records.get(server)
-        if record is None or server in self.why:
+        if record is None or server in self.reason:
             return ""
         record.successes += successes
         record.failures += failures
@@ -92,16 +94,16 @@ class OutlierDetector:
             record.gateway_run += gateway
         rule = self.rule
         if failures and 0 < rule.consecutive_5xx <= record.run:
-            why = f"{record.run} failures in a row"
+            reason = f"{record.run} failures in a row"
         elif gateway and 0 < rule.consecutive_gateway_failures <= record.gateway_run:
-            why = f"{record.gateway_run} gateway failures in a row"
+            reason = f"{record.gateway_run} gateway failures in a row"
         else:
             return ""
         record.run = 0
         record.gateway_run = 0
-        return why
+        return reason
 
-    def eject(self, server: str, why: str, available: Collection[str], now: float) -> bool:
+    def eject(self, server: str, reason: str, available: Collection[str], now: float) -> bool:
         """Eject a server if the limits allow it, and return whether they did.
 
         `available` has the ids of the servers that may get requests now.
@@ -109,43 +111,43 @@ class OutlierDetector:
         record = self._records[server]
         rule = self.rule
         if (
-            server in self.why
-            or len(self.why) >= self.allowed
+            server in self.reason
+            or len(self.reason) >= self.allowed
             or not any(other != server for other in available)
         ):
             return False
         record.count += 1
         record.until_s = now + min(rule.base_ejection_s * record.count, rule.max_ejection_s)
-        self.why[server] = why
+        self.reason[server] = reason
         return True
 
     # ------------------------------------------------------------ time
     def is_due(self, now: float) -> bool:
         """Whether `tick` has anything to do."""
         return now >= self._due_s or any(
-            now >= self._records[server].until_s for server in self.why
+            now >= self._records[server].until_s for server in self.reason
         )
 
     def tick(self, now: float, available: Collection[str]) -> None:
         """End the ejections that are over, and compare the servers at the end of an interval."""
-        for server in [server for server in self.why if now >= self._records[server].until_s]:
+        for server in [server for server in self.reason if now >= self._records[server].until_s]:
             record = self._records[server]
             record.successes = 0
             record.failures = 0
             record.run = 0
             record.gateway_run = 0
-            del self.why[server]
+            del self.reason[server]
         if now < self._due_s:
             return
         self._due_s = now + self.rule.interval_s
         remaining = set(available)
-        for server, why in self._outliers():
-            if self.eject(server, why, remaining, now):
+        for server, reason in self._outliers():
+            if self.eject(server, reason, remaining, now):
                 remaining.discard(server)
         for server, record in self._records.items():
             record.successes = 0
             record.failures = 0
-            if server not in self.why and record.count:
+            if server not in self.reason and record.count:
                 record.count -= 1
 
     def _outliers(self) -> list[tuple[str, str]]:
@@ -153,7 +155,7 @@ class OutlierDetector:
         rates = {
             server: record.successes / (record.successes + record.failures)
             for server, record in self._records.items()
-            if server not in self.why and record.successes + record.failures >= REQUESTS_MIN
+            if server not in self.reason and record.successes + record.failures >= REQUESTS_MIN
         }
         if not self.rule.success_rate_stdev or len(rates) < HOSTS_MIN:
             return []

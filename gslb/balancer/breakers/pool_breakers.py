@@ -97,10 +97,10 @@ class PoolBreakers:
             gateway = sum(
                 count for kind, count in outcome.failures.items() if kind in GATEWAY_KINDS
             )
-            why = self._detector.observe(
+            reason = self._detector.observe(
                 server, outcome.successes, failures, outcome.runs, gateway, now
             )
-            if why and self._detector.eject(server, why, self._available(states), now):
+            if reason and self._detector.eject(server, reason, self._available(states), now):
                 self._refresh(server, now)
 
     def tick(self, states: Mapping[str, State], now: float) -> None:
@@ -112,7 +112,7 @@ class PoolBreakers:
                 self._refresh(server, now)
         if self._detector is not None and self._detector.is_due(now):
             self._detector.tick(now, self._available(states))
-            for server in {*self._detector.why, *self.states}:
+            for server in {*self._detector.reason, *self.states}:
                 self._refresh(server, now)
 
     def lost(self, owner: int) -> None:
@@ -157,21 +157,21 @@ class PoolBreakers:
         """Update a server's state. Return whether it has changed, which begins a new epoch."""
         breaker = self._breakers.get(server)
         detector = self._detector
-        if detector is not None and server in detector.why:
+        if detector is not None and server in detector.reason:
             gate = BreakerPhase.EJECTED
-            why = detector.why[server]
+            reason = detector.reason[server]
         elif breaker is not None:
             gate = breaker.gate
-            why = breaker.why
+            reason = breaker.reason
         else:
             gate = BreakerPhase.CLOSED
-            why = ""
+            reason = ""
         old = self.states.get(server)
         if gate is (old.gate if old else BreakerPhase.CLOSED):
             return False
         if gate is BreakerPhase.CLOSED and old is not None and old.gate is BreakerPhase.EJECTED:
-            why = "its ejection is over"
-        new = BreakerState(gate, (old.epoch if old else self._first_epoch) + 1, why, now)
+            reason = "its ejection is over"
+        new = BreakerState(gate, (old.epoch if old else self._first_epoch) + 1, reason, now)
         self.states[server] = new
         self.changes.append((server, new))
         if gate is BreakerPhase.OPEN:

@@ -196,7 +196,7 @@ class Connector:
         else:
             reason = "it closed the connection in the handshake"
         server = host_port(connections.host, connections.port)
-        log.warning("server %s: no TLS connection", server, extra={"why": reason})
+        log.warning("server %s: no TLS connection", server, extra={"reason": reason})
 
     def _prepare(self, dial: _Dial) -> tuple[Upstream, Callable[[], Awaitable[None]]]:
         """Returns a new Upstream, and the function that connects it.

@@ -334,7 +334,7 @@ class ProxyPool:
         if fault and now - self._faults_at.get(server_id, -FAULTS_APART_S) >= FAULTS_APART_S:
             self._faults_at[server_id] = now
             log.warning(
-                "server %s/%s: invalid response", self.name, server_id, extra={"why": fault}
+                "server %s/%s: invalid response", self.name, server_id, extra={"reason": fault}
             )
 
     def failed(self, reason: str) -> None:

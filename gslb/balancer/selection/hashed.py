@@ -55,8 +55,8 @@ class KeyedAlgorithm:
         """Raise ValueError for an unknown key, or a factor with which all servers can be full."""
         parse_key(self.key)
         if 0 < self.balance_factor < 1:
-            why = "leaves no room for all requests: write 0 (off), or at least 1"
-            raise ValueError(f"balance_factor {self.balance_factor} {why}")
+            reason = "leaves no room for all requests: write 0 (off), or at least 1"
+            raise ValueError(f"balance_factor {self.balance_factor} {reason}")
 
 
 class KeyedPicker(ABC):

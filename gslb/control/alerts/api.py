@@ -22,7 +22,7 @@ class SilenceRequest(StrictModel):
     for_s: Annotated[
         float, Strict(False), Ge(0), Le(7 * 86_400), doc("seconds; 0 ends this silence")
     ] = 3600.0
-    why: Annotated[str, MaxLen(TEXT_MAX), doc("the reason, for others")] = ""
+    reason: Annotated[str, MaxLen(TEXT_MAX), doc("the reason, for others")] = ""
     author: Annotated[
         str,
         MaxLen(TEXT_MAX),

@@ -226,7 +226,7 @@ class AlertManager(Component):
         change = f"silenced for {body.for_s:g} s" if body.for_s else "no longer silenced"
         text = f"alerts {body.rule} are {change} by {body.author}"
         state = "silenced" if body.for_s else "ended"
-        emit(log, "silence", body.rule, state, text, by=body.author, why=body.why)
+        emit(log, "silence", body.rule, state, text, by=body.author, reason=body.reason)
         self._save()
         return answer
 
@@ -255,7 +255,9 @@ class AlertManager(Component):
         now_ms = self._context.now_ms()
         until_ms = now_ms + int(request.for_s * 1000) if request.for_s else 0
         try:
-            silences.set(rule, until_ms, why=request.why, author=request.author, now_ms=now_ms)
+            silences.set(
+                rule, until_ms, reason=request.reason, author=request.author, now_ms=now_ms
+            )
         except ValueError as error:
             raise ChangeRefused(str(error), 409, "rule") from None
         return SilenceAnswer(
@@ -294,7 +296,7 @@ class AlertManager(Component):
                 {
                     "rule": silence.rule,
                     "ends_in_s": round((silence.until_ms - now_ms) / 1000, 1),
-                    "why": silence.why,
+                    "reason": silence.reason,
                     "author": silence.author,
                 }
                 for silence in self._silences.active(now_ms)

@@ -74,7 +74,7 @@ class AlertReceiver:
                         "receiver %s did not get the notification: %s",
                         self.name,
                         message["subject"],
-                        extra={"why": self.problem},
+                        extra={"reason": self.problem},
                     )
                     break
             else:

@@ -34,7 +34,7 @@ class Silence:
 
     rule: Annotated[str, Strict(), Len(1, RULE_MAX), AfterValidator(_check_pattern)]
     until_ms: UnixMilliseconds
-    why: Annotated[str, Strict(), MaxLen(TEXT_MAX)]
+    reason: Annotated[str, Strict(), MaxLen(TEXT_MAX)]
     author: Annotated[str, Strict(), MaxLen(TEXT_MAX)]
     stamp: EntryStamp
 
@@ -55,7 +55,7 @@ class Silences(LwwMap[Silence]):
     def __init__(self, node: str) -> None:
         super().__init__(node, SILENCES_MAX, _SILENCE.parse, ("until_ms",))
 
-    def set(self, rule: str, until_ms: int, *, why: str, author: str, now_ms: int) -> None:
+    def set(self, rule: str, until_ms: int, *, reason: str, author: str, now_ms: int) -> None:
         """Begins a silence of `rule`, or ends it if `until_ms` is now or before.
 
         Raises ValueError if there are too many, or if `rule` has too many wildcards.
@@ -63,7 +63,7 @@ class Silences(LwwMap[Silence]):
         wildcard_matcher(rule)
         self.purge(now_ms)
         silence = Silence(
-            rule, max(until_ms, now_ms), why[:TEXT_MAX], author[:TEXT_MAX], self.tick(now_ms)
+            rule, max(until_ms, now_ms), reason[:TEXT_MAX], author[:TEXT_MAX], self.tick(now_ms)
         )
         if not self.put(silence, now_ms):
             raise ValueError(f"there are {SILENCES_MAX} silences already: end some")

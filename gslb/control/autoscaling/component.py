@@ -211,7 +211,7 @@ class Autoscaler(Component):
                 except GslbError as error:
                     text = "can't %s %s of pool %s"
                     log.warning(
-                        text, action.verb, machine.server_id, pool, extra={"why": str(error)}
+                        text, action.verb, machine.server_id, pool, extra={"reason": str(error)}
                     )
 
     async def _register(self, pool: str, machine: Machine) -> str:
@@ -249,7 +249,7 @@ class Autoscaler(Component):
             if action.order is None:
                 reconciler.list_failed(str(error), time.monotonic())
                 log.warning(
-                    "pool %s: the driver can't list its servers", pool, extra={"why": str(error)}
+                    "pool %s: the driver can't list its servers", pool, extra={"reason": str(error)}
                 )
                 return
             reconciler.journal.fail(action.order, time.monotonic(), unclear=error.unclear)
@@ -327,7 +327,7 @@ class Autoscaler(Component):
             event |= {
                 "servers": decision.servers,
                 "wanted": decision.wanted,
-                "why": decision.why,
+                "reason": decision.reason,
                 "trace": list(decision.trace),
             }
         if action.verb == "end":
@@ -350,7 +350,7 @@ class Autoscaler(Component):
             event["action"],
             event["count"],
             result,
-            extra={"why": event.get("why", ""), "outcome": outcome},
+            extra={"reason": event.get("reason", ""), "outcome": outcome},
         )
 
     # ------------------------------------------------------------ status and metrics

@@ -51,13 +51,13 @@ class ScalingDecision:
     """A decision to change the number of servers from `servers` to `wanted`.
 
     Attributes:
-        why: The reason, for operators.
+        reason: The reason, for operators.
         trace: One line for each metric.
     """
 
     servers: int
     wanted: int
-    why: str
+    reason: str
     trace: tuple[str, ...] = ()
 
     @property

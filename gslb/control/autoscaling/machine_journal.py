@@ -349,7 +349,7 @@ class MachineJournal:
                 machine.ended = True
                 machine.until = now
                 machine.tries = 0
-                machine.why = ""
+                machine.reason = ""
                 self.changed = True
 
     def expire(self, now: float) -> None:
@@ -378,14 +378,14 @@ class MachineJournal:
             machine.until = until
         self.changed = True
 
-    def end(self, machine: Machine, why: str, now: float) -> None:
+    def end(self, machine: Machine, reason: str, now: float) -> None:
         """Records the result of an `end` call, which is repeated until it succeeds.
 
-        `why` is the error, or "" after a success.
+        `reason` is the error, or "" after a success.
         """
         machine.calling = False
-        machine.why = why
-        if why:
+        machine.reason = reason
+        if reason:
             machine.tries += 1
             machine.retry_at = now + backoff_s(machine.tries)
         else:

@@ -107,7 +107,7 @@ class Machine:
     retry_at: float = 0.0
     settled_at: float | None = None  # when all workers have stopped sending requests to it
     calling: bool = False  # an `end` call is in progress
-    why: str = ""  # the error of the last `end` call
+    reason: str = ""  # the error of the last `end` call
 
     @property
     def address(self) -> Address:
@@ -178,7 +178,7 @@ _EXAMPLES: Mapping[type, Any] = {
     StartRequest: StartRequest("", 0, 0.0, 0.0),
     Machine: Machine("", "", 0),
 }
-_UNSAVED = {"retry_at", "listed", "calling", "settled_at", "why"}
+_UNSAVED = {"retry_at", "listed", "calling", "settled_at", "reason"}
 
 
 def to_row(entry: StartRequest | Machine) -> dict[str, Any]:

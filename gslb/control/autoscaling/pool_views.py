@@ -63,7 +63,9 @@ class PoolViews:
         registered: dict[str, set[str]] = {}
         for pool_name, server_id in self._registry.rows:
             registered.setdefault(pool_name, set()).add(server_id)
-        problem = f"the registry can't be used: {self._registry.why}" if self._registry.why else ""
+        problem = (
+            f"the registry can't be used: {self._registry.reason}" if self._registry.reason else ""
+        )
         for name in names:
             pool = balancer.pools[name]
             declared = self._plans.declared[name]

@@ -312,8 +312,8 @@ class Reconciler:
     def _replacement(self, dead: Sequence[str]) -> ScalingDecision | None:
         working = len(self._needed()) - len(dead)
         count = min(len(dead), self.rule.step.up, self.rule.max - working)
-        why = f"{', '.join(dead[:count])} down for more than {self.rule.window_s:g} s"
-        return ScalingDecision(working, working + count, why, (why,)) if count > 0 else None
+        reason = f"{', '.join(dead[:count])} down for more than {self.rule.window_s:g} s"
+        return ScalingDecision(working, working + count, reason, (reason,)) if count > 0 else None
 
     def _dismiss_replaced(self, now: float) -> None:
         """Marks dead machines for removal once their replacements are healthy."""
@@ -408,11 +408,11 @@ class Reconciler:
             follows=follows,
         )
 
-    def list_failed(self, why: str, now: float) -> None:
+    def list_failed(self, reason: str, now: float) -> None:
         """Records that a `list` call failed. The journal stays unchanged."""
         self._listing = False
         self._list_at = now
-        self._list_problem = why
+        self._list_problem = reason
         self._list_failures += 1
 
     def interrupted(self, action: ScalingAction, now: float) -> None:
@@ -432,7 +432,7 @@ class Reconciler:
         if self._list_failures >= TRIES_MAX:
             problems.append(f"the driver can't list its servers: {self._list_problem}")
         problems += [
-            f"the driver doesn't end {machine.server_id}: {machine.why}"
+            f"the driver doesn't end {machine.server_id}: {machine.reason}"
             for machine in self.journal.running()
             if machine.tries >= TRIES_MAX
         ]

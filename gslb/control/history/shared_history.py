@@ -216,7 +216,7 @@ class SharedHistory(Component, Generic[R]):
             log.error(
                 "%s can't be written; the node goes on without it",
                 self.title,
-                extra={"why": str(error)},
+                extra={"reason": str(error)},
             )
         self.problem = str(error)
         self._retry_at = time.monotonic() + RETRY_S

@@ -192,7 +192,7 @@ def orders(
                 "target": event.subject,
                 "action": event.state,
                 "by": event.by,
-                "why": event.details.get("why", ""),
+                "reason": event.details.get("reason", ""),
                 "from": at_s,
                 "to": _unix_s(event.details.get("until", "")),
             }

@@ -57,13 +57,15 @@ class AgentMonitor(Component):
         }
         return targets
 
-    def take_reply(self, key: Hashable, ok: bool, why: str, body: bytes | None, now: float) -> None:
+    def take_reply(
+        self, key: Hashable, ok: bool, reason: str, body: bytes | None, now: float
+    ) -> None:
         """Records an agent's reply, or the error of the query."""
         assert isinstance(key, tuple)
         server = str(key[1]), str(key[2])
         reply, _, replied_at = self._replies.get(server, (AgentReply(), "", now))
         if not ok:
-            self._replies[server] = reply, why, replied_at
+            self._replies[server] = reply, reason, replied_at
             return
         if body is not None:
             reply = update_reply(reply, body)
@@ -96,8 +98,8 @@ class AgentMonitor(Component):
     def rows(self, now: float) -> Mapping[str, Any]:
         """Returns each agent's last reply for display, by `pool/server id`."""
         return {
-            f"{pool}/{server}": {"says": reply.text, "problem": why, "age_s": round(now - at, 1)}
-            for (pool, server), (reply, why, at) in self._replies.items()
+            f"{pool}/{server}": {"says": reply.text, "problem": reason, "age_s": round(now - at, 1)}
+            for (pool, server), (reply, reason, at) in self._replies.items()
         }
 
 

@@ -124,7 +124,15 @@ class BreakerControl(Component):
                 else:
                     state = f"breaker {breaker.gate.value}"
                 text = f"server {name}/{server}: {state}"
-                emit(log, "server", f"{name}/{server}", state, text, level=level, why=breaker.why)
+                emit(
+                    log,
+                    "server",
+                    f"{name}/{server}",
+                    state,
+                    text,
+                    level=level,
+                    reason=breaker.reason,
+                )
             breakers.changes.clear()
         if changed:
             self._panic_checked_for = None
@@ -144,12 +152,19 @@ class BreakerControl(Component):
             by_pool[name] = current
             previous = self._panic.get(name)
             if current.panic != (previous is not None and previous.panic):
-                why = f"{current.available} of {current.total} servers are available"
+                reason = f"{current.available} of {current.total} servers are available"
                 if current.panic:
                     effect = "all get requests" if pool.panic == "all" else "none gets any"
-                    emit(log, "pool", name, "panic", f"pool {name}: panic, {effect}", why=why)
+                    emit(log, "pool", name, "panic", f"pool {name}: panic, {effect}", reason=reason)
                 else:
-                    emit(log, "pool", name, "no panic", f"pool {name}: the panic is over", why=why)
+                    emit(
+                        log,
+                        "pool",
+                        name,
+                        "no panic",
+                        f"pool {name}: the panic is over",
+                        reason=reason,
+                    )
         self._panic = by_pool
 
     # ------------------------------------------------------------ status and metrics
@@ -160,7 +175,7 @@ class BreakerControl(Component):
             "breakers": {
                 key: {
                     "state": breaker.gate.value,
-                    "why": breaker.why,
+                    "reason": breaker.reason,
                     "age_s": round(now - breaker.since_s, 3),
                 }
                 for key, breaker in self.standings().items()

@@ -88,9 +88,9 @@ class CapacityMonitor(Component):
         sample = CapacitySample(healthy, load, requests, min(requests, failed))
         share = self._controller.update(sample, now)
         if share != old_share:
-            why = self._controller.why or "all of its capacity is back"
+            reason = self._controller.reason or "all of its capacity is back"
             text = f"the region can serve {100 * share:.0f} % of its clients"
-            emit(log, "share", plan.balancer.region, f"{share:.2f}", text, why=why)
+            emit(log, "share", plan.balancer.region, f"{share:.2f}", text, reason=reason)
         return share
 
     def _read_counts(self, plan: Plan) -> tuple[int, int, int, int]:
@@ -120,7 +120,7 @@ class CapacityMonitor(Component):
         return requests, failed, failed_over, no_server
 
     def describe(self) -> Mapping[str, Any]:
-        return {"share": {"share": self._controller.share, "why": self._controller.why}}
+        return {"share": {"share": self._controller.share, "reason": self._controller.reason}}
 
     def gauge(self, put: Callable[..., None]) -> None:
         if self._role == "region":

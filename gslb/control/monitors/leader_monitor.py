@@ -102,7 +102,7 @@ class LeaderMonitor(Component):
                 text = f"the leader of {name} is {leader.region}"
                 if last:
                     text += f", no longer {last}"
-                emit(log, "leader", name, leader.region, text, why=leader.why)
+                emit(log, "leader", name, leader.region, text, reason=leader.reason)
         self._leaders = dict(by_service)
         leaders = {name: leader.region for name, leader in by_service.items() if leader.region}
         if leaders != self._saved:
@@ -122,7 +122,7 @@ class LeaderMonitor(Component):
                 name: {
                     "region": leader.region or None,
                     "passing": leader.passing,
-                    "why": leader.why,
+                    "reason": leader.reason,
                 }
                 for name, leader in self._leaders.items()
             }

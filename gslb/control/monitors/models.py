@@ -8,7 +8,7 @@ from gslb.common.report_fields import Displayed, Entries, Name, ReportField, Row
 from gslb.control.monitors.problems.name_servers import TRANSPORTS
 
 ADDRESSES_MAX = 32  # of name servers that a node checks
-WHY_MAX = 100
+REASON_MAX = 100
 
 
 class NameServerRow(NamedTuple):
@@ -17,8 +17,8 @@ class NameServerRow(NamedTuple):
     host: Name
     address: Name
     transport: Name
-    why: Annotated[str, Displayed(WHY_MAX)]
-    node: Annotated[str, Displayed(WHY_MAX)]
+    reason: Annotated[str, Displayed(REASON_MAX)]
+    node: Annotated[str, Displayed(REASON_MAX)]
 
 
 NAME_SERVERS: ReportField[tuple[NameServerRow, ...]] = declare_field(

@@ -11,7 +11,7 @@ from ipaddress import ip_address, ip_network
 from typing import Any, cast
 
 from gslb.config.files.zone_names import nameservers
-from gslb.control.monitors.models import ADDRESSES_MAX, NAME_SERVERS, WHY_MAX, NameServerRow
+from gslb.control.monitors.models import ADDRESSES_MAX, NAME_SERVERS, REASON_MAX, NameServerRow
 from gslb.control.monitors.probes import Probes, SendProbe
 from gslb.control.monitors.problems.name_servers import (
     TRANSPORTS,
@@ -104,7 +104,7 @@ class NameServerMonitor(Component):
         self.probes.runner.set_targets(targets)
 
     def _record_result(
-        self, key: Hashable, ok: bool, why: str, body: bytes | None, now: float
+        self, key: Hashable, ok: bool, reason: str, body: bytes | None, now: float
     ) -> None:
         server = cast("NameServerAddress", key)
         previous = self._own_views.get(server)
@@ -113,7 +113,7 @@ class NameServerMonitor(Component):
         if ok and tracker.state is State.UP:
             self._own_views[server] = NameServerView("", (body or b"").decode("ascii"))
         elif changed and previous is not None:
-            self._own_views[server] = NameServerView(why[:WHY_MAX], previous.node)
+            self._own_views[server] = NameServerView(reason[:REASON_MAX], previous.node)
 
     def find_problems(self, snapshot: NodeSnapshot) -> Iterable[Problem]:
         now = snapshot.now
@@ -148,5 +148,5 @@ class NameServerMonitor(Component):
         for row in rows:
             server = NameServerAddress(row.host, row.address, row.transport)
             if server in self._trackers:
-                views[server] = NameServerView(row.why, row.node)
+                views[server] = NameServerView(row.reason, row.node)
         return views

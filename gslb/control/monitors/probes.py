@@ -50,10 +50,10 @@ class Probes(Component):
             self.runner.probe = probe
 
     def _count(
-        self, key: Hashable, ok: bool, why: str, rtt_s: float, body: bytes | None, now: float
+        self, key: Hashable, ok: bool, reason: str, rtt_s: float, body: bytes | None, now: float
     ) -> None:
         self.took_s = rtt_s
-        self._on_result(key, ok, why, body, now)
+        self._on_result(key, ok, reason, body, now)
         labels = name_of(key), ok
         self._counts[labels] = self._counts.get(labels, 0) + 1
 

@@ -159,24 +159,26 @@ class RegionMonitor(Component):
         self._set_targets(plan)
         for name, region in affected.items():
             if not self.targets[name].trackers:
-                why = (
+                reason = (
                     self.names.problem(region)
                     or f"{', '.join(region.names)} has no address that clients can use"
                 )
                 for _ in range(self.health.observations[name].options.fall):
-                    self._record_result(name, False, why, None, now, 0.0)
+                    self._record_result(name, False, reason, None, now, 0.0)
             elif old_addresses[name] != [*self.targets[name].trackers]:
                 self._view_changed(False)
 
     # ------------------------------------------------------------ evidence
-    def take_probe(self, key: Hashable, ok: bool, why: str, body: bytes | None, now: float) -> None:
+    def take_probe(
+        self, key: Hashable, ok: bool, reason: str, body: bytes | None, now: float
+    ) -> None:
         """Records the result of a probe of a region, or of one of its addresses."""
         name = _region_of(key)
         took_s = self.probes.took_s
         if isinstance(key, tuple):
             tracker = self.targets[name].trackers[key[1]]
             old_state = tracker.state
-            result = self.targets[name].take_probe(key[1], ok, why, now, took_s, body)
+            result = self.targets[name].take_probe(key[1], ok, reason, now, took_s, body)
             if State.DOWN in {old_state, tracker.state} and tracker.state is not old_state:
                 level = logging.WARNING if tracker.state is State.DOWN else logging.INFO
                 text = f"target {key[1]} of region {name} is {tracker.state.value}"
@@ -187,22 +189,22 @@ class RegionMonitor(Component):
                     tracker.state.value,
                     text,
                     level=level,
-                    why=why,
+                    reason=reason,
                 )
             if result is None:
                 return
             ok = result.ok
-            why = result.why
+            reason = result.reason
             body = result.body
             took_s = result.took_s
-        self._record_result(name, ok, why, body, now, took_s)
+        self._record_result(name, ok, reason, body, now, took_s)
 
     def _record_result(
-        self, name: str, ok: bool, why: str, body: bytes | None, now: float, took_s: float
+        self, name: str, ok: bool, reason: str, body: bytes | None, now: float, took_s: float
     ) -> None:
         observation = self.health.observations[name]
         before = observation.ok is None, observation.tracker.state
-        self.health.take_probe(name, ok, why, body, now, took_s)
+        self.health.take_probe(name, ok, reason, body, now, took_s)
         if (observation.ok is None, observation.tracker.state) != before:
             self._view_changed(True)
 
@@ -235,7 +237,7 @@ class RegionMonitor(Component):
     def failing(self) -> dict[str, str]:
         """Returns the regions that would be down without their override, with the reasons."""
         return {
-            name: status.why
+            name: status.reason
             for name, status in self.health.unforced.items()
             if status.state is State.DOWN
         }
@@ -255,7 +257,7 @@ class RegionMonitor(Component):
         held = self.health.mass_failure.held
         for name in held.keys() - held_before.keys():
             text = f"region {name} keeps its state: too much fails at once"
-            emit(log, "region", name, "held", text, level=logging.ERROR, why=held[name])
+            emit(log, "region", name, "held", text, level=logging.ERROR, reason=held[name])
         for name in held_before.keys() - held.keys():
             state = statuses[name].state.value
             emit(log, "region", name, state, f"region {name} is no longer held: it is {state}")
@@ -389,7 +391,7 @@ class RegionMonitor(Component):
     def _excluded_addresses_text(self, name: str) -> str:
         """Returns a suffix for a region's reason that lists the addresses omitted from answers."""
         excluded = self.targets[name].left_out() if name in self.targets else {}
-        return "".join(f"; {address} is left out: {why}" for address, why in excluded.items())
+        return "".join(f"; {address} is left out: {reason}" for address, reason in excluded.items())
 
     def evidence(self) -> dict[str, dict[str, Any]]:
         """Returns the evidence for each region's status, and the addresses omitted from answers."""
@@ -405,7 +407,7 @@ class RegionMonitor(Component):
         for name, status in self._publisher.status.regions.items():
             regions[name] = {
                 "state": status.state.value,
-                "why": status.why + self._excluded_addresses_text(name),
+                "reason": status.reason + self._excluded_addresses_text(name),
                 "evidence": evidence.get(name, {}),
             }
             if name in self.targets:

@@ -47,7 +47,7 @@ class WatchedServer:
         check_settings: How it is checked. If this changes, the server gets a new tracker.
         address: Its host and port.
         new: Whether it must pass a check before it gets requests.
-        why: The result of the last check, as text.
+        reason: The result of the last check, as text.
         at: The time of the last check on the monotonic clock.
     """
 
@@ -55,7 +55,7 @@ class WatchedServer:
     check_settings: Hashable
     address: str
     new: bool
-    why: str = "not checked yet"
+    reason: str = "not checked yet"
     at: float | None = None
 
     @property
@@ -140,7 +140,7 @@ class ServerMonitor(Component):
 
     # ------------------------------------------------------------ evidence
     def _record_result(
-        self, key: Hashable, ok: bool, why: str, body: bytes | None, now: float
+        self, key: Hashable, ok: bool, reason: str, body: bytes | None, now: float
     ) -> None:
         del body
         watched = self._watched[str(key)]
@@ -148,7 +148,7 @@ class ServerMonitor(Component):
         new_state = watched.tracker.observe(ok, now)
         if new_state is State.UP and was_unknown:
             self._first_passes += 1
-        watched.why = why
+        watched.reason = reason
         watched.at = now
 
     def _in_doubt(self, key: Hashable) -> bool:
@@ -207,7 +207,7 @@ class ServerMonitor(Component):
         logged = [key for key in changed if key in rows and key not in passed]
         for key in logged[:LOGGED_MAX]:
             level = logging.INFO if changed[key] is State.UP else logging.WARNING
-            emit(log, "server", key, changed[key].value, level=level, why=rows[key]["why"])
+            emit(log, "server", key, changed[key].value, level=level, reason=rows[key]["reason"])
         if len(logged) > LOGGED_MAX:
             log.warning(
                 "%d more servers changed their state: see gslb servers", len(logged) - LOGGED_MAX
@@ -220,7 +220,7 @@ class ServerMonitor(Component):
         for key, (state, _) in self._overrides.items():
             watched = self._watched.get(key)
             if state is State.UP and watched is not None and watched.state is State.DOWN:
-                errors[key] = watched.why
+                errors[key] = watched.reason
         return errors
 
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
@@ -246,7 +246,7 @@ class ServerMonitor(Component):
                 pool, _, server = key.partition("/")
                 watched = self._watched.get(key)
                 if watched is not None and watched.state is State.DOWN:
-                    failure = (watched.why, watched.tracker.since)
+                    failure = (watched.reason, watched.tracker.since)
                 else:
                     failure = ("its agent says so", 0.0)
                 pools.setdefault(pool, {})[server] = failure
@@ -277,20 +277,20 @@ class ServerMonitor(Component):
     def by_health(self, key: str) -> tuple[State, str] | None:
         """Returns a server's state and reason by its checks alone; None if it isn't checked."""
         watched = self._watched.get(key)
-        return None if watched is None else (watched.state, watched.why)
+        return None if watched is None else (watched.state, watched.reason)
 
     def _rows_without_overrides(self) -> dict[str, dict[str, Any]]:
         """Returns a row for display for every server, without the overrides."""
         now = time.monotonic()
         rows: dict[str, Any] = {
-            key: {"state": "up", "why": "not checked", "age_s": None} for key in self._unwatched
+            key: {"state": "up", "reason": "not checked", "age_s": None} for key in self._unwatched
         }
         for key, watched in self._watched.items():
             age_s = round(now - watched.at, 3) if watched.at is not None else None
             since_s = round(now - watched.tracker.since, 1) if watched.tracker.since else None
             rows[key] = {
                 "state": watched.tracker.state.value,
-                "why": watched.why,
+                "reason": watched.reason,
                 "age_s": age_s,
                 "since_s": since_s,
             }
@@ -298,7 +298,7 @@ class ServerMonitor(Component):
             if rows[key]["state"] != State.DOWN.value:
                 rows[key] |= {
                     "state": State.DRAINING.value,
-                    "why": "in maintenance: no new requests",
+                    "reason": "in maintenance: no new requests",
                 }
         for key, reply in self._agents.rows(now).items():
             rows.get(key, {})["agent"] = reply
@@ -306,7 +306,7 @@ class ServerMonitor(Component):
             if key in rows and rows[key]["state"] != State.DOWN.value:
                 rows[key] |= {
                     "state": state.value,
-                    "why": f"its agent says so: {rows[key]['agent']['says']}",
+                    "reason": f"its agent says so: {rows[key]['agent']['says']}",
                 }
         return rows
 
@@ -317,7 +317,7 @@ class ServerMonitor(Component):
             rows[key] = {
                 **rows.get(key, {}),
                 "state": state.value,
-                "why": f"an override forces it: {text}",
+                "reason": f"an override forces it: {text}",
             }
         return rows
 

@@ -125,9 +125,9 @@ class ServiceMonitor(Component):
 
     # ------------------------------------------------------------ evidence
     def _record_result(
-        self, key: Hashable, ok: bool, why: str, body: bytes | None, now: float
+        self, key: Hashable, ok: bool, reason: str, body: bytes | None, now: float
     ) -> None:
-        if self.health.take_probe(cast("Pair", key), ok, why, now):
+        if self.health.take_probe(cast("Pair", key), ok, reason, now):
             self._changed = True
 
     def _in_doubt(self, key: Hashable) -> bool:
@@ -193,14 +193,14 @@ class ServiceMonitor(Component):
             more = f" and {len(services) - NAMES_MAX} more" if len(services) > NAMES_MAX else ""
             names = ", ".join(services[:NAMES_MAX]) + more
             if is_down:
-                why = statuses[f"{services[0]}@{region}"].why
+                reason = statuses[f"{services[0]}@{region}"].reason
                 emit(
                     log,
                     "services",
                     region,
                     "down",
                     f"services are down in region {region}: {names}",
-                    why=why,
+                    reason=reason,
                 )
             else:
                 text = f"services are up again in region {region}: {names}"

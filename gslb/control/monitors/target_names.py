@@ -104,15 +104,15 @@ class TargetNames(Component):
 
         failures = []
         for alias in aliases:
-            why = "it has no address in our zones"
+            reason = "it has no address in our zones"
             if alias.is_outside:
-                why = resolved[alias.target].problem
-            if why:
-                text = f"the target {alias.target} of its new ALIAS can't be resolved: {why}"
+                reason = resolved[alias.target].problem
+            if reason:
+                text = f"the target {alias.target} of its new ALIAS can't be resolved: {reason}"
                 failures.append((alias.owner, text))
         for name, service in services.items():
-            if why := self._why_no_address(service, resolved):
-                failures.append((name, f"it would have no address: {why}"))
+            if reason := self._why_no_address(service, resolved):
+                failures.append((name, f"it would have no address: {reason}"))
         folder = str(self._context.config_directory)
         remedy = "correct it, or reload when it can be resolved"
         return [ConfigProblem(folder, 0, name, text, remedy) for name, text in failures]
@@ -158,7 +158,7 @@ class TargetNames(Component):
                 limit = "" if name in self._aliases else " for a day"
                 stay = f"; its last addresses stay{limit}" if current.ipv4 or current.ipv6 else ""
                 text = f"the target {name} can't be resolved{stay}"
-                emit(log, "target", name, "unresolved", text, why=current.problem)
+                emit(log, "target", name, "unresolved", text, reason=current.problem)
             elif has_changed:
                 addresses = [*current.ipv4, *current.ipv6]
                 text = f"the target {name} has new addresses"

@@ -97,7 +97,7 @@ class OverrideControl(Component):
             override = self.overrides.set(
                 target,
                 change.action,
-                why=change.why,
+                reason=change.reason,
                 author=change.author,
                 now_ms=now_ms,
                 expires_ms=expires_ms,
@@ -118,7 +118,7 @@ class OverrideControl(Component):
             text = f"override removed: {override.target} by {override.author}"
         else:
             text = f"override: {override.action} {override.target} by {override.author}"
-            details["why"] = override.why or "no reason given"
+            details["reason"] = override.reason or "no reason given"
             details["until"] = "it is removed"
             if override.expires_ms:
                 details["until"] = self._format_time(override.expires_ms)
@@ -153,7 +153,7 @@ class OverrideControl(Component):
             self.overrides.set(
                 target,
                 "drain",
-                why=drain.why,
+                reason=drain.reason,
                 author=FAILBACK,
                 now_ms=now_ms,
                 expires_ms=drain.expires_ms,
@@ -163,7 +163,7 @@ class OverrideControl(Component):
             emit(log, "failback", target, "refused", text, level=logging.ERROR)
             return False
         text = f"{target} is back after a loss, and gets no new clients yet"
-        emit(log, "failback", target, "waiting", text, by=FAILBACK, why=drain.why)
+        emit(log, "failback", target, "waiting", text, by=FAILBACK, reason=drain.reason)
         return True
 
     # ------------------------------------------------------------ among nodes

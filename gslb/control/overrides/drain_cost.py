@@ -42,13 +42,13 @@ class LostLogIns:
 
     Attributes:
         region: The region of their sessions.
-        why: Why they can't stay logged in.
+        reason: Why they can't stay logged in.
         networks: How many of the region's recent client networks have such users; 0 if none is
             known.
     """
 
     region: str
-    why: str
+    reason: str
     networks: int
 
 
@@ -94,10 +94,10 @@ def drain_cost(
                 if region in regions and f"{service.name}@{region}" in drained:
                     covered.add(region)
                     new_regions = [plan.regions[name] for name in new]
-                    if why := _why_lost(plan.regions[region], new_regions, rules, leave=leave):
-                        lost.setdefault((region, why), set()).add(unit)
-        for (region, why), lost_units in lost.items():
-            results.append(LostLogIns(region, why, len(lost_units) * networks_per_unit))
+                    if reason := _why_lost(plan.regions[region], new_regions, rules, leave=leave):
+                        lost.setdefault((region, reason), set()).add(unit)
+        for (region, reason), lost_units in lost.items():
+            results.append(LostLogIns(region, reason, len(lost_units) * networks_per_unit))
         regions -= covered
     return sorted(results)
 

@@ -38,21 +38,21 @@ class DrainProgress(Component):
         self._sessions: dict[bytes, float] = {}
         self._sessions_end_in_s: float | None = None
         publisher.on(UsedSessions, self._take)
-        self._why = ""
+        self._reason = ""
         self._since: float | None = None
         # requests that were sent to other regions before the drain
         self._before: dict[str, int] = {}
 
-    def update(self, why: str, now: float, sessions_end_in_s: float | None) -> None:
+    def update(self, reason: str, now: float, sessions_end_in_s: float | None) -> None:
         """Records whether the node drains.
 
         Args:
-            why: The reason; "" if it doesn't drain.
+            reason: The reason; "" if it doesn't drain.
             now: The time on the monotonic clock.
             sessions_end_in_s: How long sessions may stay; None for until they end.
         """
-        self._why = why
-        draining = bool(why)
+        self._reason = reason
+        draining = bool(reason)
         self._sessions_end_in_s = sessions_end_in_s
         if draining == (self._since is not None):
             return
@@ -118,7 +118,7 @@ class DrainProgress(Component):
         clients = self._sum("gslb_http_active_connections") + old
         sessions = self._sessions_left(now)
         progress = {
-            "why": self._why,
+            "reason": self._reason,
             "for_s": round(lasted_s, 1),
             "clients_left": clients,
             "requests_left": old

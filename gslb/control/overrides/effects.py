@@ -55,8 +55,8 @@ def forced_services(overrides: Overrides, plan: Plan, now_ms: int) -> dict[str, 
         for region in service.regions:
             override, *others = [overrides.of_service(name, region.name, now_ms) for name in names]
             if override is not None and None not in others:
-                why = f"an override forces it for {service.name}: {override.text}"
-                status = RegionStatus(STATES[override.action], why, forced=True)
+                reason = f"an override forces it for {service.name}: {override.text}"
+                status = RegionStatus(STATES[override.action], reason, forced=True)
                 statuses[f"{service.name}@{region.name}"] = status
     return statuses
 
@@ -88,10 +88,10 @@ def apply_weights(
 def _apply_weight(status: RegionStatus, override: Override | None) -> RegionStatus:
     if override is None or override.weight is None:
         return status
-    why = f"an operator gives it {override.weight:.0%} of its clients: {override.text}"
-    if status.why:
-        why = f"{status.why}; {why}"
-    return replace(status, share=status.share * override.weight, why=why)
+    reason = f"an operator gives it {override.weight:.0%} of its clients: {override.text}"
+    if status.reason:
+        reason = f"{status.reason}; {reason}"
+    return replace(status, share=status.share * override.weight, reason=reason)
 
 
 def apply_session_shares(

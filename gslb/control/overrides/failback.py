@@ -17,7 +17,7 @@ class FailbackDrain(NamedTuple):
     expires_ms: int
 
     @property
-    def why(self) -> str:
+    def reason(self) -> str:
         if self.expires_ms:
             return "it is back after a loss, and waits"
         return "it is back after a loss, and ready to return: see gslb undrain"

@@ -22,7 +22,7 @@ class OverrideChange:
     Attributes:
         target: The target, as the operator wrote it.
         action: See Override.
-        why: The reason.
+        reason: The reason.
         author: The operator.
         duration_s: When the override expires; None for never.
         sessions_until_s: When the sessions must leave a draining region; None for never.
@@ -31,7 +31,7 @@ class OverrideChange:
 
     target: str
     action: str
-    why: str = ""
+    reason: str = ""
     author: str = ""
     duration_s: float | None = None
     sessions_until_s: float | None = None
@@ -57,7 +57,7 @@ class OverrideRequest(StrictModel):
             "without it, the override ends"
         ),
     ] = None
-    why: Annotated[str, MaxLen(TEXT_MAX), doc("the reason, for others")] = ""
+    reason: Annotated[str, MaxLen(TEXT_MAX), doc("the reason, for others")] = ""
     author: Annotated[str, MaxLen(TEXT_MAX), doc("who wants it, if the token doesn't say that")] = (
         ""
     )
@@ -79,7 +79,7 @@ class OverrideRequest(StrictModel):
         return OverrideChange(
             target=self.target,
             action=action,
-            why=self.why,
+            reason=self.reason,
             author=self.author or "somebody",
             duration_s=self.lasting,
             sessions_until_s=self.sessions_until,

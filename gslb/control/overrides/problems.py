@@ -45,8 +45,8 @@ def _describe(override: Override, since: str) -> str:
     text = f"{effect} since {since}"
     if override.author:
         text += f", by {override.author}"
-    if override.why:
-        text += f": {override.why}"
+    if override.reason:
+        text += f": {override.reason}"
     return text
 
 

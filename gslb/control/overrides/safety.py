@@ -51,7 +51,7 @@ class SafetyCheck:
         proposed = Overrides("probe")
         proposed.merge(self.current.rows(), self.now_ms)
         try:
-            proposed.set(target, action, why="", author="", now_ms=self.now_ms)
+            proposed.set(target, action, reason="", author="", now_ms=self.now_ms)
         except ValueError as error:
             raise ChangeRefused(str(error), 409, "target") from None
         return (
@@ -136,8 +136,8 @@ class SafetyCheck:
         for name in regions:
             status = self.status.of(service, name)
             state = State.UNKNOWN if status is None else status.state
-            if why := overrides.why_out(name, state, self.now_ms, service):
-                reasons[name] = why
+            if reason := overrides.why_out(name, state, self.now_ms, service):
+                reasons[name] = reason
         return reasons
 
     def _are_all_unavailable(
@@ -156,4 +156,4 @@ class SafetyCheck:
 
 
 def _list(reasons: Mapping[str, str]) -> str:
-    return ", ".join(f"{name} ({why})" for name, why in reasons.items())
+    return ", ".join(f"{name} ({reason})" for name, reason in reasons.items())

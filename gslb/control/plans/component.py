@@ -315,7 +315,7 @@ class Plans(Component):
 
         notes = [f"{key} changed" for key in self.needs_restart_for(config)]
         for note in notes:
-            log.warning("a reload can't change this: restart the node", extra={"why": note})
+            log.warning("a reload can't change this: restart the node", extra={"reason": note})
         text = f"the configuration is applied, as plan {self.plan.generation}"
         emit(log, "files", str(self._context.config_directory), "in use", text, level=logging.INFO)
         return {"plan_generation": self.plan.generation, "needs_restart": notes}

@@ -47,7 +47,7 @@ def refuse_too_much(old: Plan, config: Config, directory: Path, recent: Recent) 
         changes = list(compare_files(old, config, recent).too_much(config.reload.moves_max))
     except GeoError as error:
         log.warning(
-            "a reload is not compared with the configuration in use", extra={"why": str(error)}
+            "a reload is not compared with the configuration in use", extra={"reason": str(error)}
         )
         return
     if not changes:

@@ -90,7 +90,7 @@ class Starter:
             # for example if the file of a secret is gone
             log.warning(
                 "the last configuration can't be used any more",
-                extra={"why": str(error)},
+                extra={"reason": str(error)},
             )
             return None
 

@@ -69,10 +69,10 @@ def joined(
             symptoms.setdefault(root, []).append(key)
             found[key] = replace(problems[key], symptom_of=root)
     for root, keys in symptoms.items():
-        why = [
+        reason = [
             problems[key].text for key in keys if root[0] == "region_lost" and key[0] in _REASONS
         ]
-        text = "; ".join((problems[root].text, *why[:1]))
+        text = "; ".join((problems[root].text, *reason[:1]))
         found[root] = replace(found[root], symptoms=tuple(sorted(keys)), text=text)
     return found
 

@@ -185,7 +185,7 @@ class Quotas(Component):
             )
         except StoreUnavailable as error:
             self._retry_at = time.monotonic() + RETRY_S
-            self._log_change(ok=False, why=str(error))
+            self._log_change(ok=False, reason=str(error))
             return ()
         self._log_change(ok=True)
         return quotas[: len(requests)]
@@ -206,7 +206,7 @@ class Quotas(Component):
     def _count(self, limit: str, source: str) -> None:
         self.granted[limit, source] = self.granted.get((limit, source), 0) + 1
 
-    def _log_change(self, *, ok: bool, why: str = "") -> None:
+    def _log_change(self, *, ok: bool, reason: str = "") -> None:
         if ok == self._redis_ok:
             return
         self._redis_ok = ok
@@ -215,7 +215,7 @@ class Quotas(Component):
             emit(log, "limits", "shared", "shared", text, level=logging.INFO)
         else:
             text = "shared limits are counted by this node alone"
-            emit(log, "limits", "shared", "local", text, why=why)
+            emit(log, "limits", "shared", "local", text, reason=reason)
 
     # ------------------------------------------------------------ status and metrics
     def describe(self) -> Mapping[str, Any]:

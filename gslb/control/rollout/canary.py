@@ -66,13 +66,13 @@ class CanaryDecision:
 
     Attributes:
         step: What to do.
-        why: The reason, for operators.
+        reason: The reason, for operators.
         until_ms: When the canary ends; 0 if it hasn't begun.
         tried_by: See Canary.
     """
 
     step: CanaryStep
-    why: str = ""
+    reason: str = ""
     until_ms: int = 0
     tried_by: str = ""
 
@@ -94,15 +94,15 @@ def evaluate_canary(
         until_ms = canary.asked_ms + canary.lasts_ms
         if first == node or now_ms >= until_ms:
             return CanaryDecision(CanaryStep.USE, tried_by=first)
-        why = f"{first} tries it first, and without Redis the result is unknown: this node waits"
-        return CanaryDecision(CanaryStep.WAIT, why, until_ms)
+        reason = f"{first} tries it first, and without Redis the result is unknown: this node waits"
+        return CanaryDecision(CanaryStep.WAIT, reason, until_ms)
     if first == node:
         return CanaryDecision(CanaryStep.USE, tried_by=node)
 
     use = uses.get(first)
     if use is not None and use.refused == canary.version:
-        why = f"{first} doesn't accept this configuration: `gslb status` says why"
-        return CanaryDecision(CanaryStep.REFUSE, why)
+        reason = f"{first} doesn't accept this configuration: `gslb status` says why"
+        return CanaryDecision(CanaryStep.REFUSE, reason)
     if use is None or use.version != canary.version:
         if canary.tried_by:
             outcome = "no longer uses it" if use else "was lost"
@@ -111,8 +111,8 @@ def evaluate_canary(
             )
         return _before_canary(canary, first, order, uses, now_ms)
     if use.problem:
-        why = f"{first} has had a problem since it applied this configuration: {use.problem}"
-        return CanaryDecision(CanaryStep.REFUSE, why)
+        reason = f"{first} has had a problem since it applied this configuration: {use.problem}"
+        return CanaryDecision(CanaryStep.REFUSE, reason)
     until_ms = use.since_ms + canary.lasts_ms
     step = CanaryStep.USE if now_ms >= until_ms else CanaryStep.WAIT
     return CanaryDecision(step, f"{first} tries this configuration", until_ms, first)
@@ -128,13 +128,13 @@ def _before_canary(
     if theirs.step is CanaryStep.WAIT:
         if not theirs.until_ms:
             return theirs
-        why = f"{first} tries this configuration next"
-        return CanaryDecision(CanaryStep.WAIT, why, theirs.until_ms + canary.lasts_ms)
+        reason = f"{first} tries this configuration next"
+        return CanaryDecision(CanaryStep.WAIT, reason, theirs.until_ms + canary.lasts_ms)
     if now_ms >= max(canary.asked_ms, theirs.until_ms) + BEGIN_MAX_MS:
-        why = f"{first} must apply it first, but has another one: run `gslb reload` there"
-        return CanaryDecision(CanaryStep.REFUSE, why)
-    why = f"{first} must apply it first: run `gslb reload` there, too"
-    return CanaryDecision(CanaryStep.WAIT, why)
+        reason = f"{first} must apply it first, but has another one: run `gslb reload` there"
+        return CanaryDecision(CanaryStep.REFUSE, reason)
+    reason = f"{first} must apply it first: run `gslb reload` there, too"
+    return CanaryDecision(CanaryStep.WAIT, reason)
 
 
 def evaluate_file_canary(
@@ -152,8 +152,8 @@ def evaluate_file_canary(
         return CanaryDecision(CanaryStep.WAIT, f"{first} tries it", until_ms)
     use = uses.get(first) if uses is not None else None
     if use is not None and use.problem:
-        why = f"{first}, which uses it, has a problem: {use.problem}"
-        return CanaryDecision(CanaryStep.REFUSE, why)
+        reason = f"{first}, which uses it, has a problem: {use.problem}"
+        return CanaryDecision(CanaryStep.REFUSE, reason)
     return CanaryDecision(CanaryStep.USE)
 
 

@@ -210,11 +210,11 @@ class Reloads(Component):
         self._counts["ok"] += 1
         return await self.plans.use(config, accepted)
 
-    def _refuse(self, summary: str, why: str) -> None:
+    def _refuse(self, summary: str, reason: str) -> None:
         self._counts["refused"] += 1
         self.refused = summary
         text = "the new configuration is refused; the old one is in use"
-        emit(log, "files", self._directory, "refused", text, level=logging.ERROR, why=why)
+        emit(log, "files", self._directory, "refused", text, level=logging.ERROR, reason=reason)
 
     # ------------------------------------------------------------ canaries
     async def _reload_with_canary(
@@ -237,7 +237,7 @@ class Reloads(Component):
         if decision.step is CanaryStep.REFUSE:
             self._pending = None
             await self.plans.remember(replace(self.plans.accepted, waiting=texts.version))
-            raise ConfigError([ConfigProblem(self._directory, 0, "", decision.why, USE_ANYWAY)])
+            raise ConfigError([ConfigProblem(self._directory, 0, "", decision.reason, USE_ANYWAY)])
 
         followers = self._others.followers(decisions.canary_order(config, self._context.role))
         until = self._format_time(self._context.now_ms() + canary.lasts_ms)
@@ -268,7 +268,7 @@ class Reloads(Component):
         return evaluate_canary(canary, context.node, order, self._others.known(), context.now_ms())
 
     async def _keep_pending(self, pending: _Pending) -> None:
-        if self._pending is None or self._pending.decision.why != pending.decision.why:
+        if self._pending is None or self._pending.decision.reason != pending.decision.reason:
             text = f"the new configuration is pending: {self._describe_decision(pending.decision)}"
             emit(log, "files", self._directory, "waiting", text)
         self._pending = pending
@@ -282,7 +282,7 @@ class Reloads(Component):
             await self._keep_pending(replace(pending, decision=decision, canary=canary))
         elif decision.step is CanaryStep.REFUSE:
             self._pending = None
-            self._refuse(f"{decision.why} ({USE_ANYWAY})", decision.why)
+            self._refuse(f"{decision.reason} ({USE_ANYWAY})", decision.reason)
         else:
             try:
                 if not pending.confirmed:
@@ -373,7 +373,7 @@ class Reloads(Component):
         except ConfigError as error:
             self._precheck.watch(0.0)
             log.warning(
-                "the previous configuration can't be used any more", extra={"why": str(error)}
+                "the previous configuration can't be used any more", extra={"reason": str(error)}
             )
 
     # ------------------------------------------------------------ among nodes
@@ -411,8 +411,8 @@ class Reloads(Component):
     # ------------------------------------------------------------ for operators
     def _describe_decision(self, decision: CanaryDecision) -> str:
         if not decision.until_ms:
-            return decision.why
-        return f"{decision.why} until {self._format_time(decision.until_ms)}"
+            return decision.reason
+        return f"{decision.reason} until {self._format_time(decision.until_ms)}"
 
     def _format_time(self, at_ms: int) -> str:
         return time.strftime("%H:%M:%S", time.localtime(self._context.unix_s(at_ms)))

@@ -44,7 +44,7 @@ class GeoUpdates(Component):
                 if decision.step is CanaryStep.USE:
                     await self._apply()
                 elif decision.step is CanaryStep.REFUSE:
-                    geo.refused = decision.why
+                    geo.refused = decision.reason
 
     def _evaluate_canary(self, changed_ms: int) -> CanaryDecision:
         """Edges follow the first edge. A region node uses a new database at once."""

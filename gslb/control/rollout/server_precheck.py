@@ -108,7 +108,7 @@ class ServerPreCheck:
         results = await asyncio.gather(*map(self._probe_twice, targets))
         return [
             self._problem(
-                f"region {name}", f"it is up, but not with this configuration: {result.why}"
+                f"region {name}", f"it is up, but not with this configuration: {result.reason}"
             )
             for name, result in zip(changed, results, strict=True)
             if not result.ok
@@ -222,7 +222,9 @@ class ServerPreCheck:
         }
         done = asyncio.Event()
 
-        def on_result(key: Hashable, ok: bool, why: str, _body: bytes | None, now: float) -> None:
+        def on_result(
+            key: Hashable, ok: bool, reason: str, _body: bytes | None, now: float
+        ) -> None:
             pool, _, server = str(key).partition("/")
             before = trackers[key].state
             after = trackers[key].observe(ok, now)
@@ -232,7 +234,7 @@ class ServerPreCheck:
                 if before is State.UNKNOWN and after is not None:
                     left[pool] -= 1
                 if not ok:
-                    failing[pool] = f"{server}: {why}"
+                    failing[pool] = f"{server}: {reason}"
                 if missing[pool] <= 0:
                     del failing[pool]
                 if missing[pool] <= 0 or left[pool] < missing[pool]:

@@ -65,7 +65,7 @@ class ServerRegistry(Component):
 
     Attributes:
         rows: The current rows. The mapping is replaced, never modified.
-        why: Why the database is unavailable; "" if it is available.
+        reason: Why the database is unavailable; "" if it is available.
         changes: The number of changes, by result.
         set_asides: The number of corrupt files that were renamed.
     """
@@ -80,7 +80,7 @@ class ServerRegistry(Component):
         # Until the database is open, use the rows of the previous control process.
         self.rows: Mapping[ServerKey, Registration] = plans.rows
         self.traffic = Traffic(context.scoreboard, plans)
-        self.why = "not open yet"
+        self.reason = "not open yet"
         self.changes = {"ok": 0, "refused": 0}
         self.set_asides = 0
         self.removed: Signal[[ServerKey]] = Signal()  # sent after a server was removed
@@ -159,7 +159,7 @@ class ServerRegistry(Component):
                 "the registry's row %s/%s is not used",
                 row.pool,
                 row.server_id,
-                extra={"why": problem},
+                extra={"reason": problem},
             )
         return bool(problem)
 
@@ -192,17 +192,17 @@ class ServerRegistry(Component):
         )
 
     def _failed(self, error: DatabaseUnavailable) -> None:
-        if str(error) != self.why:
+        if str(error) != self.reason:
             log.error(
                 "the registry of servers can't be used; traffic goes on, changes are refused",
-                extra={"why": str(error)},
+                extra={"reason": str(error)},
             )
-        self.why = str(error)
+        self.reason = str(error)
 
     def _succeeded(self) -> None:
-        if self.why:
+        if self.reason:
             log.info("the registry of servers is open: %s", self._table.path)
-        self.why = ""
+        self.reason = ""
 
     # ------------------------------------------------------------ changes
     async def register(
@@ -276,7 +276,7 @@ class ServerRegistry(Component):
             DatabaseUnavailable: If the database isn't open.
         """
         if not self._table.is_open:
-            raise DatabaseUnavailable(self.why)
+            raise DatabaseUnavailable(self.reason)
         new = decide(self._context.unix_s())
         pools = self._plans.declared
         rows = {} if new is None else {key: new}  # only this server's row matters
@@ -311,7 +311,7 @@ class ServerRegistry(Component):
     async def _write(self, key: ServerKey, row: Registration | None) -> None:
         """Saves or deletes a row. If it raises DatabaseUnavailable, nothing has changed."""
         if not self._table.is_open:
-            raise DatabaseUnavailable(self.why)
+            raise DatabaseUnavailable(self.reason)
         try:
             if row is None:
                 await self._in_thread(self._table.drop, *key)
@@ -401,7 +401,7 @@ class ServerRegistry(Component):
         row = listing.row
         inactive = listing.effective["status"] == INACTIVE
         health = states.get(
-            key, {"state": "inactive" if inactive else "unused", "why": listing.note}
+            key, {"state": "inactive" if inactive else "unused", "reason": listing.note}
         )
         stats = self.traffic.of((listing.pool, listing.server_id))
         average_s = stats.average_s(NOTHING)
@@ -411,7 +411,7 @@ class ServerRegistry(Component):
             "origin": listing.origin,
             **listing.effective,
             "state": health["state"],
-            "why": health["why"],
+            "reason": health["reason"],
             "checked_s": health.get("age_s"),
             "since_s": health.get("since_s"),
             "declared": None if listing.declared is None else dict(listing.declared),
@@ -441,7 +441,7 @@ class ServerRegistry(Component):
         ]
 
     def gauge(self, put: Callable[..., None]) -> None:
-        put("gslb_registry_ok", not self.why)
+        put("gslb_registry_ok", not self.reason)
         put("gslb_registry_rows", len(self.rows))
         put("gslb_registry_set_aside_total", self.set_asides)
         for result, count in self.changes.items():
@@ -470,8 +470,8 @@ class ServerRegistry(Component):
                 },
             }
         registry = {
-            "ok": not self.why,
-            "why": self.why,
+            "ok": not self.reason,
+            "reason": self.reason,
             "file": str(self._table.path),
             "rows": len(self.rows),
             "set_aside": list(self._corrupt_files),

@@ -110,7 +110,7 @@ class ServerDiscovery(Component):
             changed = servers != discovered.servers
             if problem and problem != discovered.problem:
                 text = f"pool {pool}: the {len(servers)} known servers stay"
-                emit(log, "discovery", pool, "failed", text, why=problem)
+                emit(log, "discovery", pool, "failed", text, reason=problem)
             elif changed or problem != discovered.problem:
                 text = f"pool {pool}: {len(servers)} servers by DNS"
                 emit(

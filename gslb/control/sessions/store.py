@@ -93,7 +93,9 @@ class SessionEndpoint:
             self.add(batch, newest=False)
             self.round_trip_s = math.inf
             if self._up:
-                log.warning("sessions are not recorded, but they go on", extra={"why": str(error)})
+                log.warning(
+                    "sessions are not recorded, but they go on", extra={"reason": str(error)}
+                )
             self._up = False
             return
         took_s = time.monotonic() - began

@@ -8,12 +8,13 @@ import platform
 import signal
 import time
 from collections.abc import Mapping, Sequence
-from dataclasses import replace
-from typing import Any
+from dataclasses import is_dataclass, replace
+from typing import Any, get_type_hints
 
 from gslb import __version__
 from gslb.admin.api import FilesPreview
 from gslb.common.events import emit
+from gslb.common.json_documents import json_fields
 from gslb.common.metrics import Labels
 from gslb.common.tasks import Contained
 from gslb.common.telemetry import Collector, Gauges
@@ -96,7 +97,7 @@ class AdminView:
             "stale": status.stale,
             "draining": status.draining,
             "services": {
-                key: {"state": service.state.value, "why": service.why}
+                key: {"state": service.state.value, "reason": service.reason}
                 for key, service in status.services.items()
                 # Other services have the state of their region.
                 if service.forced or service.share < 1.0 or service.state is State.DOWN
@@ -109,8 +110,17 @@ class AdminView:
         }
         for component in self._components:
             with Contained(f"the status of {type(component).__name__}"):
-                response |= component.describe()
+                section = component.describe()
+                if is_dataclass(section):
+                    response |= json_fields(section)
+                elif isinstance(section, Mapping):  # TRANSITION
+                    response |= section
         return response
+
+    def status_sections(self) -> list[type]:
+        """Return the types of the components' fields in the status."""
+        types = (get_type_hints(component.describe)["return"] for component in self._components)
+        return [section for section in types if isinstance(section, type) and is_dataclass(section)]
 
     def _processes(self) -> list[dict[str, Any]]:
         rows = []

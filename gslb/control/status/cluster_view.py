@@ -173,7 +173,7 @@ def _region_row(facts: ClusterFacts, name: str, region: RegionFacts) -> dict[str
     if region.status is not None:
         row |= {
             "state": region.status.state.value,
-            "why": region.status.why,
+            "reason": region.status.reason,
             "forced": region.status.forced,
             "weight": region.status.share,
         }
@@ -439,7 +439,7 @@ def node_table(facts: ClusterFacts) -> list[dict[str, Any]]:
         name = missing["node"]
         if name not in facts.nodes:
             region = "" if name in facts.edges else name
-            rows.append(_node_row(name, NodeFacts(region, 0.0, missing["why"], NodeReport())))
+            rows.append(_node_row(name, NodeFacts(region, 0.0, missing["reason"], NodeReport())))
     return sorted(rows, key=lambda row: (row["region"], row["name"]))
 
 
@@ -466,12 +466,12 @@ def _missing_nodes(facts: ClusterFacts) -> list[dict[str, Any]]:
     reporting = {node.region or name for name, node in facts.nodes.items() if not node.gone}
     absent = set(expected) - reporting
     unreachable = [
-        {"node": name, "why": node.gone, "since_unix_s": node.at_s}
+        {"node": name, "reason": node.gone, "since_unix_s": node.at_s}
         for name, node in sorted(facts.nodes.items())
         if node.gone == "silent" or (node.gone and (node.region or name) in absent)
     ]
     return unreachable + [
-        {"node": name, "why": "not heard", "since_unix_s": None}
+        {"node": name, "reason": "not heard", "since_unix_s": None}
         for name in expected
         if name not in seen
     ]
@@ -579,7 +579,7 @@ def _override_row(row: Mapping[str, Any], now_s: float) -> dict[str, Any]:
         "target": row["target"],
         "action": row["action"],
         "who": row["author"],
-        "why": row["why"],
+        "reason": row["reason"],
         "since_unix_s": now_s - row["age_s"],
         "until_unix_s": None if ends_in_s is None else now_s + ends_in_s,
         "without": row["without"],

@@ -223,7 +223,7 @@ class ClusterMonitor(Component):
                     return state, "no other node reaches it"
             return None
         observation = health.observations.get(region)
-        return None if observation is None else (observation.tracker.state, observation.why)
+        return None if observation is None else (observation.tracker.state, observation.reason)
 
     def state_by_health(self, region: str) -> State:
         """Return the state that a region would have without its override."""

@@ -301,14 +301,14 @@ def _regions(
                 "name": region.name,
                 "distance_km": round(distance_km(location, region.location)) if location else None,
                 "state": service_status.state.value,
-                "why": service_status.why,
+                "reason": service_status.reason,
                 "forced": service_status.forced,
                 # This ignores the service's own health checks and overrides in the region.
                 "region_state": region_status.state.value,
                 "evidence": dict(evidence.get(region.name, {})),
                 "in": region.name in chosen,
                 "notes": [
-                    {"stage": note.stage, "kept": note.kept, "why": note.why}
+                    {"stage": note.stage, "kept": note.kept, "reason": note.reason}
                     for note in decision.trace
                     if note.region == region.name
                 ],

@@ -37,7 +37,7 @@ class ServerRow(NamedTuple):
     server: Cell
     address: Cell
     state: Cell
-    why: Cell
+    reason: Cell
     checked_s: Quantity | None
     since_s: Quantity | None
     weight: Count | Quantity

@@ -183,7 +183,7 @@ class ServerTables(Component):
                 server["server_id"],
                 f"{server['host']}:{server['port']}",
                 server["state"],
-                server["why"],
+                server["reason"],
                 server["checked_s"],
                 server["since_s"],
                 server["weight"],

@@ -16,11 +16,11 @@ REMEDY = "make `secrets.cluster` the same there, then run `gslb reload`"
 def store_trouble(endpoint: Mapping[str, Any]) -> str:
     """Return why a Redis server is unusable or full, else "". See StoreSync.endpoints."""
     name = endpoint["endpoint"]
-    why = endpoint["why"]
+    reason = endpoint["reason"]
     if not endpoint["up"] and endpoint["failures"]:
-        if why.startswith((f"{name} is ", f"{name} refuses ")):  # see redis_client.py
-            return f"the shared store {why}"
-        return f"the shared store can't be reached from {{nodes}}: {why}"
+        if reason.startswith((f"{name} is ", f"{name} refuses ")):  # see redis_client.py
+            return f"the shared store {reason}"
+        return f"the shared store can't be reached from {{nodes}}: {reason}"
     if endpoint["full"]:
         return (
             f"the shared store {name} is full, and sessions are removed to make room: "

@@ -51,7 +51,7 @@ SAME_REPORT = 0.9
 NODES_OF_REGION_MAX = 64
 FULL_S = 60.0  # a store that had no room for a report counts as full for this time
 UNSIGNED_S = 60.0  # a node whose report had no valid signature is listed for this time
-WHY_MAX = 200
+REASON_MAX = 200
 # If the store has a newer report of this node twice within this time, another node uses its name.
 DOUBLED_S = 60.0
 
@@ -79,7 +79,7 @@ class StoreEndpoint:
 
     store: Store
     up: bool | None = None  # None: not tried yet
-    why: str = "not asked yet"
+    reason: str = "not asked yet"
     answered_at: float | None = None
     round_trip_s: float = 0.0
     failures: int = 0
@@ -180,7 +180,7 @@ class StoreSync:
                 self._failed(endpoint, str(error))
             except Exception as error:
                 log.debug("an exchange with %s failed", endpoint.store.endpoint, exc_info=error)
-                self._failed(endpoint, f"a report can't be used: {error!r}"[:WHY_MAX])
+                self._failed(endpoint, f"a report can't be used: {error!r}"[:REASON_MAX])
             else:
                 self._answered(endpoint, started)
             pause_s = self._interval_s if endpoint.up else min(pause_s * 2, BACKOFF_MAX_S)
@@ -312,15 +312,15 @@ class StoreSync:
             store.endpoint,
             self._node,
             self.incarnation,
-            extra={"why": "the state directory was lost, or two nodes have this name"},
+            extra={"reason": "the state directory was lost, or two nodes have this name"},
         )
 
-    def _failed(self, endpoint: StoreEndpoint, why: str) -> None:
+    def _failed(self, endpoint: StoreEndpoint, reason: str) -> None:
         if endpoint.up is not False:
             text = "the shared store can't be used; going on without it"
-            emit(log, "store", endpoint.store.endpoint, "down", text, why=why)
+            emit(log, "store", endpoint.store.endpoint, "down", text, reason=reason)
         endpoint.up = False
-        endpoint.why = why
+        endpoint.reason = reason
         endpoint.failures += 1
 
     def _answered(self, endpoint: StoreEndpoint, started: float) -> None:
@@ -328,7 +328,7 @@ class StoreSync:
             text = f"the shared store {endpoint.store.endpoint} is back"
             emit(log, "store", endpoint.store.endpoint, "up", text)
         endpoint.up = True
-        endpoint.why = ""
+        endpoint.reason = ""
         endpoint.answered_at = self._clock()
         endpoint.round_trip_s = endpoint.answered_at - started
 
@@ -372,7 +372,7 @@ def _describe(endpoint: StoreEndpoint, now: float) -> dict[str, Any]:
         "endpoint": store.endpoint,
         "kind": store.kind,
         "up": bool(endpoint.up),
-        "why": endpoint.why,
+        "reason": endpoint.reason,
         "age_s": age_s,
         "round_trip_s": round(endpoint.round_trip_s, 6),
         "failures": endpoint.failures,

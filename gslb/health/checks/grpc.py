@@ -44,7 +44,7 @@ class _Answer:
     done: bool
     headers: dict[str, str]
     body: bytes
-    why: str = ""  # why it is invalid
+    reason: str = ""  # why it is invalid
 
 
 @CHECKS.register("grpc")
@@ -77,8 +77,8 @@ class GrpcCheck:
 
     def judge(self, reply: ProbeReply) -> Result:
         answer = _read(self, reply.body[: _end(reply.body)])
-        if answer.why or not answer.done:
-            return Result(False, answer.why or "the connection ended before the answer did")
+        if answer.reason or not answer.done:
+            return Result(False, answer.reason or "the connection ended before the answer did")
         if answer.headers.get(":status") != "200":
             return Result(
                 False, f"status {answer.headers.get(':status', '?')[:3]}: this is not a gRPC server"

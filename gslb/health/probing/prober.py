@@ -74,14 +74,14 @@ class Prober:
         with Contained(f"a probe of {target.url}"):
             result, reply = await self._send_and_evaluate(replace(target, notes=notes))
             if target.inverted:
-                result = Result(not result.ok, f"inverted: {result.why}")
-        why = result.why
+                result = Result(not result.ok, f"inverted: {result.reason}")
+        reason = result.reason
         if not result.ok and len(target.addresses) > 1:
-            why = f"{notes.address}: {why}"
+            reason = f"{notes.address}: {reason}"
         if reply is None:
-            return ProbeResult(result.ok, why)
+            return ProbeResult(result.ok, reason)
         excerpt = result.excerpt[:EXCERPT_MAX_BYTES]
-        return ProbeResult(result.ok, why, excerpt, reply.expires_in_s, reply.certificate)
+        return ProbeResult(result.ok, reason, excerpt, reply.expires_in_s, reply.certificate)
 
     async def _send_and_evaluate(self, target: ProbeTarget) -> tuple[Result, ProbeReply | None]:
         """Return the result, and the reply if there is one. I/O errors become failed results."""
@@ -90,10 +90,10 @@ class Prober:
             async with _time_limit(target.timeout_s):
                 reply = await self._reply(target, request, self._context_for(target, request))
         except TimeoutError:
-            why = f"no answer within {target.timeout_s:g} s"
+            reason = f"no answer within {target.timeout_s:g} s"
             if target.notes.has_gap:
-                why += ": large packets are lost on the way (compare the MTUs)"
-            return Result(False, why), None
+                reason += ": large packets are lost on the way (compare the MTUs)"
+            return Result(False, reason), None
         except ssl.SSLError as error:
             return Result(False, f"TLS failed: {tls_reason(error)}"), None
         except ConnectionResetError:

@@ -105,14 +105,14 @@ class ProbeResult:
 
     Attributes:
         ok: Whether the probe succeeded.
-        why: The reason, in one line.
+        reason: The reason, in one line.
         excerpt: See Result. None if no reply arrived.
         expires_in_s: How long the certificate is still valid; None if there is none.
         certificate: The label of the certificate.
     """
 
     ok: bool
-    why: str
+    reason: str
     excerpt: bytes | None = None
     expires_in_s: float | None = None
     certificate: str = ""

@@ -211,17 +211,17 @@ class ProbeRunner:
             if result.expires_in_s is not None:
                 shared.certificate_ends = now + result.expires_in_s
             shared.certificate = result.certificate
-        shared.last = result.ok, result.why, now - started, result.excerpt, now
+        shared.last = result.ok, result.reason, now - started, result.excerpt, now
         for key in tuple(shared.members):
             if key in shared.members:  # a callback may have changed the targets
                 self._report(key, *shared.last)
 
     def _report(
-        self, key: Hashable, ok: bool, why: str, took_s: float, body: bytes | None, now: float
+        self, key: Hashable, ok: bool, reason: str, took_s: float, body: bytes | None, now: float
     ) -> None:
         """Report a result. If the callback raises, report a failure of this target instead."""
         with Contained(f"the result of a probe of {name_of(key)}"):
-            self._on_result(key, ok, why, took_s, body, now)
+            self._on_result(key, ok, reason, took_s, body, now)
             return
         with Contained(f"the result of a probe of {name_of(key)}"):
             self._on_result(

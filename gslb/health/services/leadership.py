@@ -31,8 +31,8 @@ def find_leader(
         return Leadership(passing[0], f"{passing[0]} is the leader: only its check passes", checks)
     eligible = [region for region in passing if region not in forced_down]
     if len(eligible) == 1 and not unknown:
-        why = f"the check passes in {_listed(passing)}; an override chose {eligible[0]}"
-        return Leadership(eligible[0], why, checks)
+        reason = f"the check passes in {_listed(passing)}; an override chose {eligible[0]}"
+        return Leadership(eligible[0], reason, checks)
 
     if len(passing) > 1:
         problem = f"the check passes in {_listed(passing)}"

@@ -42,7 +42,7 @@ class CheckFailure(NamedTuple):
 
     service: Name
     region: Name
-    why: Annotated[str, Displayed(REASON_MAX)]
+    reason: Annotated[str, Displayed(REASON_MAX)]
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,14 +53,14 @@ class ServiceReport:
         regions: The regions, in the order of the letters. One invalid name makes the whole report
             invalid, because dropping it would assign letters to the wrong regions.
         states: By the short name of a service, a letter for each region: "u" for up, "d" for down.
-        why: The reasons of some failures.
+        reason: The reasons of some failures.
     """
 
     regions: Annotated[tuple[Name, ...], MaxLen(REGIONS_MAX)] = ()
     states: OrDefault[Annotated[Mapping[Name, Letters], Entries(SERVICES_MAX)]] = field(
         default_factory=dict
     )
-    why: OrDefault[Annotated[tuple[Row[CheckFailure], ...], Entries(REASONS_MAX)]] = ()
+    reason: OrDefault[Annotated[tuple[Row[CheckFailure], ...], Entries(REASONS_MAX)]] = ()
 
 
 SERVICE_CHECKS: ReportField[ServiceReport | None] = declare_field(
@@ -94,14 +94,14 @@ def write_report(seen: Iterable[tuple[Pair, State, str]], regions: Iterable[str]
     positions = {region: position for position, region in enumerate(sorted(regions))}
     letters: dict[str, list[str]] = {}
     reasons: list[list[str]] = []
-    for (service, region), state, why in seen:
+    for (service, region), state, reason in seen:
         row = letters.setdefault(service, ["-"] * len(positions))
         if state is not State.UNKNOWN:
             row[positions[region]] = state.value[0]
         if state is State.DOWN and len(reasons) < REASONS_MAX:
-            reasons.append([short_name(service), region, why[:REASON_MAX]])
+            reasons.append([short_name(service), region, reason[:REASON_MAX]])
     states = {short_name(service): "".join(row) for service, row in letters.items()}
-    return {"regions": [*positions], "states": states, "why": reasons}
+    return {"regions": [*positions], "states": states, "reason": reasons}
 
 
 def read_report(vantage: str, report: ServiceReport, names: Mapping[str, str]) -> ServiceView:
@@ -117,8 +117,8 @@ def read_report(vantage: str, report: ServiceReport, names: Mapping[str, str]) -
                 up.add((service, region))
             elif letter == "d":
                 down[service, region] = ""
-    for failure in report.why:
+    for failure in report.reason:
         pair = names.get(failure.service, ""), failure.region
         if pair in down:
-            down[pair] = failure.why
+            down[pair] = failure.reason
     return ServiceView(vantage, report, frozenset(up), down)

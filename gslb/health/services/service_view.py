@@ -42,7 +42,7 @@ class ServiceObservation:
     tracker: Tracker
     options: ProbeOptions
     ok: bool | None = None
-    why: str = ""
+    reason: str = ""
     # The last error. If one of several addresses fails, the checks in between succeed.
     failure: str = ""
 
@@ -135,18 +135,18 @@ class ServiceHealth:
         self._scope = None
 
     # ------------------------------------------------------------ evidence
-    def take_probe(self, pair: Pair, ok: bool, why: str, now: float) -> bool:
+    def take_probe(self, pair: Pair, ok: bool, reason: str, now: float) -> bool:
         """Take the result of a check, and return whether it changes the state seen from here."""
         observation = self.observations.get(pair)
         if observation is None:
             return False
-        before = observation.ok, observation.why, observation.doubtful
+        before = observation.ok, observation.reason, observation.doubtful
         observation.ok = ok
-        observation.why = why
+        observation.reason = reason
         if not ok:
-            observation.failure = why
+            observation.failure = reason
         changed = observation.tracker.observe(ok, now) is not None
-        if changed or before != (ok, why, observation.doubtful):
+        if changed or before != (ok, reason, observation.doubtful):
             self._report = None
             self._changed.add(pair)
         return changed
@@ -237,7 +237,7 @@ class ServiceHealth:
     def _evaluate(
         self, pair: Pair, views: Mapping[str, ServiceView], *, own: bool, isolated: bool
     ) -> RegionStatus:
-        states, why = self._votes(pair, views, own=own)
+        states, reason = self._votes(pair, views, own=own)
         observation = self.observations.get(pair)
         before = State.DOWN if pair in self.down else State.UP
         is_changing = (
@@ -253,7 +253,7 @@ class ServiceHealth:
             changes_in_s=0.0 if is_changing else None,
             recovering=observation is not None and observation.tracker.recovering,
         )
-        return replace(status, why=status.why + why)
+        return replace(status, reason=status.reason + reason)
 
     def result(self, pair: Pair, suspects: Collection[str], before: State | None) -> RegionStatus:
         """Return whether a check passes (UP) or fails (DOWN) by vote; UNKNOWN without any votes.
@@ -269,7 +269,7 @@ class ServiceHealth:
         pair = self.shared.get(pair, pair)
         vantage = self.vantage or self.node
         views = {node: view for node, view in self.views.items() if view.vantage not in suspects}
-        states, why = self._votes(pair, views, own=vantage not in suspects)
+        states, reason = self._votes(pair, views, own=vantage not in suspects)
         if states.get(vantage) is State.UNKNOWN:
             # All checks so far have failed. A start must not wait for `fall` of them.
             states[vantage] = State.DOWN
@@ -283,28 +283,28 @@ class ServiceHealth:
             before=before,
             changes_in_s=0.0 if observation is not None and observation.tracker.changing else None,
         )
-        return replace(status, why=status.why + why)
+        return replace(status, reason=status.reason + reason)
 
     def _votes(
         self, pair: Pair, views: Mapping[str, ServiceView], *, own: bool
     ) -> tuple[dict[str, State], str]:
         """Return the state that each vantage sees, and a check's result to append to the reason."""
         states: dict[str, State] = {}  # the best one at each vantage, as for regions
-        why = ""
+        reason = ""
         for node, view in views.items():
             if pair not in view.down and pair not in view.up:
                 continue
             state = State.DOWN if pair in view.down else State.UP
             states[view.vantage] = min(states.get(view.vantage, state), state, key=_BEST_FIRST)
-            if not why and view.down.get(pair):
-                why = f"; from {node}: {view.down[pair]}"
+            if not reason and view.down.get(pair):
+                reason = f"; from {node}: {view.down[pair]}"
         observation = self.observations.get(pair)
         if observation is not None and observation.ok is not None and own:
             states[self.vantage or self.node] = observation.tracker.state
-            why = f"; from here: {observation.why}"
+            reason = f"; from here: {observation.reason}"
             if observation.ok and observation.tracker.state is State.DOWN:
-                why += f"; it needs more good checks after {observation.failure}"
-        return states, why
+                reason += f"; it needs more good checks after {observation.failure}"
+        return states, reason
 
     def agreed(self, service: str, region: str) -> bool:
         """Whether several vantages see a service down in a region."""

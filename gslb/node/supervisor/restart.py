@@ -96,10 +96,18 @@ class InPlaceRestart:
             handover.VARIABLE: handover.pack(self._context, old_workers, dry_run=dry_run),
         }
 
-    def _refuse(self, why: str) -> None:
+    def _refuse(self, reason: str) -> None:
         self.refused += 1
         text = "the restart is refused; the node continues as before"
-        emit(log, "node", self._context.node, "restart refused", text, level=logging.ERROR, why=why)
+        emit(
+            log,
+            "node",
+            self._context.node,
+            "restart refused",
+            text,
+            level=logging.ERROR,
+            reason=reason,
+        )
 
 
 def _command() -> list[str]:

@@ -301,8 +301,8 @@ class Supervisor:
             elif child.slot:
                 self._catch_up(child, now)
 
-    def _kill(self, child: Child, why: str, now: float) -> None:
-        text = f"{child.row.title} (pid {child.pid}) {why}; it is killed"
+    def _kill(self, child: Child, reason: str, now: float) -> None:
+        text = f"{child.row.title} (pid {child.pid}) {reason}; it is killed"
         emit(log, "process", child.row.title, "killed", text, level=logging.ERROR)
         os.kill(child.pid, signal.SIGKILL)
         child.heartbeat = StallTimer(now)
@@ -360,7 +360,7 @@ class Supervisor:
         control.row.header[REFUSED] = self.restart.refused
 
     # ------------------------------------------------------------ stopping
-    def _stop(self, why: signal.struct_siginfo) -> int:
+    def _stop(self, reason: signal.struct_siginfo) -> int:
         """Stops the workers, which drain, and then control. A second signal kills them."""
         deadline = time.monotonic() + STOP_GRACE_S
         worst = 0
@@ -381,7 +381,7 @@ class Supervisor:
                     self.context.node,
                     STOPPING,
                     text,
-                    by=_sender(why),
+                    by=_sender(reason),
                     level=logging.INFO,
                 )
                 self._send_events()  # control reports it to the other nodes
@@ -414,14 +414,14 @@ class Supervisor:
         return 0
 
 
-def _sender(why: signal.struct_siginfo) -> str:
+def _sender(reason: signal.struct_siginfo) -> str:
     """Returns the user or the service manager that sent a signal.
 
     The result is "" if it came from a terminal, or from outside a container.
     """
-    if why.si_code != _SI_USER or not why.si_pid:
+    if reason.si_code != _SI_USER or not reason.si_pid:
         return ""
-    if why.si_pid == 1:
+    if reason.si_pid == 1:
         with contextlib.suppress(OSError):  # /proc may hide it
             return Path("/proc/1/comm").read_text().strip()
-    return user_name(why.si_uid)
+    return user_name(reason.si_uid)

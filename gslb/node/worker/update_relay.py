@@ -179,8 +179,8 @@ class UpdateRelay:
             update.result = answer.result
             for request, reply in update.waiting:
                 self._answer(request, answer.result, reply)
-            if answer.why:
-                self._log(update.waiting[0][0], answer.result, update.source, answer.why)
+            if answer.reason:
+                self._log(update.waiting[0][0], answer.result, update.source, answer.reason)
             update.waiting.clear()
 
     def linked(self) -> None:
@@ -217,7 +217,7 @@ class UpdateRelay:
             self._unlogged += 1
             return
         details: dict[str, object] = {
-            "why": reason or self._verifier.reason(request, int(self._clock_s()))
+            "reason": reason or self._verifier.reason(request, int(self._clock_s()))
         }
         if self._unlogged:
             details["refused_without_a_line"] = self._unlogged

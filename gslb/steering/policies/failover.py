@@ -41,7 +41,7 @@ class Failover(Policy):
                 "failover",
                 candidate.region.name,
                 kept=True,
-                why=f"choice {rank}" if rank > 1 else "first choice",
+                reason=f"choice {rank}" if rank > 1 else "first choice",
             )
             for rank, candidate in enumerate(ranked, 1)
         )

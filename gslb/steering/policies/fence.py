@@ -89,8 +89,9 @@ class Fence:
         self, candidates: tuple[Candidate, ...], view: Hashable, client: Client
     ) -> PolicyResult:
         """Only add notes: the engine has already removed the regions outside the fence."""
-        why = f"permitted for {view}" if view else "no rule for this client"
+        reason = f"permitted for {view}" if view else "no rule for this client"
         notes = tuple(
-            Note("fence", candidate.region.name, kept=True, why=why) for candidate in candidates
+            Note("fence", candidate.region.name, kept=True, reason=reason)
+            for candidate in candidates
         )
         return PolicyResult(candidates, notes)

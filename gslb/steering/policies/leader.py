@@ -32,7 +32,7 @@ class Leader:
     ) -> PolicyResult:
         """Only add notes: the engine has already removed all other regions."""
         notes = tuple(
-            Note("leader", candidate.region.name, kept=True, why="the leader")
+            Note("leader", candidate.region.name, kept=True, reason="the leader")
             for candidate in candidates
         )
         return PolicyResult(candidates, notes)

@@ -68,11 +68,11 @@ class Nearest:
     ) -> PolicyResult:
         """Rank all candidates by distance, and those tied for nearest by the client's hash."""
         if view is None:
-            why = "client not located: the order is kept"
+            reason = "client not located: the order is kept"
             return PolicyResult(
                 candidates,
                 tuple(
-                    Note("nearest", candidate.region.name, kept=True, why=why)
+                    Note("nearest", candidate.region.name, kept=True, reason=reason)
                     for candidate in candidates
                 ),
             )
@@ -100,18 +100,18 @@ class Nearest:
         for rank, candidate in enumerate(ranked):
             name = candidate.region.name
             if rank >= tied:
-                why = f"behind {ranked[0].region.name}"
+                reason = f"behind {ranked[0].region.name}"
             elif tied == 1:
-                why = "nearest"
+                reason = "nearest"
             else:
                 position = "first" if rank == 0 else "next"
-                why = f"{position} by client hash of {tied} within {self.tie:g} × the nearest"
+                reason = f"{position} by client hash of {tied} within {self.tie:g} × the nearest"
             if location is not None:
                 distance = distance_km(location, candidate.region.location)
                 biased = ""
                 if self.bias.get(name):
                     biased_km = self._biased_km(distance, name)
                     biased = f" counted as {biased_km:,.0f} km (bias {self.bias[name]:+d})"
-                why = f"{distance:,.0f} km{biased}, {why}"
-            notes.append(Note("nearest", name, kept=True, why=why))
+                reason = f"{distance:,.0f} km{biased}, {reason}"
+            notes.append(Note("nearest", name, kept=True, reason=reason))
         return tuple(notes)

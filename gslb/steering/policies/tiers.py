@@ -59,9 +59,9 @@ class Tiers(Policy):
             groups, key=lambda group: (up(group) >= min(self.min_up, len(group)), up(group) > 0)
         )
         kept = tuple(candidate for candidate in candidates if candidate.region.name in best)
-        why = f"{up(best)} of {len(best)} regions in its group are up"
+        reason = f"{up(best)} of {len(best)} regions in its group are up"
         notes = tuple(
-            Note("tiers", name, name in best, why if name in best else "another group is used")
+            Note("tiers", name, name in best, reason if name in best else "another group is used")
             for name in states
         )
         return PolicyResult(kept, notes)

@@ -54,7 +54,7 @@ class Weighted(Policy):
         total = sum(weights)
         weighted_count = sum(weight > 0 for weight in weights)
         notes = tuple(
-            Note("weighted", candidate.region.name, kept=True, why=f"weight {weight} of {total}")
+            Note("weighted", candidate.region.name, kept=True, reason=f"weight {weight} of {total}")
             for candidate, weight in zip(candidates, weights, strict=True)
         )
         if weighted_count < 2:

@@ -60,7 +60,7 @@ class Forecast:
     family: str
     wait_s: int
     needs_change: bool
-    why: str
+    reason: str
 
 
 def forecasts(records: Sequence[Record]) -> list[Forecast]:

@@ -95,7 +95,7 @@ def _table(all_forecasts: Sequence[Forecast]) -> list[str]:
         row = [forecast for forecast in all_forecasts if forecast.client == client]
         times = "".join(f"{rough_duration(forecast.wait_s):>8}" for forecast in row)
         longest = max(row, key=lambda forecast: forecast.wait_s)
-        lines.append(f"  {behaviour.title:<8}{times}  {longest.why}")
+        lines.append(f"  {behaviour.title:<8}{times}  {longest.reason}")
     waiting = {
         CLIENTS[forecast.client].title for forecast in all_forecasts if forecast.needs_change
     }

@@ -129,7 +129,7 @@ class Rehearsal:
                     f"{source}: {evidence['says']}, {evidence['age_s']} s ago"
                     for source, evidence in status["evidence"].items()
                 ]
-                state = f"{status['state']}, {status['why']} ({'; '.join(views)})"
+                state = f"{status['state']}, {status['reason']} ({'; '.join(views)})"
                 raise NoAnswer(
                     f"{client.country} gets {actual}; nearest is {expected}, "
                     f"which the edge sees as {state}"

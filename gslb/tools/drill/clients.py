@@ -161,7 +161,7 @@ class ClientSimulator:
             try:
                 region, reply = attempt()
                 result = self.environment.check.judge(ProbeReply(reply.status))
-                failure = "" if result.ok else result.why
+                failure = "" if result.ok else result.reason
             except NoAnswer as error:
                 failure = str(error)
                 region = ""

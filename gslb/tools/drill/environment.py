@@ -127,7 +127,7 @@ class ClientEnvironment:
         """Return whether a fence leaves a client no other region, as the edge explains it."""
         if not self.has_fence:
             return False
-        explanation = client.ask(
+        explanation = client.request_json(
             admin, "/explain", name=self.service, client=location.subnet or self._own_address()
         )
         return all(

@@ -63,13 +63,13 @@ class DrillAnswer:
 class DrillRequest:
     """One request of a simulated client.
 
-    `why` is the reason for a failure. `region` is the region that responded, or "".
+    `reason` is the reason for a failure. `region` is the region that responded, or "".
     """
 
     at: float
     client: str
     ok: bool
-    why: str = ""
+    reason: str = ""
     region: str = ""
     took_s: float = 0.0
 
@@ -214,7 +214,7 @@ def leading_to(region: str, answers: Iterable[DrillAnswer]) -> set[str]:
 
 def failures(requests: Iterable[DrillRequest]) -> list[str]:
     """Return the most frequent reasons why requests failed, each with its count."""
-    counts = Counter(request.why for request in requests if not request.ok)
+    counts = Counter(request.reason for request in requests if not request.ok)
     return [
         f"{count} x {reason or 'unknown'}" for reason, count in counts.most_common(FAILURES_MAX)
     ]

@@ -62,7 +62,7 @@ class LiveTarget:
         self.admin = node
         self.environment = make_environment(config, self.plan, spec, doors, node)
         if any(region.names for region in self.plan.regions.values()):
-            targets = client.ask(node, "/status")["targets"]
+            targets = client.request_json(node, "/status")["targets"]
             self.environment.addresses |= {
                 address: region.name
                 for region in self.plan.regions.values()
@@ -75,9 +75,9 @@ class LiveTarget:
             "target": self._spec.region,
             "action": action,
             "author": client.operator(),
-            "why": "a drill",
+            "reason": "a drill",
         }
-        client.ask(self.admin, "/overrides", method="POST", body=override | fields)
+        client.request_json(self.admin, "/overrides", method="POST", body=override | fields)
 
     def inject(self) -> str:
         """Set the override, and return its description.
@@ -114,7 +114,7 @@ def _reasons_against(status: Mapping[str, Any], target: DrillTarget, spec: Drill
     Alerts and the remaining capacity count only on a real cluster.
     """
     reasons = [
-        f"region {name} is {region['state']}: {region['why']}"
+        f"region {name} is {region['state']}: {region['reason']}"
         for name, region in status.get("regions", {}).items()
         if region["state"] != "up"
     ]
@@ -153,7 +153,7 @@ def _wait_until_ready(target: DrillTarget, spec: DrillSpec) -> None:
     deadline = time.monotonic() + (0.0 if target.live else READY_S)
     while True:
         try:
-            reasons = _reasons_against(client.ask(target.admin, "/status"), target, spec)
+            reasons = _reasons_against(client.request_json(target.admin, "/status"), target, spec)
         except (client.NodeUnreachable, client.NodeRefused) as error:
             reasons = [str(error)]
         if not reasons:
@@ -177,15 +177,15 @@ def _silenced(target: DrillTarget, spec: DrillSpec) -> Iterator[None]:
         body = {
             "rule": "*",
             "for_s": for_s,
-            "why": f"a drill of {spec.region}",
+            "reason": f"a drill of {spec.region}",
             "author": "gslb drill",
         }
         with contextlib.suppress(client.NodeUnreachable, client.NodeRefused):
-            client.ask(target.admin, "/silence", method="POST", body=body)
+            client.request_json(target.admin, "/silence", method="POST", body=body)
 
     was_silenced = False
     with contextlib.suppress(client.NodeUnreachable, client.NodeRefused):
-        silences = client.ask(target.admin, "/alerts").get("silences", ())
+        silences = client.request_json(target.admin, "/alerts").get("silences", ())
         was_silenced = any(entry["rule"] == "*" for entry in silences)
     if not was_silenced:
         silence(spec.lasts_s + RECOVER_MAX_S + 60)
@@ -217,7 +217,7 @@ def run_drill(target: DrillTarget, spec: DrillSpec, say: Say) -> tuple[DrillRepo
 
     def state() -> str:
         try:
-            regions = client.ask(target.admin, "/status")["regions"]
+            regions = client.request_json(target.admin, "/status")["regions"]
         except (client.NodeUnreachable, client.NodeRefused):
             return ""
         return str(regions.get(spec.region, {}).get("state", ""))
@@ -269,7 +269,7 @@ def run_drill(target: DrillTarget, spec: DrillSpec, say: Say) -> tuple[DrillRepo
 def _node_time(target: DrillTarget) -> float:
     """Return the Unix time by the node's clock, which also timestamps its events."""
     try:
-        return float(client.ask(target.admin, "/cluster")["at"])
+        return float(client.request_json(target.admin, "/cluster")["at"])
     except (client.NodeUnreachable, client.NodeRefused):
         return time.time()
 
@@ -278,7 +278,9 @@ def _events(target: DrillTarget, from_s: float) -> Sequence[Mapping[str, Any]]:
     """Fetch the node's events since `from_s`. There are none if the node doesn't answer."""
     begin: Any = {"from": f"{from_s:.3f}"}  # `from` is a Python keyword
     try:
-        response = client.ask(target.admin, "/events", grouped="yes", most=str(EVENTS_MAX), **begin)
+        response = client.request_json(
+            target.admin, "/events", grouped="yes", most=str(EVENTS_MAX), **begin
+        )
     except (client.NodeUnreachable, client.NodeRefused):
         return ()
     return list(response["events"])

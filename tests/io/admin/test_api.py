@@ -50,7 +50,10 @@ class Node:
         return b"# HELP gslb_isolated x\n# TYPE gslb_isolated gauge\ngslb_isolated 0.0\n"
 
     def status(self):
-        return {"node": "edge-1", "regions": {"eu": {"state": "up", "why": "ünï"}}}
+        return {"node": "edge-1", "regions": {"eu": {"state": "up", "reason": "ünï"}}}
+
+    def status_sections(self):
+        return []
 
     def health(self):
         return {"ok": self.ok, "workers": 1}

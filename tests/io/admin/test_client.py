@@ -16,7 +16,7 @@ class Node(BaseHTTPRequestHandler):
     def do_GET(self):
         path = self.path.removeprefix("/v1")
         body = json.dumps(
-            {"error": EVIL} if path == "/refuse" else {EVIL: [{"why": EVIL, "age_s": 1}]}
+            {"error": EVIL} if path == "/refuse" else {EVIL: [{"reason": EVIL, "age_s": 1}]}
         ).encode()
         status = {"/refuse": 403, "/token": 401}.get(path, 200)
         self.send_response(status)
@@ -37,10 +37,10 @@ def node():
 
 
 def test_what_a_node_reports_has_no_control_characters(node):
-    answer = client.ask(node, "/status")
+    answer = client.request_json(node, "/status")
     with pytest.raises(client.NodeRefused) as refused:
-        client.ask(node, "/refuse")
-    for text in (*answer, answer[next(iter(answer))][0]["why"], str(refused.value)):
+        client.request_json(node, "/refuse")
+    for text in (*answer, answer[next(iter(answer))][0]["reason"], str(refused.value)):
         assert text == r"\u001b]0;owned\u0007\u009b31mup\u202e"
 
 
@@ -48,7 +48,7 @@ def test_a_command_without_the_token_says_where_to_put_it(node):
     with pytest.raises(
         client.NodeRefused, match="set the environment variable GSLB_ADMIN_TOKEN"
     ) as refused:
-        client.ask(node, "/token")
+        client.request_json(node, "/token")
     assert refused.value.body["error"] == str(refused.value)  # some commands show the body
 
 
@@ -56,7 +56,7 @@ def test_a_node_that_hangs_is_not_one_that_does_not_run():
     with socket.create_server(("127.0.0.1", 0)) as listening:
         url = f"http://127.0.0.1:{listening.getsockname()[1]}"
         with pytest.raises(client.NodeUnreachable, match="timed out") as hangs:
-            client.ask(url, "/status", answer_s=0.1)
+            client.request_json(url, "/status", timeout_s=0.1)
     with pytest.raises(client.NodeUnreachable) as ended:
-        client.ask(url, "/status")
+        client.request_json(url, "/status")
     assert [one.value.answer.get("silent") for one in (hangs, ended)] == [None, True]

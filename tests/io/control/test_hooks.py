@@ -44,7 +44,7 @@ async def test_a_command_is_looked_for_beside_the_interpreter_first(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("text", "why"),
+    ("text", "reason"),
     [
         ("import sys; sys.exit('no quota')", "ended with 1 no quota"),
         ("print('[1]')", "no JSON object"),
@@ -52,8 +52,8 @@ async def test_a_command_is_looked_for_beside_the_interpreter_first(tmp_path):
         (f"print('x' * {REPLY_MAX_BYTES + 10})", "answered more than"),
     ],
 )
-async def test_a_command_that_fails_says_why(tmp_path, text, why):
-    with pytest.raises(HookFailed, match=why):
+async def test_a_command_that_fails_says_why(tmp_path, text, reason):
+    with pytest.raises(HookFailed, match=reason):
         await call(command(text), EVENT, tmp_path)
 
 
@@ -116,7 +116,7 @@ async def test_a_webhook_gets_the_event_and_the_token(hook, tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("status", "text", "fields", "delay_s", "why"),
+    ("status", "text", "fields", "delay_s", "reason"),
     [
         (500, "out of machines", {}, 0.0, "answered 500 out of machines"),
         (307, "", {"Location": "/other"}, 0.0, "answered 307"),
@@ -126,9 +126,9 @@ async def test_a_webhook_gets_the_event_and_the_token(hook, tmp_path):
     ],
 )
 @pytest.mark.quick_clock
-async def test_a_webhook_that_fails_says_why(hook, tmp_path, status, text, fields, delay_s, why):
+async def test_a_webhook_that_fails_says_why(hook, tmp_path, status, text, fields, delay_s, reason):
     hook.status, hook.text, hook.headers, hook.delay_s = status, text, fields, delay_s
-    with pytest.raises(HookFailed, match=why):
+    with pytest.raises(HookFailed, match=reason):
         await call(ScalingDriver(webhook=hook.url, timeout_s=1.0), EVENT, tmp_path)
     assert len(hook.told) == 1
 

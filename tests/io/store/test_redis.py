@@ -709,7 +709,7 @@ async def test_a_redis_that_is_full_of_sessions_has_room_for_health(patient_redi
                 refused.append(str(error))
             if len(refused) == 50:
                 break
-        assert len([why for why in refused if "memory" in why]) == 50
+        assert len([reason for reason in refused if "memory" in reason]) == 50
         assert await store.publish(report(), 30) == (1, 1)
         assert [one.node for one in await reports_in(store, "view")] == ["edge-1"]
         await sessions.close()

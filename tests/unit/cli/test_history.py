@@ -19,7 +19,7 @@ ROW = {
     "kind": "override",
     "subject": "eu-west",
     "state": "drain",
-    "details": {"why": "new disks"},
+    "details": {"reason": "new disks"},
 }
 
 
@@ -99,7 +99,7 @@ def test_it_begins_with_what_clients_noticed(summary):
         "target": "us-east",
         "action": "weight:10",
         "by": "ada",
-        "why": "canary",
+        "reason": "canary",
         "from": at,
         "to": None,
     }

@@ -124,7 +124,7 @@ def test_explain_shows_a_front_door_only_where_there_is_one(
     def ask(*_, **__):
         raise client.NodeUnreachable("nothing listens there", silent=True)
 
-    monkeypatch.setattr(client, "ask", ask)
+    monkeypatch.setattr(client, "request_json", ask)
     own = f"edge-1: {{frontdoor: {{listen: {listen}}}}}"
     write(tmp_path, {**FILES, "gslb.yaml": FILES["gslb.yaml"].replace("edge-1: {}", own)})
     done = run(
@@ -139,7 +139,7 @@ def test_a_part_of_an_ipv6_address_is_never_the_name_of_an_emoji(run, tmp_path, 
     def ask(*_, **__):
         raise client.NodeUnreachable("nothing listens there", silent=True)
 
-    monkeypatch.setattr(client, "ask", ask)
+    monkeypatch.setattr(client, "request_json", ask)
     write(tmp_path, FILES)
     done = run(
         cli,
@@ -154,7 +154,7 @@ def test_explain_without_a_node_shows_the_answer_for_each_possible_leader(
     def ask(*_, **__):
         raise client.NodeUnreachable("nothing listens there", silent=True)
 
-    monkeypatch.setattr(client, "ask", ask)
+    monkeypatch.setattr(client, "request_json", ask)
     leader = "steering: [leader]\n    families: together\n    check: {type: http, path: /primary}"
     text = (
         FILES["gslb.yaml"]
@@ -201,7 +201,7 @@ def test_an_order_that_other_nodes_do_not_get_names_them(
         answers = {"/drain-cost": {"lost_log_ins": []}, "/overrides": {"overrides": []}}
         return answers.get(path, {"node": "edge-1", "store": store})
 
-    monkeypatch.setattr(client, "ask", ask)
+    monkeypatch.setattr(client, "request_json", ask)
     done = run(cli, [*order, "--config", str(write(tmp_path, FILES))])
     assert done.exit_code == 0, done.output
     assert [line for line in done.output.splitlines() if "Redis" in line] == (
@@ -218,7 +218,7 @@ def test_an_order_that_a_node_refuses_after_another_has_obeyed_says_so(
             raise client.NodeRefused("a rule says no", 409, {})
         return {"lost_log_ins": [], "overrides": [], "node": "edge-1", "store": [NO_REDIS]}
 
-    monkeypatch.setattr(client, "ask", ask)
+    monkeypatch.setattr(client, "request_json", ask)
     urls = {
         "edge-1": "http://127.0.0.1:9470",
         "west": "http://127.0.0.1:9471",
@@ -251,7 +251,7 @@ def test_a_restart_waits_three_minutes_for_a_busy_node(takes_s, code, said, run,
     }
     monkeypatch.setattr("gslb.cli.node.time", clock)
     monkeypatch.setattr(
-        client, "ask", lambda *_, **__: status | {"incarnation": int(clock.now > takes_s)}
+        client, "request_json", lambda *_, **__: status | {"incarnation": int(clock.now > takes_s)}
     )
     done = run(cli, ["restart", "--node", "http://127.0.0.1:9470"])
     assert (done.exit_code, said in done.output) == (code, True), done.output
@@ -259,16 +259,16 @@ def test_a_restart_waits_three_minutes_for_a_busy_node(takes_s, code, said, run,
 
 @pytest.mark.parametrize(("words", "is_told"), [(["--dry-run"], True), ([], False)])
 def test_only_a_dry_run_waits_for_a_busy_node_to_count_the_cost(words, is_told, run, monkeypatch):
-    def ask(url, path, answer_s=0.0, **_):
-        if path == "/drain-cost" and answer_s < 20:
+    def ask(url, path, timeout_s=0.0, **_):
+        if path == "/drain-cost" and timeout_s < 20:
             raise client.NodeUnreachable("no answer", asked=True)
         return {
-            "lost_log_ins": [{"region": "west", "why": "", "networks": 1}],
+            "lost_log_ins": [{"region": "west", "reason": "", "networks": 1}],
             "overrides": [],
             "store": [REDIS],
         }
 
-    monkeypatch.setattr(client, "ask", ask)
+    monkeypatch.setattr(client, "request_json", ask)
     done = run(cli, ["drain", "west", *words, "--node", "http://127.0.0.1:9470"])
     assert (done.exit_code, "log in again" in done.output) == (0, is_told), done.output
 
@@ -276,7 +276,7 @@ def test_only_a_dry_run_waits_for_a_busy_node_to_count_the_cost(words, is_told, 
 def test_a_drain_says_what_it_costs_before_it_is_ordered_and_waits_for_no_answer(
     run, tmp_path, monkeypatch
 ):
-    lost = {"region": "west", "why": "another balancer serves west", "networks": 10}
+    lost = {"region": "west", "reason": "another balancer serves west", "networks": 10}
     asked, costs = [], [{"lost_log_ins": [lost]}, {"lost_log_ins": [{**lost, "networks": 0}]}, None]
 
     def ask(url, path, **words):
@@ -289,7 +289,7 @@ def test_a_drain_says_what_it_costs_before_it_is_ordered_and_waits_for_no_answer
             path, {"node": "edge-1", "store": []}
         )
 
-    monkeypatch.setattr(client, "ask", ask)
+    monkeypatch.setattr(client, "request_json", ask)
     files = ["--config", str(write(tmp_path, FILES))]
     first = run(cli, ["drain", "west", *files]).output
     assert first.startswith(

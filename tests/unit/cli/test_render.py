@@ -6,7 +6,7 @@ STORE = {
     "endpoint": "redis://127.0.0.1:6379",
     "kind": "single",
     "up": True,
-    "why": "",
+    "reason": "",
     "age_s": 0.1,
     "round_trip_s": 0.001,
     "failures": 0,

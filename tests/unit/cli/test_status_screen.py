@@ -46,13 +46,13 @@ def test_the_first_screen_says_what_is_wrong_and_what_to_do():
                     "server",
                     node="eu-west/a",
                     text="server web-1 is down",
-                    details={"why": ", ".join(["refused"] * 99)},
+                    details={"reason": ", ".join(["refused"] * 99)},
                 ),
                 event(
                     kind="override",
                     by="ada",
                     text="override: drain eu-west by ada",
-                    details={"why": "new disks"},
+                    details={"reason": "new disks"},
                 ),
             ],
             problems=[
@@ -65,7 +65,9 @@ def test_the_first_screen_says_what_is_wrong_and_what_to_do():
             ],
             orders=[
                 order(),
-                order(target="us-east", action="weight:10", ends_in_s=None, why="", age_s=90_000),
+                order(
+                    target="us-east", action="weight:10", ends_in_s=None, reason="", age_s=90_000
+                ),
             ],
         )
     ) == [

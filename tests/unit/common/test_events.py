@@ -24,12 +24,12 @@ def node(tmp_path):
 
 
 def test_long_texts_are_cut_where_they_are_kept_and_not_in_the_log(node, caplog):
-    why = "x" * 100_000
+    reason = "x" * 100_000
     with node.activate():
-        emit(log, "files", "regions", "refused", why, why=why)
+        emit(log, "files", "regions", "refused", reason, reason=reason)
     [event] = node.events
-    assert len(event.text) == len(event.details["why"]) == TEXT_MAX_CHARACTERS
-    assert (caplog.records[-1].getMessage(), caplog.records[-1].why) == (why, why)
+    assert len(event.text) == len(event.details["reason"]) == TEXT_MAX_CHARACTERS
+    assert (caplog.records[-1].getMessage(), caplog.records[-1].reason) == (reason, reason)
 
 
 def test_the_newest_are_kept(node):

@@ -52,14 +52,14 @@ def parsed(*words, **more):
 
 
 def test_text_reads_like_a_sentence():
-    assert text("region %s is %s", "eu-west", "down", why="3 of 3 views: down", pid=7) == (
-        '2023-11-14T22:13:20Z INFO control region eu-west is down why="3 of 3 views: down" pid=7'
+    assert text("region %s is %s", "eu-west", "down", reason="3 of 3 views: down", pid=7) == (
+        '2023-11-14T22:13:20Z INFO control region eu-west is down reason="3 of 3 views: down" pid=7'
     )
 
 
 def test_json_has_every_fact_as_a_member():
     facts = {
-        "why": "no route",
+        "reason": "no route",
         "age_s": 1.5,
         "ok": True,
         "nothing": None,
@@ -74,7 +74,7 @@ def test_json_has_every_fact_as_a_member():
         "logger": "gslb.control",
         "node": "edge-1",
         "msg": "region eu-west is down",
-        "why": "no route",
+        "reason": "no route",
         "age_s": 1.5,
         "ok": True,
         "nothing": None,
@@ -94,14 +94,14 @@ def test_a_traceback_is_kept():
 
 @given(st.text(), st.text())
 def test_no_text_breaks_or_forges_a_line(message, value):
-    line = text("%s", message, why=value)
+    line = text("%s", message, reason=value)
     assert len(line.splitlines()) == 1
     line.encode()
-    assert parsed("%s", message, why=value)["msg"] == logs._line(message)
+    assert parsed("%s", message, reason=value)["msg"] == logs._line(message)
 
 
 def test_length_is_bounded():
-    assert len(text("%s", "x" * 100_000, why="y" * 100_000)) < 3 * logs.VALUE_MAX_CHARACTERS
+    assert len(text("%s", "x" * 100_000, reason="y" * 100_000)) < 3 * logs.VALUE_MAX_CHARACTERS
 
 
 @pytest.fixture

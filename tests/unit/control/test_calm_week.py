@@ -373,7 +373,7 @@ class Shop:
             self.orders.set(
                 "us-east",
                 "drain" if at == DRAIN else "auto",
-                why="disks",
+                reason="disks",
                 author="ada",
                 now_ms=at * 1000,
             )

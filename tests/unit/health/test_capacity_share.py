@@ -35,7 +35,7 @@ def test_a_region_that_is_whole_has_all_its_clients():
 def test_what_is_not_healthy_is_not_used_at_once(healthy, share):
     one = ShareController()
     assert one.update(CapacitySample(healthy, 0.5, 100, 0), 1.0) == share
-    assert ("healthy" in one.why) == (share < 1.0)
+    assert ("healthy" in one.reason) == (share < 1.0)
 
 
 def test_capacity_that_comes_back_is_used_step_by_step():
@@ -53,7 +53,7 @@ def test_too_much_load_lowers_it_while_it_lasts():
     assert shares[0] == 0.75, "the first step at once"
     assert shares[int(STEP_S)] == 0.5
     assert shares[-1] == LEAST
-    assert "120% of its capacity" in one.why
+    assert "120% of its capacity" in one.reason
     assert set(run(one, CapacitySample(1.0, 0.9, 100, 0), 60, 30)) == {LEAST}, (
         "between the bounds nothing moves"
     )
@@ -63,7 +63,7 @@ def test_too_much_load_lowers_it_while_it_lasts():
 def test_real_failures_lower_it_and_a_quarter_always_stays():
     one = ShareController()
     assert run(one, CapacitySample(1.0, 0.0, 100, 100), 300)[-1] == LEAST
-    assert "fail" in one.why
+    assert "fail" in one.reason
 
 
 def test_failures_in_turns_are_seen():
@@ -103,7 +103,7 @@ def test_whatever_comes_it_is_a_quarter_or_more_in_quarters_and_has_its_reason(l
     for second, seen in enumerate(looks):
         share = one.update(replace(seen, failed=min(seen.failed, seen.requests)), float(second))
         assert share in {0.25, 0.5, 0.75, 1.0}
-        assert bool(one.why) == (share < 1.0)
+        assert bool(one.reason) == (share < 1.0)
 
 
 OVERLOADED, FAILING = CapacitySample(1.0, 1.5, 100, 0), CapacitySample(1.0, 0.5, 100, 100)

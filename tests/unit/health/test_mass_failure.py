@@ -86,7 +86,7 @@ def test_more_than_half_of_the_capacity_together_is_held_with_an_alarm_and_down_
         assert len(down_of(statuses)) == 2
         (name,) = guard.held
         assert statuses[name].state is State.UP
-        assert "75% of the capacity" in statuses[name].why
+        assert "75% of the capacity" in statuses[name].reason
         assert statuses[name].changes_in_s == 0.0, "answers live as short as they may"
     assert (
         len(

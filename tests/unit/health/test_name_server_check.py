@@ -26,7 +26,7 @@ def test_it_tells_which_node_answers(tcp):
 
 
 @pytest.mark.parametrize(
-    ("reply", "why"),
+    ("reply", "reason"),
     [
         (answer(rcode=5), "it answers REFUSED for example.com"),
         (answer(aa=0), "another program answers there: it isn't authoritative for example.com"),
@@ -34,9 +34,9 @@ def test_it_tells_which_node_answers(tcp):
         (ProbeReply(body=b"HTTP"), "its reply is not a DNS response"),
     ],
 )
-def test_other_answers_are_failures(reply, why):
+def test_other_answers_are_failures(reply, reason):
     found = NameServerCheck("example.com").judge(reply)
-    assert (found.ok, found.why) == (False, why)
+    assert (found.ok, found.reason) == (False, reason)
 
 
 def test_a_node_s_name_is_text_without_surprises():

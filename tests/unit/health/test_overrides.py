@@ -27,7 +27,7 @@ NOW = 1_800_000_000_000
 def said(target="eu", action="drain", now=NOW, node="a", **words):
     """A node that was told this."""
     known = Overrides(node)
-    known.set(target, action, why="x", author="me", now_ms=now, **words)
+    known.set(target, action, reason="x", author="me", now_ms=now, **words)
     return known
 
 
@@ -75,7 +75,7 @@ def test_the_most_wildcards_that_are_taken_are_matched_without_going_back():
 def test_a_person_who_writes_too_many_wildcards_is_told(target):
     known = Overrides("a")
     with pytest.raises(ValueError, match=f"more than {WILDCARDS_MAX} wildcards"):
-        known.set(target, "drain", why="", author="", now_ms=NOW)
+        known.set(target, "drain", reason="", author="", now_ms=NOW)
     assert known.rows() == []
 
 
@@ -92,18 +92,18 @@ def test_too_many_wildcards_of_another_node_are_refused_and_the_rest_is_taken():
 def test_a_server_s_own_word_goes_before_its_pool_s():
     known = said("eu/web")
     # said later, though its clock says earlier
-    known.set("eu/web/a", "up", why="", author="", now_ms=NOW - 50)
+    known.set("eu/web/a", "up", reason="", author="", now_ms=NOW - 50)
     assert latest_of_server(known.states(NOW), "eu", "web", "a").action == "up"
     assert latest_of_server(known.states(NOW), "eu", "web", "b").action == "drain"
 
 
 def test_the_newest_of_several_that_match_counts():
     known = said("eu-*")
-    known.set("eu-west", "up", why="", author="", now_ms=NOW)
+    known.set("eu-west", "up", reason="", author="", now_ms=NOW)
     assert known.of_region("eu-west", NOW).action == "up"
-    known.set("*", "down", why="", author="", now_ms=NOW)
+    known.set("*", "down", reason="", author="", now_ms=NOW)
     assert known.of_region("eu-west", NOW).action == "down"
-    known.set("*", "auto", why="", author="", now_ms=NOW)
+    known.set("*", "auto", reason="", author="", now_ms=NOW)
     assert known.of_region("eu-west", NOW).action == "up"
 
 
@@ -131,7 +131,7 @@ def test_an_end_is_an_end():
 def test_all_nodes_come_to_the_same_in_any_order(words, chance: random.Random):
     nodes = [Overrides(name) for name in "abc"]
     for who, target, action, skew, heard in words:
-        nodes[who].set(target, action, why="", author="", now_ms=NOW + skew)
+        nodes[who].set(target, action, reason="", author="", now_ms=NOW + skew)
         if heard:
             nodes[(who + 1) % 3].merge(nodes[who].rows(), NOW)
     for _ in range(2):
@@ -146,9 +146,9 @@ def test_all_nodes_come_to_the_same_in_any_order(words, chance: random.Random):
 @given(st.integers(-280_000, 280_000), st.integers(-280_000, 280_000))
 def test_who_has_heard_a_word_speaks_after_it_whatever_the_clocks_say(first, second):
     one, two = Overrides("a"), Overrides("b")
-    one.set("eu", "drain", why="", author="", now_ms=NOW + first)
+    one.set("eu", "drain", reason="", author="", now_ms=NOW + first)
     assert two.merge(one.rows(), NOW)
-    two.set("eu", "auto", why="", author="", now_ms=NOW + second)
+    two.set("eu", "auto", reason="", author="", now_ms=NOW + second)
     assert one.merge(two.rows(), NOW)
     assert one.of_region("eu", NOW) is None
 
@@ -195,7 +195,7 @@ def test_hearing_the_same_again_is_no_news():
 def test_what_was_taken_back_is_not_brought_back_by_who_has_not_heard():
     one, two = said(), Overrides("b")
     two.merge(one.rows(), NOW)
-    one.set("eu", "auto", why="", author="", now_ms=NOW)
+    one.set("eu", "auto", reason="", author="", now_ms=NOW)
     one.merge(two.rows(), NOW)
     assert one.of_region("eu", NOW) is None
 
@@ -206,8 +206,8 @@ def test_what_was_taken_back_is_not_brought_back_by_who_has_not_heard():
         {"target": "a b"},
         {"target": 1},
         {"action": "explode"},
-        {"why": 3},
-        {"why": "x" * 1000},
+        {"reason": 3},
+        {"reason": "x" * 1000},
         {"author": None},
         {"stamp": [1, 2]},
         {"stamp": [-1, 0, "a"]},
@@ -231,11 +231,11 @@ def test_what_is_no_override_is_refused_and_counted(change):
 def test_there_is_a_bound_and_tombstones_are_forgotten_in_time():
     known = Overrides("a")
     for number in range(OVERRIDES_MAX):
-        known.set(f"r{number}", "drain", why="", author="", now_ms=NOW)
+        known.set(f"r{number}", "drain", reason="", author="", now_ms=NOW)
     with pytest.raises(ValueError, match="remove one first"):
-        known.set("one-more", "drain", why="", author="", now_ms=NOW)
-    known.set("r0", "auto", why="", author="", now_ms=NOW)
-    known.set("one-more", "drain", why="", author="", now_ms=NOW)  # a removed one takes no room
+        known.set("one-more", "drain", reason="", author="", now_ms=NOW)
+    known.set("r0", "auto", reason="", author="", now_ms=NOW)
+    known.set("one-more", "drain", reason="", author="", now_ms=NOW)  # a removed one takes no room
     assert not known.purge(NOW + TOMBSTONE_MS - 1)
     assert known.purge(NOW + TOMBSTONE_MS + 10)
     assert len(known.rows()) == OVERRIDES_MAX
@@ -277,7 +277,7 @@ def test_a_word_can_be_replaced():
 # ---------------------------------------------------------------- weights
 def test_a_weight_holds_beside_a_state_and_each_is_taken_back_by_itself():
     one = Overrides("a")
-    said = {"why": "", "author": "ada"}
+    said = {"reason": "", "author": "ada"}
     one.set("eu", "drain", now_ms=1, **said)
     one.set("eu", "weight:25", now_ms=2, **said)
     assert [word.weight for word in one.weights(3)] == [0.25]
@@ -293,9 +293,9 @@ def test_a_weight_holds_beside_a_state_and_each_is_taken_back_by_itself():
 
 def test_weights_are_told_on_and_the_newest_counts():
     one, two = Overrides("a"), Overrides("b")
-    one.set("eu/web/*", "weight:50", why="", author="ada", now_ms=1)
+    one.set("eu/web/*", "weight:50", reason="", author="ada", now_ms=1)
     assert two.merge(one.rows(), 2)
-    two.set("eu/web/*", "weight:0", why="", author="bob", now_ms=1)
+    two.set("eu/web/*", "weight:0", reason="", author="bob", now_ms=1)
     assert one.merge(two.rows(), 3)
     assert latest_match(one.weights(4), "eu/web/web-1").weight == 0.0
 
@@ -309,7 +309,7 @@ def test_what_is_no_weight_is_refused(action):
     row = {
         "target": "eu",
         "action": action,
-        "why": "",
+        "reason": "",
         "author": "x",
         "stamp": [1, 0, "b"],
         "expires_ms": 0,
@@ -336,7 +336,7 @@ def test_sessions_leave_in_the_last_quarter_and_all_nodes_know_when():
 def test_sessions_leave_in_time_after_an_override_of_a_clock_that_is_years_ahead():
     known = Overrides("a")
     known.merge(said("us", now=NOW + 10**11, node="b").rows(), NOW)
-    known.set("eu", "drain", why="", author="", now_ms=NOW, sessions_until_ms=NOW + 1000)
+    known.set("eu", "drain", reason="", author="", now_ms=NOW, sessions_until_ms=NOW + 1000)
     drain = known.of_region("eu", NOW)
     assert [drain.session_share(NOW + ms) for ms in (0, 749, 999, 1000, 10**6)] == [
         1.0,
@@ -365,7 +365,7 @@ def test_orders_about_one_region_crowd_out_none_about_another():
     """A host of a region that somebody took over can write as many as it likes, and always newer ones."""
     ours = Overrides("edge-1")
     for target in ("us", "ap/web"):
-        ours.set(target, "drain", why="", author="ada", now_ms=NOW)
+        ours.set(target, "drain", reason="", author="ada", now_ms=NOW)
     [row] = said("eu").rows()
     for number in range(2 * OVERRIDES_MAX):
         ours.merge(
@@ -373,7 +373,7 @@ def test_orders_about_one_region_crowd_out_none_about_another():
                 {
                     **row,
                     "target": f"eu/web/{number}",
-                    "why": "x" * 300,
+                    "reason": "x" * 300,
                     "stamp": [NOW + number, 0, "eu/a"],
                 }
             ],
@@ -384,10 +384,10 @@ def test_orders_about_one_region_crowd_out_none_about_another():
     assert {"us", "ap/web"} <= {one["target"] for one in ours.rows(32_768)}, (
         "nodes that join later get them"
     )
-    ours.set("us/web", "drain", why="", author="ada", now_ms=NOW)
+    ours.set("us/web", "drain", reason="", author="ada", now_ms=NOW)
     assert len(ours.active(NOW)) == OVERRIDES_MAX
     with pytest.raises(ValueError, match="remove one first"):
-        ours.set("eu/web/new", "drain", why="", author="ada", now_ms=NOW)
+        ours.set("eu/web/new", "drain", reason="", author="ada", now_ms=NOW)
 
 
 # ---------------------------------------------------------------- renamed regions
@@ -395,7 +395,7 @@ def test_orders_follow_a_region_to_its_new_name():
     targets = "eu", "eu/web/eu:80", "www.test@eu", "us"
     known, other = Overrides("a"), Overrides("b")
     for one in targets:
-        known.set(one, "drain", why="x", author="me", now_ms=NOW)
+        known.set(one, "drain", reason="x", author="me", now_ms=NOW)
     other.merge(known.rows(), NOW)
     known.rename({"eu": "dublin"}, NOW)
     assert [one.target for one in known.active(NOW)] == [
@@ -404,7 +404,7 @@ def test_orders_follow_a_region_to_its_new_name():
         "www.test@dublin",
         "us",
     ]
-    known.set("dublin", "auto", why="", author="me", now_ms=NOW + 1)
+    known.set("dublin", "auto", reason="", author="me", now_ms=NOW + 1)
     known.merge(other.rows(), NOW + 2)  # a node that was not reloaded yet
     assert known.of_region("dublin", NOW + 2) is None
 
@@ -412,7 +412,7 @@ def test_orders_follow_a_region_to_its_new_name():
 def test_a_failback_of_a_wildcard_is_not_one_of_the_names_below_it():
     held = Overrides("a")
     for author, others in (("failback", False), ("ann", True)):
-        held.set("*.apps.test@eu", "drain", why="", author=author, now_ms=NOW)
+        held.set("*.apps.test@eu", "drain", reason="", author=author, now_ms=NOW)
         assert held.of_service("*.apps.test", "eu", NOW) is not None
         assert (held.of_service("shop.apps.test", "eu", NOW) is not None) is others
 
@@ -421,8 +421,8 @@ def test_large_overrides_of_one_region_leave_room_in_the_report_for_those_of_oth
     ours = Overrides("edge")
     targets = {f"ap/web/web-{number}" for number in range(20)}
     for target in targets:
-        ours.set(target, "drain", why="x", author="me", now_ms=NOW)
+        ours.set(target, "drain", reason="x", author="me", now_ms=NOW)
     for number in range(5):
         long = "\N{GRINNING FACE}" * 250  # 12 bytes each in JSON
-        ours.set(f"eu/web/web-{number}", "drain", why=long, author=long, now_ms=NOW)
+        ours.set(f"eu/web/web-{number}", "drain", reason=long, author=long, now_ms=NOW)
     assert targets <= {row["target"] for row in ours.rows(16_384)}

@@ -52,7 +52,7 @@ def test_every_combination_against_the_oracle():
     for case in every_combination():
         status = judge(**case)
         assert status.state is oracle(**case), case
-        assert status.why
+        assert status.reason
         assert status.forced is (case["override"] is not None)
 
 
@@ -63,7 +63,7 @@ def test_2_a_blind_node_keeps_the_last_good():
             override=None, self_report=None, views={"me": DOWN}, isolated=True, last_good=last_good
         )
         assert status.state is (last_good or UNKNOWN)
-        assert "isolated" in status.why
+        assert "isolated" in status.reason
 
 
 def test_3_silence_is_not_down():
@@ -112,7 +112,7 @@ def test_6_two_witnesses_that_see_all_down_are_believed():
 
 
 @pytest.mark.parametrize(
-    ("case", "why"),
+    ("case", "reason"),
     [
         ({"views": {"a": DOWN, "b": DOWN, "c": UP}}, "2 of 3 see it down"),
         ({"views": {"a": DOWN, "b": UP, "c": UP}}, "2 of 3 see it up; a sees it down"),
@@ -127,7 +127,7 @@ def test_6_two_witnesses_that_see_all_down_are_believed():
         ({}, "no evidence yet"),
     ],
 )
-def test_the_reason_names_the_evidence(case, why):
+def test_the_reason_names_the_evidence(case, reason):
     plain = {
         "override": None,
         "self_report": None,
@@ -135,7 +135,7 @@ def test_the_reason_names_the_evidence(case, why):
         "isolated": False,
         "last_good": None,
     }
-    assert judge(**{**plain, **case}).why == why
+    assert judge(**{**plain, **case}).reason == reason
 
 
 def test_the_soonest_change_is_told_unless_forced():

@@ -24,15 +24,15 @@ def test_only_the_region_itself_may_answer(status, body, ok):
 
 
 def test_the_reason_names_both_regions():
-    why = RegionCheck(region="west").judge(ProbeReply(200, body=b'{"region": "east"}')).why
-    assert why == "the region east answers there: addresses or url of west lead to it"
+    reason = RegionCheck(region="west").judge(ProbeReply(200, body=b'{"region": "east"}')).reason
+    assert reason == "the region east answers there: addresses or url of west lead to it"
 
 
 def test_a_reply_that_is_nested_too_deeply_is_a_failure():
     # too deep for each Python
     result = RegionCheck(region="west").judge(ProbeReply(200, body=b"[" * 1_000_000))
     assert not result.ok
-    assert "nested too deeply" in result.why
+    assert "nested too deeply" in result.reason
 
 
 def test_control_gets_only_what_was_checked_and_only_of_our_nodes():

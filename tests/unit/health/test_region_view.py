@@ -220,11 +220,11 @@ def test_a_regions_node_is_an_observer_of_the_others_and_not_of_its_own():
     region_says(regions, "us/a", "us", 6, {"eu": "down", "ap": "up", "us": "up"})
     region_says(regions, "ap/a", "ap", 6, {"eu": "down", "us": "up"})
     found = regions.judge(6)
-    assert (found["eu"].state, found["eu"].why) == (
+    assert (found["eu"].state, found["eu"].reason) == (
         State.DOWN,
         "3 of 3 see it down; from here: refused",
     )
-    assert found["us"].why == "3 of 3 see it up", (
+    assert found["us"].reason == "3 of 3 see it up", (
         "edge-1, ap and its own word: its node has no view of itself"
     )
 
@@ -236,7 +236,7 @@ def test_several_nodes_of_a_region_have_one_vote_and_the_best_view_counts():
     assert states(regions, 3)["eu"] == "up", "one vantage of two"
     region_says(regions, "us/a", "us", 4, {"eu": "up", "ap": "up"})
     region_says(regions, "us/b", "us", 4, {"eu": "down", "ap": "up"})
-    assert regions.judge(4)["eu"].why == "2 of 2 see it up"
+    assert regions.judge(4)["eu"].reason == "2 of 2 see it up"
 
 
 def test_an_observer_that_sees_nothing_up_has_no_vote_while_another_sees_something_up():
@@ -350,7 +350,7 @@ def test_a_region_that_can_have_half_of_its_clients_says_so_and_is_believed_whil
         "eu/a", region_report({"region": "eu", "state": "up", "share": 0.5}), 3
     )
     assert shares(regions, 3) == {"eu": 0.5, "us": 1.0, "ap": 1.0}
-    assert "can have 50% of its clients" in regions.judge(3)["eu"].why
+    assert "can have 50% of its clients" in regions.judge(3)["eu"].reason
     assert shares(regions, 3 + FRESH_S + 0.1)["eu"] == 1.0
 
 
@@ -397,7 +397,7 @@ def two_of_three_fail(regions):
 def test_two_of_three_that_fail_together_are_suspect_until_another_observer_agrees():
     regions = healthy()
     assert two_of_three_fail(regions) == ["eu"]
-    assert "held" in regions.judge(3.4)["us"].why
+    assert "held" in regions.judge(3.4)["us"].reason
     assert regions.last_good["us"] is State.UP, "what is kept on disk is what was let through"
     regions.take_view(
         "edge-2", region_report({"regions": {"eu": "down", "us": "down", "ap": "up"}}), 3.5
@@ -528,7 +528,7 @@ def test_an_observer_that_was_cut_off_from_a_region_and_then_loses_its_peers_doe
     probe(regions, 5, eu=True, us=True, ap=True)
     assert regions.observations["eu"].tracker.state is State.DOWN
     alone = regions.judge(4 + FRESH_S + 1)["eu"]
-    assert (alone.state, "other evidence" in alone.why) == (State.UP, True)
+    assert (alone.state, "other evidence" in alone.reason) == (State.UP, True)
 
 
 def test_observers_that_differ_say_what_they_have_met_and_forced_regions_what_health_says():

@@ -20,7 +20,7 @@ def test_one_address_is_the_region():
     only = targets(A)
     assert only.take_probe(A, True, "status 200", 1.0, 0.1).ok
     result = only.take_probe(A, False, "refused", 2.0, 0.5)
-    assert (result.ok, result.why, result.took_s) == (False, "refused", 0.5)
+    assert (result.ok, result.reason, result.took_s) == (False, "refused", 0.5)
 
 
 def test_a_round_is_one_result_and_one_answer_is_enough():
@@ -31,7 +31,7 @@ def test_a_round_is_one_result_and_one_answer_is_enough():
     assert both.take_probe(B, True, "status 200", 2.0, 0.1).ok
     assert both.take_probe(B, False, "late", 3.0, 0.1) is None
     result = both.take_probe(A, False, "refused", 4.0, 0.1)
-    assert (result.ok, result.why) == (False, f"{A}: refused")
+    assert (result.ok, result.reason) == (False, f"{A}: refused")
     assert round(result.took_s, 3) == 1.1  # since the first probe of the round was sent
 
 

@@ -179,7 +179,7 @@ def test_without_a_fallback_of_the_family_all_steer() -> None:
 def test_a_region_without_an_address_of_the_family_is_no_candidate() -> None:
     decision = decide(place=TOKYO, family=6)
     assert "ap" not in names(decision)
-    assert [note.why for note in decision.trace if note.region == "ap"] == ["no IPv6 address"]
+    assert [note.reason for note in decision.trace if note.region == "ap"] == ["no IPv6 address"]
     assert names(decide(place=TOKYO, family=None)) != ["ap"]
 
 
@@ -190,7 +190,7 @@ def test_a_region_that_is_lost_for_a_family_gets_none_of_its_clients() -> None:
         ["eu"],
     )
     assert "down for IPv4" in next(
-        note.why for note in decide(family=4, known=lost).trace if note.region == "eu"
+        note.reason for note in decide(family=4, known=lost).trace if note.region == "eu"
     )
     for family, region in ((4, "us"), (6, "eu")):  # at the front door
         views = engine.views(SERVICE, ClientNetwork(BERLIN))
@@ -225,7 +225,7 @@ def test_an_answer_holds_one_region_without_a_limit() -> None:
 def test_limit_says_how_many_regions_and_addresses() -> None:
     decision = decide(replace(SERVICE, chain=(Nearest(), Limit(regions=2, addresses=3))))
     assert (names(decision), decision.address_limit) == (["eu", "ap"], 3)
-    assert [note.why for note in decision.trace if not note.kept] == ["cut by limit 2"]
+    assert [note.reason for note in decision.trace if not note.kept] == ["cut by limit 2"]
 
 
 def region(name: str, addresses: int, shared: tuple[str, ...] = ()) -> Region:
@@ -269,7 +269,9 @@ def test_an_address_that_regions_have_in_common_is_sent_once() -> None:
 def test_an_answer_has_no_more_regions_than_addresses() -> None:
     decision = decide(replace(SERVICE, chain=(Failover(), Limit(regions=3, addresses=2))))
     assert names(decision) == ["eu", "us"]
-    assert [note.why for note in decision.trace if not note.kept] == ["an answer holds 2 addresses"]
+    assert [note.reason for note in decision.trace if not note.kept] == [
+        "an answer holds 2 addresses"
+    ]
 
 
 # ---------------------------------------------------------------- the chain
@@ -296,7 +298,7 @@ def test_a_policy_that_keeps_nothing_is_ignored_and_noted() -> None:
 
     decision = decide(replace(SERVICE, chain=(Nothing(), Nearest())))
     assert names(decision) == ["eu"]
-    assert any(note.stage == "nothing" and "ignored" in note.why for note in decision.trace)
+    assert any(note.stage == "nothing" and "ignored" in note.reason for note in decision.trace)
 
 
 def test_answers_in_turn_go_through_the_rest_of_the_chain() -> None:
@@ -375,7 +377,7 @@ def test_ttl_with_bounds_that_are_no_whole_seconds() -> None:
 def test_the_trace_reads_well() -> None:
     down = RegionStatus(State.DOWN, "quorum 2 of 2 say connection refused")
     lines = [
-        f"{note.stage}: {note.region} {'in' if note.kept else 'out'}: {note.why}"
+        f"{note.stage}: {note.region} {'in' if note.kept else 'out'}: {note.reason}"
         for note in decide(known=status(eu=State.UP, us=down)).trace
     ]
     assert lines == [
@@ -549,7 +551,7 @@ def test_a_share_is_decided_by_the_unit_and_says_so() -> None:
     assert decide(known=sharing(0.5)).hashed
     assert not decide(known=sharing(1.0)).hashed
     notes = [note for note in decide(known=sharing(0.5)).trace if note.stage == "share"]
-    assert [(note.region, "50%" in note.why) for note in notes] == [("eu", True)]
+    assert [(note.region, "50%" in note.reason) for note in notes] == [("eu", True)]
 
 
 def test_who_has_nowhere_else_to_go_stays() -> None:
@@ -576,8 +578,8 @@ def test_places_have_chains_of_their_own() -> None:
     paris, tokyo = Location(48.9, 2.4, "FR", "EU"), Location(35.7, 139.7, "JP", "AS")
     found = [names(decide(service, place)) for place in (munich, berlin, tokyo, paris, None)]
     assert found == [["ap"], ["us", "eu"], ["ap"], ["eu"], ["eu"]]
-    why = {note.why for note in decide(service, berlin).trace if note.stage == "by_location"}
-    assert why == {"the policies for country DE decide"}
+    reason = {note.reason for note in decide(service, berlin).trace if note.stage == "by_location"}
+    assert reason == {"the policies for country DE decide"}
     assert len([*engine.policies(service)]) == len(service.chain) + 4
 
 
@@ -646,7 +648,9 @@ def test_a_regions_own_name_leads_to_it_while_it_can_and_then_to_the_next_one(us
     )
     found = decide(name, known=status(eu=State.UP, us=us, ap=State.UP))
     assert names(found) == [expected]
-    assert any("this is the name of us" in note.why for note in found.trace) is (expected == "us")
+    assert any("this is the name of us" in note.reason for note in found.trace) is (
+        expected == "us"
+    )
 
 
 def test_a_regions_own_name_leads_to_it_if_all_are_down():

@@ -11,30 +11,32 @@ RULES = (("first", ("gone",)), ("second", ("ap", "eu", "ap")), ("third", ("us",)
 def run(others: Others, count: int = len(RULES)) -> tuple[list[str], dict[str, str]]:
     result = apply_rules("test", RULES[:count], CANDIDATES, others)
     assert all(
-        note.stage == "test" and note.kept == (note.why != "second does not name it")
+        note.stage == "test" and note.kept == (note.reason != "second does not name it")
         for note in result.notes
     )
     return [one.region.name for one in result.candidates], {
-        note.region: note.why for note in result.notes
+        note.region: note.reason for note in result.notes
     }
 
 
 def test_the_first_rule_with_a_candidate_decides() -> None:
-    names, why = run("removed")
+    names, reason = run("removed")
     assert names == ["ap", "eu"]
-    assert why == {
+    assert reason == {
         "eu": "second names it",
         "us": "second does not name it",
         "ap": "second names it",
     }
-    names, why = run("last")
+    names, reason = run("last")
     assert names == ["ap", "eu", "us"]
-    assert why["us"] == "second does not name it: last"
+    assert reason["us"] == "second does not name it: last"
 
 
 def test_without_a_rule_all_stay() -> None:
     for others in ("removed", "last"):
         for count in (0, 1):
-            names, why = run(others, count)
+            names, reason = run(others, count)
             assert names == ["eu", "us", "ap"]
-            assert set(why.values()) == {"no rule for this client has a region left: all are kept"}
+            assert set(reason.values()) == {
+                "no rule for this client has a region left: all are kept"
+            }

@@ -57,7 +57,7 @@ def test_a_fenced_client_fails_over_inside_and_stays_when_all_there_are_down():
 
 def test_the_trace_explains_it():
     notes = [
-        (one.region, one.kept, one.why)
+        (one.region, one.kept, one.reason)
         for one in decision(SERVICE, status()).trace
         if one.stage == "fence"
     ]

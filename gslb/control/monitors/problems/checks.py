@@ -36,11 +36,13 @@ def servers_down(
         fenced: Whether a fence excludes some requests from that.
     """
     servers_by_reason: dict[str, list[str]] = {}
-    for server, (why, _) in down.items():
-        servers_by_reason.setdefault(why, []).append(server)
-    reasons = sorted(servers_by_reason, key=lambda why: (-len(servers_by_reason[why]), why))
+    for server, (reason, _) in down.items():
+        servers_by_reason.setdefault(reason, []).append(server)
+    reasons = sorted(
+        servers_by_reason, key=lambda reason: (-len(servers_by_reason[reason]), reason)
+    )
     details = "; ".join(
-        f"{some_names(servers_by_reason[why])}: {why}" for why in reasons[:REASONS_MAX]
+        f"{some_names(servers_by_reason[reason])}: {reason}" for reason in reasons[:REASONS_MAX]
     )
     verb = "is" if len(down) == 1 else "are"
     text = f"{len(down)} of {count} servers of {pool} in {region} {verb} down: {details}"

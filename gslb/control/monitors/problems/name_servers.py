@@ -25,11 +25,11 @@ class NameServerView(NamedTuple):
     """One observer's view of a name server that has answered it before.
 
     Attributes:
-        why: Why it doesn't answer now; "" if it does.
+        reason: Why it doesn't answer now; "" if it does.
         node: The node that answered last; "" if that is unknown.
     """
 
-    why: str
+    reason: str
     node: str
 
 
@@ -50,7 +50,7 @@ def silent_name_servers(
                 by_server.setdefault(server, {})[observer] = view
     silent: dict[str, dict[NameServerAddress, str]] = {}
     for server, by_observer in by_server.items():
-        reasons = {observer: view.why for observer, view in by_observer.items() if view.why}
+        reasons = {observer: view.reason for observer, view in by_observer.items() if view.reason}
         if _is_silent(by_observer):
             component = _component(server, by_observer.values())
             silent.setdefault(component, {})[server] = min(reasons.values())
@@ -76,7 +76,7 @@ def _is_silent(views: Mapping[str, NameServerView]) -> bool:
     """
     failures: dict[str, list[bool]] = {}
     for observer, view in views.items():
-        failures.setdefault(name_of(observer), []).append(bool(view.why))
+        failures.setdefault(name_of(observer), []).append(bool(view.reason))
     return _is_majority([_is_majority(votes) for votes in failures.values()])
 
 

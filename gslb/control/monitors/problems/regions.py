@@ -43,7 +43,7 @@ class RegionLosses:
                 continue
             if is_starting and name not in self._seen_up:
                 continue
-            text = f"region {name} is down: {region.why}"
+            text = f"region {name} is down: {region.reason}"
             clients = effect_of_loss(name, services, status)
             command = f"gslb history --of {name}"
             problems.append(Problem("region_lost", name, text, clients=clients, command=command))
@@ -95,11 +95,11 @@ def _has_region_left(service: Service, status: Status) -> bool:
 
 def held_regions(reasons: Mapping[str, str]) -> Iterator[Problem]:
     """Reports regions that keep their state because too many fail at once."""
-    for name, why in reasons.items():
+    for name, reason in reasons.items():
         yield Problem(
             "region_held",
             name,
-            f"region {name} keeps its state: {why}",
+            f"region {name} keeps its state: {reason}",
             clients=f"clients may be sent to {name} although it fails",
             command="gslb status",
         )
@@ -135,12 +135,12 @@ def cluster_capacity_short(
 def addresses_down(targets_by_region: Mapping[str, Targets]) -> Iterator[Problem]:
     """Reports addresses that are down while other addresses of their region serve."""
     for region, targets in targets_by_region.items():
-        for address, why in targets.left_out().items():
+        for address, reason in targets.left_out().items():
             if targets.trackers[address].state is State.DOWN:  # not if its node drains
                 yield Problem(
                     "address_down",
                     f"{region} {address}",
-                    f"{address} of region {region} is down, and left out of answers: {why}",
+                    f"{address} of region {region} is down, and left out of answers: {reason}",
                     command=f"gslb history --of {region}",
                 )
 

@@ -46,7 +46,7 @@ def unclear_leaders(leaders: Mapping[str, Leadership]) -> Iterator[Problem]:
         yield Problem(
             "several_leaders" if several else "no_leader",
             service,
-            f"{service} has {'several leaders' if several else 'no leader'}: {leader.why}",
+            f"{service} has {'several leaders' if several else 'no leader'}: {leader.reason}",
             clients=clients if leader.region else f"DNS queries for {service} get SERVFAIL",
             command=f"gslb history --of {service}",
         )

@@ -22,10 +22,10 @@ def services_down(services: Iterable[Service], status: Status) -> Iterator[Probl
         for region in service.regions:
             result = status.services.get(f"{service.name}@{region.name}")
             if result is not None and result.state is State.DOWN and not result.forced:
-                yield _service_down(service, region.name, result.why, status)
+                yield _service_down(service, region.name, result.reason, status)
 
 
-def _service_down(service: Service, region: str, why: str, status: Status) -> Problem:
+def _service_down(service: Service, region: str, reason: str, status: Status) -> Problem:
     remaining = _usable_regions(service, status)
     text = f"service {service.name} is down in region {region}"
     if not remaining:
@@ -40,7 +40,7 @@ def _service_down(service: Service, region: str, why: str, status: Status) -> Pr
     return Problem(
         "service_down",
         f"{service.name}@{region}",
-        f"{text}: {why}",
+        f"{text}: {reason}",
         level="page" if len(remaining) <= 1 else "",
         clients=clients,
         command=f"gslb history --of {service.name}",

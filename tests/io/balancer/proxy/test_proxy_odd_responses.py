@@ -112,7 +112,7 @@ async def test_a_connection_ends_with_a_response_whose_end_may_be_disputed(name,
 
 
 @pytest.mark.parametrize(
-    ("answer", "why"),
+    ("answer", "reason"),
     [
         (BAD_HEADS["two lengths"], "the response's Content-Length is not one number: b'2, 3'"),
         (
@@ -124,7 +124,7 @@ async def test_a_connection_ends_with_a_response_whose_end_may_be_disputed(name,
     ],
 )
 async def test_the_log_names_the_broken_rule_and_the_server_once_a_minute(
-    answer, why, start, backend, caplog
+    answer, reason, start, backend, caplog
 ):
     async def handler(_backend, reader, writer):
         await read_head(reader)
@@ -134,8 +134,8 @@ async def test_the_log_names_the_broken_rule_and_the_server_once_a_minute(
     with caplog.at_level(logging.WARNING):
         for _ in range(3):
             await talk(running.port, b"GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n")
-    assert [(record.getMessage(), record.why) for record in caplog.records] == [
-        ("server web/web-1: invalid response", why)
+    assert [(record.getMessage(), record.reason) for record in caplog.records] == [
+        ("server web/web-1: invalid response", reason)
     ]
 
 

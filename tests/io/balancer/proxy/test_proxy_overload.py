@@ -337,7 +337,7 @@ async def test_a_full_worker_answers_probes_and_gives_clients_503(
             stack.enter_context(socket.create_connection(("127.0.0.1", running.port))).sendall(GET)
         await until(lambda: server.connections == 8)
         assert (await probe(port, has_tls=has_tls)).ok
-        assert "503" in (await probe(port, has_tls=has_tls, token="")).why
+        assert "503" in (await probe(port, has_tls=has_tls, token="")).reason
 
 
 async def test_load_shedding_lets_the_check_of_a_service_through(start, backend):
@@ -555,7 +555,7 @@ async def test_a_failed_tls_connection_is_logged_once_with_its_reason(
         assert parsed(await talk(running.port, GET)).getheader("X-Gslb-Error") == "tls_failed"
     [record] = [one for one in caplog.records if one.name == "gslb.worker"]
     assert "no TLS connection" in record.getMessage()
-    assert "authority of its certificate" in record.why
+    assert "authority of its certificate" in record.reason
 
 
 # ---------------------------------------------------------------- HTTP/2

@@ -182,9 +182,9 @@ async def test_a_reload_keeps_sessions(start, backend):
 
 
 @pytest.mark.parametrize(("by", "fields"), [("cookie", b""), ("header:X-User", b"X-User: ann\r\n")])
-@pytest.mark.parametrize("why", ["it has died", "it is full"])
+@pytest.mark.parametrize("reason", ["it has died", "it is full"])
 async def test_while_its_server_cannot_be_used_a_session_has_one_other_server(
-    by, fields, why, start, backend
+    by, fields, reason, start, backend
 ):
     """Somebody who logs in again there stays logged in, also when the checks find that the first server is down."""
     held = asyncio.Event()
@@ -205,7 +205,7 @@ async def test_while_its_server_cannot_be_used_a_session_has_one_other_server(
     home = heard(backends).index(1)
     waiting = (
         asyncio.create_task(ask(running.port, fields + b"Wait: 1\r\n"))
-        if why == "it is full"
+        if reason == "it is full"
         else None
     )
     if waiting is None:

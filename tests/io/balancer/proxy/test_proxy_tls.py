@@ -357,7 +357,7 @@ async def test_a_body_without_close_notify_does_not_look_complete(
     rest = await asyncio.wait_for(reader.read(), 60)
     assert b"part" in rest and not rest.endswith(b"0\r\n\r\n")
     assert "the connection was closed without the close_notify of TLS" in [
-        record.why for record in caplog.records
+        record.reason for record in caplog.records
     ]
     writer.close()
 

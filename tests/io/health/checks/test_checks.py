@@ -40,7 +40,7 @@ def redis():
 
 @pytest.mark.needs("redis-server")
 @pytest.mark.parametrize(
-    ("check", "ok", "why"),
+    ("check", "ok", "reason"),
     [
         (TcpCheck(), True, "connected"),
         (TcpCheck(send=r"PING\r\n", expect="+PONG"), True, "received '+PONG'"),
@@ -54,10 +54,10 @@ def redis():
         (TcpCheck(expect="220 "), False, "no answer within"),
     ],
 )
-async def test_a_redis_is_asked(redis, check, ok, why):
-    found = await verdict(check, redis.port, timeout_s=0.4 if "no answer" in why else 60.0)
+async def test_a_redis_is_asked(redis, check, ok, reason):
+    found = await verdict(check, redis.port, timeout_s=0.4 if "no answer" in reason else 60.0)
     assert found[0] is ok
-    assert why in found[1]
+    assert reason in found[1]
 
 
 async def test_a_server_may_speak_first_and_slowly():
@@ -105,7 +105,7 @@ def names():
 
 
 @pytest.mark.parametrize(
-    ("check", "ok", "why"),
+    ("check", "ok", "reason"),
     [
         (DnsCheck("www.example.com"), True, "192.0.2.1"),
         (DnsCheck("WWW.example.com", expect="192.0.2.2"), True, "192.0.2.2"),
@@ -114,10 +114,10 @@ def names():
         (DnsCheck("_http._tcp.example.com", "SRV", "a.example.com."), True, "a.example.com"),
     ],
 )
-async def test_a_resolver_is_asked(names, check, ok, why):
+async def test_a_resolver_is_asked(names, check, ok, reason):
     found = await verdict(check, names.port)
     assert found[0] is ok
-    assert why in found[1]
+    assert reason in found[1]
     assert names.queries[0][2] == "tcp"
 
 
@@ -162,7 +162,7 @@ async def secure(authority):
 
 
 @pytest.mark.parametrize(
-    ("names", "days", "check", "ok", "why"),
+    ("names", "days", "check", "ok", "reason"),
     [
         (("127.0.0.1",), 100.5, TlsCheck(), True, "valid for 100 days"),
         (("127.0.0.1",), 100.5, TlsCheck(min_days=30), True, "100 days"),
@@ -173,12 +173,12 @@ async def secure(authority):
         (("127.0.0.1",), -1, TlsCheck(), False, "TLS failed: its certificate has expired"),
     ],
 )
-async def test_a_certificate_is_looked_at(secure, authority, names, days, check, ok, why):
+async def test_a_certificate_is_looked_at(secure, authority, names, days, check, ok, reason):
     port = await secure(*names, days=days)
     keys = TlsSecrets({}, {"here": authority.file.read_bytes()})
     found = await verdict(check, port, "https", keys=keys, tls=ServerTls(ca="here"))
     assert found[0] is ok, found
-    assert why in found[1]
+    assert reason in found[1]
 
 
 async def test_the_system_s_authorities_do_not_know_ours(secure):
@@ -231,7 +231,7 @@ def grpc_health(authority):
 
 
 @pytest.mark.parametrize(
-    ("which", "check", "ok", "why"),
+    ("which", "check", "ok", "reason"),
     [
         ("plain", GrpcCheck(), True, "it is SERVING"),
         ("plain", GrpcCheck(authority="cart.example.com"), True, "it is SERVING"),
@@ -241,10 +241,10 @@ def grpc_health(authority):
         ("bare", GrpcCheck(), False, "UNIMPLEMENTED"),
     ],
 )
-async def test_a_grpc_server_says_how_it_is(grpc_health, which, check, ok, why):
+async def test_a_grpc_server_says_how_it_is(grpc_health, which, check, ok, reason):
     found = await verdict(check, grpc_health[which])
     assert found[0] is ok, found
-    assert why in found[1]
+    assert reason in found[1]
 
 
 async def test_a_grpc_server_over_tls_is_asked_for_http_2(grpc_health, authority):
@@ -268,7 +268,7 @@ def script(tmp_path, text):
 
 
 @pytest.mark.parametrize(
-    ("text", "ok", "why"),
+    ("text", "ok", "reason"),
     [
         ('echo "$GSLB_HOST:$GSLB_PORT $1"', True, "127.0.0.1:1234 an argument; with $(words)"),
         ("echo no database; exit 3", False, "exit status 3: no database"),
@@ -278,11 +278,11 @@ def script(tmp_path, text):
         ("echo secret is [$GSLB_SECRET]", True, "secret is []"),
     ],
 )
-async def test_a_program_says_how_it_is(tmp_path, monkeypatch, text, ok, why):
+async def test_a_program_says_how_it_is(tmp_path, monkeypatch, text, ok, reason):
     monkeypatch.setenv("GSLB_SECRET", "not for checks")
     found = await verdict(script(tmp_path, text), 1234)
     assert found[0] is ok, found
-    assert why in found[1]
+    assert reason in found[1]
 
 
 async def test_a_program_that_is_not_there_fails():

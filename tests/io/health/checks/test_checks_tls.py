@@ -118,9 +118,9 @@ async def test_certificates_are_verified(serve, authority, names, options, serve
         "server_name": server_name,
         "proxy_protocol": header,
     }
-    ok, why = await verdict(port, keys=keys_of(authority), **options)
+    ok, reason = await verdict(port, keys=keys_of(authority), **options)
     assert ok is up
-    assert up or "TLS failed" in why
+    assert up or "TLS failed" in reason
 
 
 @pytest.mark.parametrize("check", [HttpCheck(), TlsCheck()], ids=["http", "tls"])
@@ -160,8 +160,8 @@ async def test_a_check_behind_a_header_is_a_check(serve, version, reply, up):
 async def test_a_server_that_resets_before_its_reply_is_down_and_the_reason_named(serve, authority):
     """Over TLS, the transport has no socket then."""
     port = await serve(None, authority.issue("127.0.0.1"))
-    ok, why = await verdict(port, keys=keys_of(authority), tls=HERE)
-    assert (ok, why) == (False, "connection closed before the reply was complete")
+    ok, reason = await verdict(port, keys=keys_of(authority), tls=HERE)
+    assert (ok, reason) == (False, "connection closed before the reply was complete")
 
 
 async def test_head_has_no_body(serve):

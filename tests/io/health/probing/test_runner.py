@@ -74,7 +74,7 @@ async def first_result(reply: bytes | None, check=None) -> tuple:
 
 
 @pytest.mark.parametrize(
-    ("reply", "check", "ok", "why"),
+    ("reply", "check", "ok", "reason"),
     [
         (OK, HttpCheck(), True, "status 200"),
         (OK, HttpCheck(body="ready"), True, "status 200"),
@@ -119,13 +119,13 @@ async def first_result(reply: bytes | None, check=None) -> tuple:
         (b"\x00\xff" * 500 + b"\r\n\r\n", HttpCheck(), False, "malformed reply"),
     ],
 )
-async def test_one_probe(reply, check, ok, why):
-    key, found, reason, rtt_s, body, now = await first_result(reply, check)
-    assert (key, found) == ("a", ok), reason
-    assert why in reason
+async def test_one_probe(reply, check, ok, reason):
+    key, found, reported, rtt_s, body, now = await first_result(reply, check)
+    assert (key, found) == ("a", ok), reported
+    assert reason in reported
     assert 0 <= rtt_s < 1
     assert now <= now_s()
-    assert (body is None) == (not ok and "lacks" not in why and "status" not in why)
+    assert (body is None) == (not ok and "lacks" not in reason and "status" not in reason)
 
 
 class Odd(HttpCheck):
@@ -149,10 +149,10 @@ async def test_a_reply_that_a_check_cannot_judge_is_a_failure_and_the_next_one_c
 async def test_a_result_that_its_receiver_cannot_use_is_a_failure_of_this_target_alone():
     taken = []
 
-    def take(key, ok, why, rtt_s, body, now):
+    def take(key, ok, reason, rtt_s, body, now):
         if key == "a" and ok:
             raise KeyError("a report without a state")
-        taken.append((key, ok, why))
+        taken.append((key, ok, reason))
 
     async with backend() as server:
         runner = ProbeRunner(take, clock=now_s, rng=random.Random(1), changing=lambda _: False)
@@ -365,20 +365,20 @@ async def test_own_addresses_are_probed_in_turn_and_the_name_is_not_resolved():
 
 
 @pytest.mark.parametrize(
-    ("check", "why"),
+    ("check", "reason"),
     [
         (HttpCheck("/"), "status 503, expected 200-399"),
         (TcpCheck(), "no connection: Connection refused"),
     ],
 )
-async def test_a_failure_names_the_address_if_there_are_several(check, why):
+async def test_a_failure_names_the_address_if_there_are_several(check, reason):
     async with backend(b"HTTP/1.1 503 Busy\r\nContent-Length: 0\r\n\r\n") as server:
         # nobody is at the second
         addresses = ("127.0.0.1", "127.0.0.2")[:: 1 if isinstance(check, HttpCheck) else -1]
         several = replace(target(server.url, check), addresses=addresses)
         async with running({"region": several}) as (_, results):
             await until(lambda: results)
-        assert results[0][1:3] == (False, f"{addresses[0]}: {why}")
+        assert results[0][1:3] == (False, f"{addresses[0]}: {reason}")
 
 
 async def test_the_rate_of_probes_is_bounded():

@@ -121,7 +121,7 @@ def test_strangers_reach_control_with_nothing(caplog):
     worker.forward(wire)
     worker.forward(wire, "192.0.2.2")
     assert len(caplog.records) == update_relay.LOG_LINES.burst + 1
-    assert [one.why for one in (caplog.records[0], caplog.records[-1])] == [
+    assert [one.reason for one in (caplog.records[0], caplog.records[-1])] == [
         "it is not signed",
         "a replay",
     ]
@@ -428,7 +428,7 @@ def test_a_flood_of_long_updates_over_udp_is_refused_unread(caplog):
     assert worker.results() == {"BADSIG": 50, "REFUSED": 10}
     worker.relay._lines[False] = update_relay.LOG_LINES.empty_state
     worker.forward(forged)
-    assert "use TCP" in caplog.records[-1].why
+    assert "use TCP" in caplog.records[-1].reason
     worker.forward(signed())
     worker.relay.forward("tcp", large(20, 250).to_wire(), "192.0.2.1", worker.replies.append)
     assert len(worker.sent) == 2

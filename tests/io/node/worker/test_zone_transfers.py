@@ -236,7 +236,7 @@ async def test_secondaries_may_be_known_by_their_addresses(keyring, source, rcod
         assert len(over_udp.answer) == (0 if rcode else 1), (
             "the address may be forged: at most the SOA"
         )
-    assert not rcode or "its address is not among the `addresses`" in caplog.records[0].why
+    assert not rcode or "its address is not among the `addresses`" in caplog.records[0].reason
 
 
 async def test_a_new_plan_is_not_transferred_under_the_old_serial():

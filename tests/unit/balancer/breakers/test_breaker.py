@@ -25,13 +25,13 @@ def half_open(rule=RULE) -> tuple[Breaker, float]:
 
 def test_it_opens_by_its_rule_with_a_reason():
     one = opened()
-    assert one.why == "2 failures in a row; tried again after 30s"
+    assert one.reason == "2 failures in a row; tried again after 30s"
 
 
 def test_a_workers_own_count_opens_it_too():
     one = Breaker(RULE)
     one.count(5, 1, 1, 0.0, "7 failures in a row")
-    assert (one.gate, one.why.partition(";")[0]) == (BreakerPhase.OPEN, "7 failures in a row")
+    assert (one.gate, one.reason.partition(";")[0]) == (BreakerPhase.OPEN, "7 failures in a row")
 
 
 def test_it_rests_then_takes_probes_one_lease_each():
@@ -50,7 +50,7 @@ def test_enough_good_probes_close_it():
         number = one.lease(1, now)
         assert one.gate is BreakerPhase.HALF_OPEN
         one.result(number, ok=True, now=now)
-    assert (one.gate, one.why) == (BreakerPhase.CLOSED, "3 probes succeeded")
+    assert (one.gate, one.reason) == (BreakerPhase.CLOSED, "3 probes succeeded")
 
 
 def test_a_bad_probe_opens_it_for_twice_as_long_up_to_a_bound():
@@ -72,11 +72,11 @@ def test_one_that_stayed_closed_as_long_as_it_rested_starts_over():
     one, now = half_open(BreakerRule(failures=1, open_for_s=10.0))
     one.result(one.lease(1, now), ok=True, now=now)
     one.count(0, 1, 1, now + 5.0)
-    assert one.why.endswith("after 20s")  # it came back too soon
+    assert one.reason.endswith("after 20s")  # it came back too soon
     one.tick(now + 25.0)
     one.result(one.lease(1, now + 25.0), ok=True, now=now + 25.0)
     one.count(0, 1, 1, now + 45.0)
-    assert one.why.endswith("after 10s")
+    assert one.reason.endswith("after 10s")
 
 
 def test_a_lease_that_came_to_nothing_makes_room():

@@ -46,25 +46,25 @@ def test_an_ejection_lasts_longer_each_time_up_to_a_bound():
     one = detector(replace(RULE, base_ejection_s=30.0, max_ejection_s=70.0, interval_s=1e6))
     now = 0.0
     for lasts in (30.0, 60.0, 70.0, 70.0):
-        assert one.eject("s0", "why", IDS, now)
+        assert one.eject("s0", "reason", IDS, now)
         one.tick(now + lasts - 0.1, IDS)
-        assert "s0" in one.why
+        assert "s0" in one.reason
         assert not one.is_due(now + lasts - 0.1)
         assert one.is_due(now + lasts)
         one.tick(now + lasts, IDS)
-        assert "s0" not in one.why
+        assert "s0" not in one.reason
         now += lasts
 
 
 def test_good_intervals_forgive():
     one = detector(replace(RULE, base_ejection_s=30.0, interval_s=10.0))
-    one.eject("s0", "why", IDS, 0.0)
+    one.eject("s0", "reason", IDS, 0.0)
     one.tick(30.0, IDS)
     for tens in range(4, 10):
         one.tick(tens * 10.0, IDS)
-    assert one.eject("s0", "why", IDS, 100.0)
+    assert one.eject("s0", "reason", IDS, 100.0)
     one.tick(130.0, IDS)
-    assert "s0" not in one.why  # 30 s again, not 60
+    assert "s0" not in one.reason  # 30 s again, not 60
 
 
 @pytest.mark.parametrize(
@@ -74,13 +74,15 @@ def test_good_intervals_forgive():
 def test_so_many_are_out_at_a_time(servers, share, allowed):
     one = detector(replace(RULE, max_ejected=share), IDS[:servers])
     assert one.allowed == allowed
-    assert sum(one.eject(server, "why", IDS[:servers], 0.0) for server in IDS[:servers]) == allowed
+    assert (
+        sum(one.eject(server, "reason", IDS[:servers], 0.0) for server in IDS[:servers]) == allowed
+    )
 
 
 def test_the_last_server_that_is_left_stays():
     one = detector(replace(RULE, max_ejected=1.0))
-    assert not one.eject("s0", "why", ["s0"], 0.0)
-    assert one.eject("s0", "why", ["s0", "s1"], 0.0)
+    assert not one.eject("s0", "reason", ["s0"], 0.0)
+    assert one.eject("s0", "reason", ["s0", "s1"], 0.0)
 
 
 def interval(one: OutlierDetector, rates: dict[str, float], requests: int = REQUESTS_MIN) -> None:
@@ -93,36 +95,36 @@ def interval(one: OutlierDetector, rates: dict[str, float], requests: int = REQU
 def test_the_one_below_the_others_goes():
     one = detector()
     interval(one, dict.fromkeys(IDS[1:], 0.99) | {"s0": 0.5})
-    assert one.why == {"s0": "success rate 50.0%, the pool's 94.1%"}
+    assert one.reason == {"s0": "success rate 50.0%, the pool's 94.1%"}
 
 
 def test_few_servers_or_few_requests_say_nothing():
     one = detector(ids=IDS[: HOSTS_MIN - 1])
     interval(one, dict.fromkeys(IDS[1 : HOSTS_MIN - 1], 1.0) | {"s0": 0.0})
-    assert one.why == {}
+    assert one.reason == {}
     one = detector()
     interval(one, dict.fromkeys(IDS[1:], 1.0) | {"s0": 0.0}, REQUESTS_MIN - 1)
-    assert one.why == {}
+    assert one.reason == {}
 
 
 def test_all_alike_bad_is_no_outlier():
     one = detector()
     interval(one, dict.fromkeys(IDS, 0.2))
-    assert one.why == {}
+    assert one.reason == {}
 
 
 def test_a_factor_of_0_compares_nobody():
     one = detector(replace(RULE, success_rate_stdev=0.0))
     interval(one, dict.fromkeys(IDS[1:], 1.0) | {"s0": 0.0})
-    assert one.why == {}
+    assert one.reason == {}
 
 
 def test_new_plans_keep_what_is_known():
     one = detector()
-    one.eject("s0", "why", IDS, 0.0)
-    one.eject("s1", "why", IDS, 0.0)
+    one.eject("s0", "reason", IDS, 0.0)
+    one.eject("s1", "reason", IDS, 0.0)
     one.configure(RULE, [*IDS[1:], "new"])
-    assert one.why == {"s1": "why"}
+    assert one.reason == {"s1": "reason"}
     assert failed(one, "s0", 9) == ""  # unknown now
     assert failed(one, "new", 5) != ""
 
@@ -136,10 +138,10 @@ def test_never_more_out_than_allowed(events, share):
     now = 0.0
     for server, good, pause in events:
         now += pause
-        available = [one_id for one_id in IDS if one_id not in one.why]
+        available = [one_id for one_id in IDS if one_id not in one.reason]
         if one.is_due(now):
             one.tick(now, available)
-        why = one.observe(server, int(good), int(not good) * 5, (0 if good else 5, 0), 0, now)
-        if why:
-            one.eject(server, why, available, now)
-        assert len(one.why) <= one.allowed
+        reason = one.observe(server, int(good), int(not good) * 5, (0 if good else 5, 0), 0, now)
+        if reason:
+            one.eject(server, reason, available, now)
+        assert len(one.reason) <= one.allowed

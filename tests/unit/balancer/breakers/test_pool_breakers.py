@@ -92,12 +92,12 @@ def test_an_outlier_is_ejected_and_comes_back():
     one = guards(replace(POOL, breaker=None, outliers=OUTLIERS))
     failures(one)
     assert gates(one) == {"a": BreakerPhase.EJECTED}
-    assert (one.states["a"].why, one.ejected) == ("3 failures in a row", 1)
+    assert (one.states["a"].reason, one.ejected) == ("3 failures in a row", 1)
     failures(one, "b")
     assert gates(one) == {"a": BreakerPhase.EJECTED}  # one of three at a time
     one.tick({}, 20.0)
     assert gates(one) == {"a": BreakerPhase.CLOSED}
-    assert one.states["a"].why == "its ejection is over"
+    assert one.states["a"].reason == "its ejection is over"
 
 
 def test_the_last_that_health_left_is_not_ejected():

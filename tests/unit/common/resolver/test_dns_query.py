@@ -108,7 +108,7 @@ def test_that_there_is_nothing_is_an_answer_with_a_ttl(rcode):
 
 
 @pytest.mark.parametrize(
-    ("wire", "why"),
+    ("wire", "reason"),
     [
         (reply(rcode=dns.rcode.SERVFAIL), "SERVFAIL"),
         (reply(rcode=dns.rcode.REFUSED), "REFUSED"),
@@ -120,8 +120,8 @@ def test_that_there_is_nothing_is_an_answer_with_a_ttl(rcode):
         (reply((NAME + ".", 60, "IN", "A", "192.0.2.1"))[:-3], "malformed"),
     ],
 )
-def test_what_is_no_answer_says_why(wire, why):
-    with pytest.raises(UnusableReply, match=why):
+def test_what_is_no_answer_says_why(wire, reason):
+    with pytest.raises(UnusableReply, match=reason):
         parse_reply(wire, NAME, "A", 7)
 
 

@@ -8,7 +8,7 @@ NOW, HOUR = 1_800_000_000_000, 3_600_000
 ROW = {
     "rule": "region_lost",
     "until_ms": NOW + HOUR,
-    "why": "a drill",
+    "reason": "a drill",
     "author": "ada",
     "stamp": [NOW, 0, "b"],
 }
@@ -16,7 +16,7 @@ ROW = {
 
 def said(node, rule="region_*", until_ms=NOW + HOUR, now_ms=NOW):
     one = Silences(node)
-    one.set(rule, until_ms, why="a drill", author="ada", now_ms=now_ms)
+    one.set(rule, until_ms, reason="a drill", author="ada", now_ms=now_ms)
     return one
 
 
@@ -33,7 +33,7 @@ def test_a_pattern_is_judged_before_it_is_kept():
     """Nodes send silences to each other, and read them at each start: one that is slow to match must not get so far."""
     one = Silences("a")
     with pytest.raises(ValueError, match="more than 10 wildcards"):
-        one.set("*a" * 20 + "*b", NOW + HOUR, why="", author="", now_ms=NOW)
+        one.set("*a" * 20 + "*b", NOW + HOUR, reason="", author="", now_ms=NOW)
     assert not one.merge([ROW | {"rule": "*a" * 20 + "*b"}, ROW | {"rule": "é*"}], NOW)
     assert one.merge([ROW | {"rule": "*a" * 9 + "*b"}], NOW)
     assert not one.covers("a" * 60, NOW)
@@ -43,7 +43,7 @@ def test_it_holds_on_a_node_that_hears_of_it_and_ends_there():
     here, there = said("a"), Silences("b")
     assert there.merge(here.rows(), NOW)
     assert there.covers("region_lost", NOW)
-    there.set("region_*", 0, why="", author="bob", now_ms=NOW)  # by a clock that is no later
+    there.set("region_*", 0, reason="", author="bob", now_ms=NOW)  # by a clock that is no later
     assert here.merge(there.rows(), NOW)
     assert not here.covers("region_lost", NOW)
     assert not there.merge(said("a").rows(), NOW), "an older word changes nothing"
@@ -52,15 +52,15 @@ def test_it_holds_on_a_node_that_hears_of_it_and_ends_there():
 def test_there_is_room_again_a_day_after_an_end():
     one = Silences("a")
     for number in range(SILENCES_MAX):
-        one.set(f"rule{number}", NOW + HOUR, why="", author="", now_ms=NOW)
+        one.set(f"rule{number}", NOW + HOUR, reason="", author="", now_ms=NOW)
     with pytest.raises(ValueError, match="32 silences already"):
-        one.set("another", NOW + HOUR, why="", author="", now_ms=NOW)
-    one.set("rule1", 0, why="", author="", now_ms=NOW)  # to end one there is always room
+        one.set("another", NOW + HOUR, reason="", author="", now_ms=NOW)
+    one.set("rule1", 0, reason="", author="", now_ms=NOW)  # to end one there is always room
     assert len(one.active(NOW)) == SILENCES_MAX - 1
     one.set(
         "another",
         NOW + HOUR + TOMBSTONE_MS,
-        why="",
+        reason="",
         author="",
         now_ms=NOW + HOUR + TOMBSTONE_MS + 1,
     )
@@ -76,7 +76,7 @@ def test_there_is_room_again_a_day_after_an_end():
         {"until_ms": -1},
         {"until_ms": True},
         {"until_ms": 1e9},
-        {"why": "x" * 301},
+        {"reason": "x" * 301},
         {"author": None},
         {"stamp": [NOW, 0]},
         {"stamp": None},

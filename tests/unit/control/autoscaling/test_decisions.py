@@ -36,7 +36,7 @@ def test_nothing_is_decided_before_the_window_is_full():
     decision, at = run(Scaler(rule(CPU)), Load(2, 2, cpu=0.9), 30)
     assert at == 10.0
     assert (decision.action, decision.servers, decision.wanted) == ("up", 2, 3)
-    assert "cpu 0.9, over 0.7" in decision.why
+    assert "cpu 0.9, over 0.7" in decision.reason
 
 
 def test_as_many_come_as_the_figure_needs_and_a_step_allows():
@@ -63,7 +63,7 @@ def test_the_figure_that_is_furthest_over_counts():
         Scaler(rule(Thresholds(cpu=0.7, requests=100.0), step=ScalingStep(up=9))), load, 30
     )
     assert decision.wanted == 6
-    assert "requests 300" in decision.why
+    assert "requests 300" in decision.reason
     assert len(decision.trace) == 2
 
 

@@ -218,9 +218,9 @@ class Node:
             (machine,) = one.machines
             self.registry.pop(machine.server_id, None)
             self.step()
-            why = self.cloud.end(machine.server_id, self.now)
+            reason = self.cloud.end(machine.server_id, self.now)
             self.step()
-            self.core.journal.end(machine, why, self.now)
+            self.core.journal.end(machine, reason, self.now)
 
     def register(self, machine):
         self.step()
@@ -376,7 +376,7 @@ def test_a_dead_server_is_replaced_also_at_max():
     pool = three(min=1, max=3)
     pool.servers["web-2"] = server("web-2", State.DOWN)
     order = pool.run(40, "up")
-    assert order.decision.why == "web-2 down for more than 10 s"
+    assert order.decision.reason == "web-2 down for more than 10 s"
     assert (order.order.count, order.order.replaces) == (1, ["web-2"])
     pool.add(order.order, "new-4")
     assert pool.run(200, "up", "end", "down") is None  # once, and the one in the files stays

@@ -91,9 +91,9 @@ def test_the_clients_of_a_service_are_the_networks_that_asked_lately():
     locators = Locator(None, old.services), Locator(None, new.services)
     found = compare_plans(old, locators[0], new, locators[1], recent)
     assert found.moves == {WWW: (Move("eu", "us", 0.75, {"": 0.75}),)}
-    [(name, why)] = found.too_much(0.2)
+    [(name, reason)] = found.too_much(0.2)
     assert name == WWW
-    assert why.startswith(
+    assert reason.startswith(
         "75% of the 4 networks that asked for it lately move (at most 20% may): eu → us"
     )
     before = answers(old, locators[0], 25, old.services, recent)

@@ -49,7 +49,7 @@ def test_finding_out_moves_nobody():
 
 def test_reasons_move_nobody_either():
     other = replace(
-        STATUS, regions=STATUS.regions | {"eu-west": replace(UP, why="3 of 3 see it up")}
+        STATUS, regions=STATUS.regions | {"eu-west": replace(UP, reason="3 of 3 see it up")}
     )
     assert destinations(other) == destinations(STATUS)
     assert destinations(ordered("eu-west", "drain")) != destinations(STATUS)

@@ -68,7 +68,7 @@ def test_an_event_from_the_future_is_dated_now():
 # ---------------------------------------------------------------- in Redis
 def test_what_is_sent_is_read():
     sent = [
-        entry(subject=f"r{number}", by="ada", details={"why": "new disks \ud800"})
+        entry(subject=f"r{number}", by="ada", details={"reason": "new disks \ud800"})
         for number in range(3)
     ]
     assert decode(encode("edge-1", sent, SIGNER), "edge-1", SIGNER, NOW_MS) == sent

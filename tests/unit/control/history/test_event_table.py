@@ -29,7 +29,7 @@ def entry(number, node="edge-1", subject="eu-west", text="", ago_ms=0):
         "down",
         text,
         "ada",
-        {"why": "disks"},
+        {"reason": "disks"},
     )
 
 

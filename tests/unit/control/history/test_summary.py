@@ -106,13 +106,13 @@ def order(at_s, state="drain", subject="eu-west", by="ada", node="edge-1", **det
 
 
 def test_an_order_is_in_force_until_it_is_removed_replaced_or_over():
-    events = [order(1000, why="disks"), order(2000, "auto"), order(1500, "weight:10")]
+    events = [order(1000, reason="disks"), order(2000, "auto"), order(1500, "weight:10")]
     (drain, weight) = orders(events, 1600, 1700)
     assert drain == {
         "target": "eu-west",
         "action": "drain",
         "by": "ada",
-        "why": "disks",
+        "reason": "disks",
         "from": 1000,
         "to": 2000,
     }

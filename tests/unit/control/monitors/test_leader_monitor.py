@@ -208,14 +208,14 @@ def test_a_renamed_region_stays_the_leader(start):
 def test_explain_shows_the_checks_and_the_reason(start):
     edge = start().sees(west=True, east=False).sees(west=False)
     west, east = explain(ExplainInput(edge.world, edge.locator), DB, "10.0.0.1", 0.0)["regions"]
-    assert (west["in"], west["state"], west["region_state"], "status 503" in west["why"]) == (
+    assert (west["in"], west["state"], west["region_state"], "status 503" in west["reason"]) == (
         True,
         "down",
         "up",
         True,
     )
-    why = "the check passes in no region; west was the last single leader"
-    assert east["notes"] == [{"stage": "leader", "kept": False, "why": why}]
+    reason = "the check passes in no region; west was the last single leader"
+    assert east["notes"] == [{"stage": "leader", "kept": False, "reason": reason}]
 
 
 # ---------------------------------------------------------------- the safety rule

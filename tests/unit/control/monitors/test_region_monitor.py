@@ -50,7 +50,7 @@ def test_an_address_that_is_left_out_is_named_with_the_reason():
     targets.configure(RegionAddresses(("192.0.2.1", "192.0.2.2")), ProbeOptions(fall=1))
     targets.take_probe("192.0.2.1", False, "refused", 1.0, 0.1)
     eu, us = monitor.describe()["regions"].values()
-    assert (eu["why"], us["why"]) == (
+    assert (eu["reason"], us["reason"]) == (
         "2 of 2 see it up; 192.0.2.1 is left out: refused",
         "2 of 2 see it up",
     )

@@ -87,7 +87,7 @@ def test_an_override_is_shown_with_its_reason_and_holds_against_the_checks():
     assert monitor.evaluate({"web/web-1": (State.DOWN, "it leaks (ada)")}) == {
         "web/web-1": State.DOWN
     }
-    assert monitor.rows()["web/web-1"]["why"] == "an override forces it: it leaks (ada)"
+    assert monitor.rows()["web/web-1"]["reason"] == "an override forces it: it leaks (ada)"
     assert monitor.evaluate({}) == {}
     assert monitor.rows()["web/web-1"]["state"] == "up"
 

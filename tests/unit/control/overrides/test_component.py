@@ -57,8 +57,8 @@ class Node:
     def _apply(self):
         self.applied += 1
 
-    def apply(self, target, action, why="x", **options):
-        return self.api.apply(OverrideChange(target, action, why, "ada", **options))
+    def apply(self, target, action, reason="x", **options):
+        return self.api.apply(OverrideChange(target, action, reason, "ada", **options))
 
     def receive_from(self, other, sequence=1):
         report = Report("view", other.name, 1, sequence, other.overrides.report())
@@ -215,7 +215,7 @@ def test_a_drain_says_how_long_resolvers_may_send_clients(tmp_path):
 
 def test_the_log_says_what_an_order_does(tmp_path, caplog):
     node = Node(tmp_path)
-    node.apply("us-east", "drain", why="")
+    node.apply("us-east", "drain", reason="")
     node.apply("us-east", "auto")
     assert [one.getMessage() for one in caplog.records if one.name == "gslb.overrides"] == [
         "override: drain us-east by ada",
@@ -260,7 +260,7 @@ def test_a_drain_says_until_when_sessions_stay(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("target", "action", "words", "why"),
+    ("target", "action", "words", "reason"),
     [
         ("eu-west/web/web-1", "drain", {}, "a server that drains keeps them"),
         ("www.example.com@eu-west", "drain", {}, "only the drain of a whole region"),
@@ -269,9 +269,9 @@ def test_a_drain_says_until_when_sessions_stay(tmp_path):
     ],
 )
 def test_a_time_for_sessions_that_would_have_no_effect_is_refused(
-    tmp_path, target, action, words, why
+    tmp_path, target, action, words, reason
 ):
-    with pytest.raises(ChangeRefused, match=why):
+    with pytest.raises(ChangeRefused, match=reason):
         Node(tmp_path).apply(target, action, sessions_until_s=60.0, **words)
 
 
@@ -326,7 +326,7 @@ def test_a_drain_beyond_the_limit_of_overrides_is_refused_with_the_reason(tmp_pa
     now_ms = node.overrides._context.now_ms()
     for number in range(OVERRIDES_MAX):
         target = f"eu-west/web/web-{number}"
-        node.overrides.overrides.set(target, "drain", why="", author="ada", now_ms=now_ms)
+        node.overrides.overrides.set(target, "drain", reason="", author="ada", now_ms=now_ms)
     with pytest.raises(ChangeRefused, match="remove one first") as refused:
         node.apply("eu-west", "drain")
     assert refused.value.status == 409

@@ -37,25 +37,25 @@ def cost(drained, *order, rules, recent=None, leave=False, down=(), chain=(), eu
 def test_users_of_a_region_with_another_balancer():
     [lost] = cost("fra", "fra", "eu", rules={"eu": OURS})
     assert (lost.region, lost.networks) == ("fra", 10)
-    assert "another balancer serves fra" in lost.why
+    assert "another balancer serves fra" in lost.reason
 
 
 def test_users_who_come_to_a_region_that_can_not_forward_them():
     assert cost("eu", "eu", "us", "fra", rules={"eu": OURS, "us": OURS}) == []
-    why = "fra can't forward them to eu"
+    reason = "fra can't forward them to eu"
     assert cost("eu", "eu", "fra", "us", rules={"eu": OURS, "us": OURS}) == [
-        LostLogIns("eu", why, 10)
+        LostLogIns("eu", reason, 10)
     ]
     assert cost("eu", "eu", "us", "fra", rules={"eu": OURS, "us": OURS}, down=["us"]) == [
-        LostLogIns("eu", why, 10)
+        LostLogIns("eu", reason, 10)
     ]
     refusing = SessionRule({"web"}, {"api"})
     assert (
-        cost("eu", "eu", "us", rules={"eu": OURS, "us": refusing})[0].why
+        cost("eu", "eu", "us", rules={"eu": OURS, "us": refusing})[0].reason
         == "us can't forward them to eu"
     )
     in_clear = replace(EU, url="http://eu.example.com")
-    assert "HTTPS" in cost("eu", "eu", "us", rules={"eu": OURS, "us": OURS}, eu=in_clear)[0].why
+    assert "HTTPS" in cost("eu", "eu", "us", rules={"eu": OURS, "us": OURS}, eu=in_clear)[0].reason
     assert cost("us", "us", "eu", rules={"eu": OURS, "us": OURS}, eu=in_clear) == []
 
 

@@ -12,7 +12,7 @@ PLAN = Plan("test", 1, REGIONS, {"www": WWW}, {})
 def overrides_of(actions):
     overrides = Overrides("edge-1")
     for target, action in actions.items():
-        overrides.set(target, action, why="", author="ada", now_ms=1)
+        overrides.set(target, action, reason="", author="ada", now_ms=1)
     return overrides
 
 

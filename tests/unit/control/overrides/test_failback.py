@@ -17,7 +17,7 @@ def drains(recovered, author=None):
     plan = replace(PLAN, regions=regions, services={"www": replace(WWW, failback_s=math.inf)})
     overrides = Overrides("edge-1")
     if author is not None:
-        overrides.set("eu", "drain", why="", author=author, now_ms=1)
+        overrides.set("eu", "drain", reason="", author=author, now_ms=1)
     return dict(failback_drains(recovered, plan, overrides, now_ms=1000))
 
 

@@ -14,10 +14,15 @@ HOUR = 3600
 def orders(*some):
     """Overrides that were set at ORDERED, by the clock of the nodes."""
     made = Overrides("edge-1")
-    for target, action, author, why, for_s in some:
+    for target, action, author, reason, for_s in some:
         expires_ms = (ORDERED + for_s) * 1000 if for_s else 0
         made.set(
-            target, action, why=why, author=author, now_ms=ORDERED * 1000, expires_ms=expires_ms
+            target,
+            action,
+            reason=reason,
+            author=author,
+            now_ms=ORDERED * 1000,
+            expires_ms=expires_ms,
         )
     return made
 

@@ -37,7 +37,7 @@ def test_an_error_names_what_would_be_right(target, error):
 def test_an_override_is_removed_by_its_own_target_even_if_that_is_gone():
     overrides = Overrides("edge-1")
     active = [
-        overrides.set(target, "drain", why="", author="", now_ms=1) for target in ("e*", "mars")
+        overrides.set(target, "drain", reason="", author="", now_ms=1) for target in ("e*", "mars")
     ]
     assert validate("mars", "auto", active) == "mars"
     with pytest.raises(ChangeRefused, match=r"but drain e\*"):

@@ -41,19 +41,19 @@ def test_an_edge_that_is_not_running_keeps_nobody_waiting():
 
 
 @pytest.mark.parametrize(
-    ("uses", "why"),
+    ("uses", "reason"),
     [
         ({"b": Use(NEW, 2_000, "a worker died")}, "a worker died"),
         ({"b": OLD}, "no longer uses it"),
         ({}, "was lost"),
     ],
 )
-def test_a_canary_that_goes_wrong_stops_the_change(uses, why):
+def test_a_canary_that_goes_wrong_stops_the_change(uses, reason):
     verdict = evaluate_canary(
         Canary(NEW, 1_000, MINUTE, tried_by="b"), "a", EDGES, uses, 2_000 + MINUTE
     )
     assert verdict.step is CanaryStep.REFUSE
-    assert why in verdict.why
+    assert reason in verdict.reason
 
 
 def test_files_that_the_first_edge_never_gets_are_refused_in_the_end():

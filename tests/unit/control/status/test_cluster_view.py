@@ -106,7 +106,7 @@ def test_who_is_missing():
     }
     regions = facts().regions | {"ap-south": RegionFacts(State.UP, is_ours=True)}
     found = cluster_view(facts(nodes=nodes, regions=regions, edges=["edge-1", "edge-2", "edge-9"]))
-    assert [(one["node"], one["why"]) for one in found["missing"]] == [
+    assert [(one["node"], one["reason"]) for one in found["missing"]] == [
         ("edge-2", "stopped"),
         ("eu-west/b", "silent"),
         ("edge-9", "not heard"),

@@ -89,7 +89,7 @@ def test_the_nodes_of_a_region_that_is_forced_down_say_whether_it_has_servers(
     """Its self-report is "draining" in either case."""
     monkeypatch.setattr(time, "monotonic", lambda: 100.0)
     overrides = Overrides("edge-1")
-    overrides.set("eu-west", "down", why="", author="ada", now_ms=1000)
+    overrides.set("eu-west", "down", reason="", author="ada", now_ms=1000)
     health = RegionHealth("edge-1", ProbeOptions())
     health.configure(["eu-west"], ProbeOptions())
     for at in range(90, 101):

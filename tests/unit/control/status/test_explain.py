@@ -51,7 +51,7 @@ def test_every_region_has_its_state_evidence_and_notes():
     assert told["client"] == "203.0.113.9"
     assert told["location"] is None
     eu, us = told["regions"]
-    assert (eu["name"], eu["state"], eu["why"], eu["in"]) == ("eu", "down", "says eu", False)
+    assert (eu["name"], eu["state"], eu["reason"], eu["in"]) == ("eu", "down", "says eu", False)
     assert eu["evidence"]["probe"]["age_s"] == 0.5
     assert (us["name"], us["state"], us["in"]) == ("us", "up", True)
     assert eu["notes"]
@@ -115,7 +115,7 @@ def test_a_rule_for_the_clients_network_is_shown_with_its_scope():
         "as geo.corrections says",
     )
     assert (told["answers"]["A"]["regions"], told["answers"]["A"]["scope"]) == (["us"], 28)
-    assert {"stage": "cidr", "kept": True, "why": "network 203.0.113.0/28 names it"} in told[
+    assert {"stage": "cidr", "kept": True, "reason": "network 203.0.113.0/28 names it"} in told[
         "regions"
     ][1]["notes"]
 

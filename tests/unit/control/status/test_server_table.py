@@ -33,7 +33,7 @@ def test_rows_travel():
 
 def test_of_many_servers_those_that_are_not_as_usual_are_sent():
     many = [
-        ROW._replace(server=f"web-{number}", why=f"{number * 7919:x}" * 20)
+        ROW._replace(server=f"web-{number}", reason=f"{number * 7919:x}" * 20)
         for number in range(3000)
     ]
     bad = ROW._replace(server="bad", state="down")
@@ -93,13 +93,13 @@ def test_a_row_that_is_none_is_left_out(row):
 def test_text_of_others_has_no_control_characters():
     assert (
         "\x1b"
-        not in unpack(packed([1, [ROW._replace(why="\x1b[31m" + "x" * 500)], {}])).rows[0].why
+        not in unpack(packed([1, [ROW._replace(reason="\x1b[31m" + "x" * 500)], {}])).rows[0].reason
     )
 
 
 def test_nodes_share_the_requests_of_a_server_and_may_see_it_differently():
     half = ROW._replace(
-        running=1, requests_per_s=30.0, failed_share=0.1, state="down", why="refused"
+        running=1, requests_per_s=30.0, failed_share=0.1, state="down", reason="refused"
     )
     [one] = merge({"eu/a": table_of([ROW]), "eu/b": table_of([half])})
     assert (one["running"], one["requests_per_s"], one["failed_share"]) == (
@@ -107,7 +107,7 @@ def test_nodes_share_the_requests_of_a_server_and_may_see_it_differently():
         40.0,
         pytest.approx(0.075),
     )
-    assert (one["state"], one["why"], one["seen"]) == (
+    assert (one["state"], one["reason"], one["seen"]) == (
         "down",
         "refused",
         {"eu/a": "up", "eu/b": "down"},

@@ -152,7 +152,7 @@ async def test_dashboards_share_the_own_table_and_other_work_goes_on_while_it_is
                 "host": "192.0.2.1",
                 "port": 80,
                 "state": "up",
-                "why": "",
+                "reason": "",
                 "checked_s": 1.0,
                 "since_s": 1.0,
                 "weight": 1,

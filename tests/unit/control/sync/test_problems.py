@@ -11,10 +11,13 @@ WHERE = "redis://192.0.2.1:6379"
     ("state", "text"),
     [
         ({}, ""),
-        ({"up": False, "failures": 0, "why": "not asked yet"}, ""),
-        ({"up": False, "why": f"{WHERE} is read-only"}, f"the shared store {WHERE} is read-only"),
+        ({"up": False, "failures": 0, "reason": "not asked yet"}, ""),
         (
-            {"up": False, "why": "no answer"},
+            {"up": False, "reason": f"{WHERE} is read-only"},
+            f"the shared store {WHERE} is read-only",
+        ),
+        (
+            {"up": False, "reason": "no answer"},
             "the shared store can't be reached from {nodes}: no answer",
         ),
         (
@@ -26,7 +29,7 @@ WHERE = "redis://192.0.2.1:6379"
 def test_a_store_that_refuses_is_not_away(state, text):
     assert (
         store_trouble(
-            {"endpoint": WHERE, "up": True, "why": "", "failures": 3, "full": False, **state}
+            {"endpoint": WHERE, "up": True, "reason": "", "failures": 3, "full": False, **state}
         )
         == text
     )
@@ -54,7 +57,7 @@ def test_wrong_signatures_are_reported_while_new_ones_come():
     detector = StoreProblems("edge-1")
 
     def places(count, now, own_key_problem=""):
-        endpoint = {"endpoint": WHERE, "up": True, "why": "", "full": False}
+        endpoint = {"endpoint": WHERE, "up": True, "reason": "", "full": False}
         endpoint |= {"ignored": {"signature": count}, "unsigned": ["edge-2"]}
         problems = detector.update([endpoint], {"edge-2", "edge-3"}, own_key_problem, now)
         return [problem.place for problem in problems]

@@ -213,12 +213,16 @@ async def test_a_store_that_is_away_is_asked_less_often_but_always_again(monkeyp
         gaps = [later - earlier for earlier, later in itertools.pairwise(times)]
         assert min(gaps[2:]) > 0.04
         (endpoint,) = running.sync.endpoints()
-        assert (endpoint["up"], endpoint["why"], endpoint["age_s"]) == (False, "it is away", None)
+        assert (endpoint["up"], endpoint["reason"], endpoint["age_s"]) == (
+            False,
+            "it is away",
+            None,
+        )
         assert endpoint["failures"] >= 7
         store.mood = "well"
         await running.rounds(store, 5)
         (endpoint,) = running.sync.endpoints()
-        assert (endpoint["up"], endpoint["why"]) == (True, "")
+        assert (endpoint["up"], endpoint["reason"]) == (True, "")
     assert [line for line in caplog.messages if "shared store" in line] == [
         "the shared store can't be used; going on without it",
         "the shared store one is back",

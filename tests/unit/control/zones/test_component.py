@@ -125,7 +125,7 @@ class Publisher:
 
     def send_to(self, _, answer):
         self.results.append(answer.result)
-        self.whys.append(answer.why)
+        self.whys.append(answer.reason)
 
 
 def serving(folder):
@@ -180,7 +180,7 @@ def test_a_worker_writes_a_line_for_what_control_refuses(caplog):
     )
     [line] = caplog.records
     assert line.getMessage() == "an update of example.com from 192.0.2.9 is refused: REFUSED"
-    assert line.why == "the key k may not set it"
+    assert line.reason == "the key k may not set it"
 
 
 async def test_a_key_that_a_reload_has_removed_is_refused(tmp_path):

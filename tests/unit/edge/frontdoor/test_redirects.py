@@ -93,7 +93,7 @@ def test_a_status_of_the_same_generation_keeps_the_redirects():
         return World(plan, Status(generation, {"eu": RegionStatus(**{"state": State.UP, **eu})}))
 
     found = Redirects(world(), locator, local_counters(plan))
-    assert found.still_valid(world(why="3 of 3 see it up"), locator)
+    assert found.still_valid(world(reason="3 of 3 see it up"), locator)
     assert not found.still_valid(world(generation=2), locator)
     assert not found.still_valid(world(), Locator(None, plan.services))
     assert not found.still_valid(World(Plan("test", 2, {}, services, {}), world().status), locator)

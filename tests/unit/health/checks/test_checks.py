@@ -30,14 +30,14 @@ from gslb.health.checks.tls import TlsCheck
 def test_status(expect, status, ok):
     result = HttpCheck(expect=expect).judge(ProbeReply(status))
     assert result.ok is ok
-    assert str(status) in result.why
+    assert str(status) in result.reason
 
 
 def test_body_must_hold_the_text():
     check = HttpCheck(body="ready")
     assert check.judge(ProbeReply(200, body=b"state: ready")).ok
     failed = check.judge(ProbeReply(200, body=b"state: starting"))
-    assert (failed.ok, failed.why) == (False, "status 200, but the body lacks 'ready'")
+    assert (failed.ok, failed.reason) == (False, "status 200, but the body lacks 'ready'")
 
 
 def test_request():
@@ -84,7 +84,9 @@ def test_tcp_is_judged_by_what_it_says():
     assert not check.whole(b"+PONG")
     assert check.whole(b"x+PONG\r\n")
     assert check.judge(ProbeReply(body=b"+PONG\r\n")).ok
-    assert check.judge(ProbeReply(body=b"-ERR")).why == r"expected '+PONG\\r\\n', received b'-ERR'"
+    assert (
+        check.judge(ProbeReply(body=b"-ERR")).reason == r"expected '+PONG\\r\\n', received b'-ERR'"
+    )
 
 
 def test_an_answer_of_the_dns_is_whole_when_its_length_says_so():
@@ -183,7 +185,7 @@ def serving(status, *, trailers=(("grpc-status", "0"),), body=None):
 
 
 @pytest.mark.parametrize(
-    ("said", "ok", "why"),
+    ("said", "ok", "reason"),
     [
         (serving(1), True, "it is SERVING"),
         (serving(2), False, "it is NOT_SERVING"),
@@ -194,9 +196,9 @@ def serving(status, *, trailers=(("grpc-status", "0"),), body=None):
         (serving(1)[:-5], False, "the connection ended before the answer did"),
     ],
 )
-def test_what_a_grpc_server_says_decides(said, ok, why):
-    assert GrpcCheck().judge(ProbeReply(body=said)) == Result(ok, why)
-    assert GrpcCheck().whole(said) is (why != "the connection ended before the answer did")
+def test_what_a_grpc_server_says_decides(said, ok, reason):
+    assert GrpcCheck().judge(ProbeReply(body=said)) == Result(ok, reason)
+    assert GrpcCheck().whole(said) is (reason != "the connection ended before the answer did")
 
 
 def test_a_grpc_answer_of_many_frames_or_large_ones_is_not_read_on():

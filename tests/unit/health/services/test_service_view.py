@@ -39,7 +39,7 @@ def tell(health, *others, number=1, now=1.0):
 
 def down(health, regions=UP, services=(API,), **evidence):
     found = health.statuses(services, regions, health.judge(regions, **evidence))
-    return {key: one.why for key, one in found.items() if one.state is State.DOWN}
+    return {key: one.reason for key, one in found.items() if one.state is State.DOWN}
 
 
 def test_a_service_fails_alone():

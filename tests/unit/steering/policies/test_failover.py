@@ -16,7 +16,7 @@ def test_order(order: tuple[str, ...], expected: str) -> None:
     sifted = Failover(order=order).apply(CANDIDATES, None, Client(1))
     assert "".join(candidate.region.name for candidate in sifted.candidates) == expected
     assert not sifted.hashed
-    assert [note.why for note in sifted.notes] == [
+    assert [note.reason for note in sifted.notes] == [
         "first choice",
         "choice 2",
         "choice 3",

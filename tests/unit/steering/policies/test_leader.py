@@ -48,4 +48,4 @@ def test_the_health_of_the_leader_is_that_of_its_check(region, check, outcome, h
     leaders = {"db.test": Leadership("east", checks={"east": RegionStatus(check, "its check")})}
     found = decision(Status(regions={"east": RegionStatus(region, "its region")}, leaders=leaders))
     assert (found.outcome, found.regions) == (outcome, REGIONS[1:])
-    assert [note.why for note in found.trace if note.stage == "health"] == [health]
+    assert [note.reason for note in found.trace if note.stage == "health"] == [health]

@@ -44,7 +44,7 @@ def test_ranks_by_distance() -> None:
     sifted = run(Nearest(), HOME, regions)
     assert names(sifted) == ["near", "middle", "far"]
     assert not sifted.hashed
-    assert [note.why for note in sifted.notes] == [
+    assert [note.reason for note in sifted.notes] == [
         "157 km, nearest",
         "3,112 km, behind near",
         "8,398 km, behind near",
@@ -82,7 +82,7 @@ def test_bias_is_route_53s(bias: dict[str, int], first: str) -> None:
 
 def test_bias_is_in_the_trace() -> None:
     sifted = run(Nearest(bias={"far": 75}), HOME, (region("near", 10, 0), region("far", 20, 0)))
-    assert sifted.notes[0].why == "2,224 km counted as 556 km (bias +75), nearest"
+    assert sifted.notes[0].reason == "2,224 km counted as 556 km (bias +75), nearest"
 
 
 def test_a_tie_is_shared_by_client_hash() -> None:
@@ -119,7 +119,7 @@ def test_a_client_that_is_not_located_gets_the_declared_order() -> None:
     for unit in range(20):
         sifted = run(Nearest(), None, regions, unit=unit)
         assert names(sifted) == ["z", "a"] and not sifted.hashed
-    assert "not located" in sifted.notes[0].why
+    assert "not located" in sifted.notes[0].reason
 
 
 def test_clients_of_one_neighbourhood_share_a_view() -> None:

@@ -77,7 +77,7 @@ def test_by_answer_is_the_same_for_every_client() -> None:
 
 
 def test_notes_say_the_weights() -> None:
-    assert [note.why for note in run(Weighted(weights={"a": 6, "b": 3})).notes] == [
+    assert [note.reason for note in run(Weighted(weights={"a": 6, "b": 3})).notes] == [
         "weight 6 of 10",
         "weight 3 of 10",
         "weight 1 of 10",

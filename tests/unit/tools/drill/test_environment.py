@@ -38,7 +38,7 @@ def located(folder, monkeypatch, fence):
 
     monkeypatch.setattr(ClientEnvironment, "region_for", region_for)
     monkeypatch.setattr(
-        client, "ask", lambda _node, _path, name, client: explain(edge, name, client, 0.0)
+        client, "request_json", lambda _node, _path, name, client: explain(edge, name, client, 0.0)
     )
     environment = make_environment(config, plan, SPEC, {})
     environment.locate("west", "http://edge")
@@ -89,7 +89,7 @@ def test_a_safety_rule_against_the_override_is_a_reason_not_to_start(monkeypatch
             "west is the leader of db; --break-glass ignores this rule, and is recorded", 409, {}
         )
 
-    monkeypatch.setattr(client, "ask", ask)
+    monkeypatch.setattr(client, "request_json", ask)
     target = object.__new__(run.LiveTarget)
     target._spec, target.admin = DrillSpec("west", "down", 5.0), "http://edge"
     with pytest.raises(

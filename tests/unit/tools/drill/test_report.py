@@ -168,9 +168,9 @@ def test_without_a_front_door_only_dns_is_judged():
 def test_requests_that_a_fence_keeps_in_a_region_without_servers_are_explained_and_fail_no_drill():
     seen = drill("servers", requests=[DrillRequest(1.0, "stubborn", False, "status 503")])
     assert not judge(seen).ok
-    report = judge(replace(seen, is_host_fenced_in=True, notes=("why",)))
+    report = judge(replace(seen, is_host_fenced_in=True, notes=("reason",)))
     assert (report.ok, report.figures.success) == (True, {"stubborn": 0.0})
-    assert ("no failover", "why") in rows_of(report)
+    assert ("no failover", "reason") in rows_of(report)
     assert not judge(replace(seen, kind="drain", is_host_fenced_in=True)).ok, (
         "a region that drains serves them itself"
     )

@@ -13,13 +13,13 @@ FINE = {
 }
 
 
-def seen(*silent, why="no answer within 2 s"):
+def seen(*silent, reason="no answer within 2 s"):
     """What one observer sees: all answer but those in `silent`, each a name server and its transports."""
     found = dict(FINE)
     for server, *over in silent:
         for one in over:
             address = NameServerAddress(*server, one)
-            found[address] = FINE[address]._replace(why=why)
+            found[address] = FINE[address]._replace(reason=reason)
     return found
 
 
@@ -58,7 +58,7 @@ def test_tcp_alone_is_for_long_answers():
 
 def test_one_observer_of_several_has_a_path_that_is_refused():
     found = problems(
-        eu=seen((NS1, "UDP"), why="no connection: Connection refused"), us=seen(), asia=seen()
+        eu=seen((NS1, "UDP"), reason="no connection: Connection refused"), us=seen(), asia=seen()
     )
     text = "eu can't reach ns1.example.com over UDP: Connection refused (2 others can)"
     assert found == [("quorum_split", "ns1.example.com over UDP", "", text, "")]

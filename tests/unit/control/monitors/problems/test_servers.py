@@ -36,7 +36,7 @@ def test_a_server_that_fails_more_than_its_peers_is_found():
 
 
 @pytest.mark.parametrize(
-    ("why", "servers", "found"),
+    ("reason", "servers", "found"),
     [
         ("one of two servers", [GOOD, BAD], ["web-2"]),
         ("half of the servers", [GOOD, BAD, BAD, GOOD], ["web-2", "web-3"]),
@@ -53,8 +53,8 @@ def test_a_server_that_fails_more_than_its_peers_is_found():
         ("a server that has just begun", [GOOD, [(0, 0), (100, 30), (100, 30)]], []),
     ],
 )
-def test_failures_are_compared(why, servers, found):
-    assert failing(*servers) == found, why
+def test_failures_are_compared(reason, servers, found):
+    assert failing(*servers) == found, reason
 
 
 def test_a_server_that_is_out_of_use_is_no_peer_and_no_outlier():
@@ -63,7 +63,7 @@ def test_a_server_that_is_out_of_use_is_no_peer_and_no_outlier():
 
 
 @pytest.mark.parametrize(
-    ("why", "servers", "found"),
+    ("reason", "servers", "found"),
     [
         ("3 s", [[0.01] * 30, [3.0] * 10, [0.01] * 30], ["web-2"]),
         ("one of two", [[0.01] * 30, [0.4] * 30], ["web-2"]),
@@ -90,8 +90,8 @@ def test_a_server_that_is_out_of_use_is_no_peer_and_no_outlier():
         ("few requests", [[0.01] * 3, [3.0] * 3], []),
     ],
 )
-def test_times_are_compared(why, servers, found):
-    assert slow(*servers) == found, why
+def test_times_are_compared(reason, servers, found):
+    assert slow(*servers) == found, reason
 
 
 def test_a_server_with_fast_errors_does_not_make_its_peer_look_slow():

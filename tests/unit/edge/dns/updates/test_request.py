@@ -67,7 +67,7 @@ def test_a_query_counts_by_the_key_of_its_zone_else_by_any_of_that_name(client, 
 
 
 @pytest.mark.parametrize(
-    ("words", "late_s", "result", "why"),
+    ("words", "late_s", "result", "reason"),
     [
         (
             {"key": "certbit"},
@@ -91,12 +91,12 @@ def test_a_query_counts_by_the_key_of_its_zone_else_by_any_of_that_name(client, 
         ({"zone": "example.org"}, 0, "BADKEY", "this node has no zone example.org"),
     ],
 )
-def test_the_reason_names_what_to_mend(client, words, late_s, result, why):
+def test_the_reason_names_what_to_mend(client, words, late_s, result, reason):
     update = client.message(**words)
     wire = update.to_wire()
     now_s = update.tsig[0].time_signed + late_s
     request = client.verifier.update(wire, now_s)
-    assert (result_name(request.result), client.verifier.reason(request, now_s)) == (result, why)
+    assert (result_name(request.result), client.verifier.reason(request, now_s)) == (result, reason)
 
 
 def test_a_key_is_good_for_its_own_zone(client):

@@ -1,0 +1,58 @@
+"""Converts typed values to JSON, and back. Pure.
+
+The responses of the admin API are frozen dataclasses. A field's name is its key in JSON.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from dataclasses import fields, is_dataclass
+from functools import cache
+from typing import Any, TypeAlias, TypeVar
+
+from pydantic import TypeAdapter
+
+T = TypeVar("T")
+# A JSON object that is only stored, forwarded or printed. Code that reads its keys needs a type.
+JsonObject: TypeAlias = dict[str, Any]
+
+
+def json_fields(value: Any) -> JsonObject:
+    """Return the fields of a dataclass by name, without converting their values."""
+    return {field.name: getattr(value, field.name) for field in fields(value)}
+
+
+def _encodable(value: object) -> object:
+    if is_dataclass(value):
+        return json_fields(value)
+    if isinstance(value, Mapping):
+        return dict(value)
+    if isinstance(value, set | frozenset):
+        return sorted(value)
+    raise TypeError(f"{type(value).__name__} has no representation in JSON")
+
+
+def dumps(value: object, *, indent: int | None = None) -> str:
+    """Serialize a value that may contain dataclasses, mappings and sets."""
+    return json.dumps(value, default=_encodable, indent=indent)
+
+
+def to_json(value: object) -> Any:
+    """Return a value as the receiver of its JSON would see it: as dicts, lists and scalars."""
+    return json.loads(dumps(value))
+
+
+@cache
+def _adapter(annotation: Any) -> TypeAdapter[Any]:
+    return TypeAdapter(annotation)
+
+
+def from_json(value_type: type[T], document: object) -> T:
+    """Validate a value from `json.loads`. Unknown keys are ignored.
+
+    Raises:
+        pydantic.ValidationError: The value doesn't have this type.
+    """
+    value: T = _adapter(value_type).validate_python(document)  # type: ignore[arg-type]  # classes are hashable
+    return value
