@@ -7,6 +7,7 @@ try the same examples, so that no commit fails by chance; pytest alone tries new
 
 import contextlib
 import gc
+import logging
 import os
 import resource
 import signal
@@ -96,3 +97,19 @@ def pytest_collection_finish():
     gc.freeze()
     gc.set_threshold(10_000, 20, 50)  # as in gslb's commands
     gc.enable()
+
+
+@pytest.fixture
+def restore_logging():
+    """Undoes `logs.install` after the test."""
+    root = logging.getLogger()
+    own = logging.getLogger("gslb")
+    handlers = list(root.handlers)
+    levels = {root: root.level, own: own.level}
+    raises = logging.raiseExceptions
+    yield
+    root.handlers[:] = handlers
+    for logger, level in levels.items():
+        logger.setLevel(level)
+    logging.raiseExceptions = raises
+    logging.captureWarnings(capture=False)

@@ -16,7 +16,7 @@ import time
 from collections import deque
 
 from gslb.common.fair_share import exceeds_share
-from gslb.common.limit_log import LOG_INTERVAL_S
+from gslb.common.logs import LogThrottle
 from gslb.http.client_address import NOBODY, client_of, parse_address
 from gslb.http.listeners.acceptor import OnSocket
 
@@ -60,7 +60,7 @@ class AcceptQueue:
         self._free = capacity
         self._by_client: dict[bytes, deque[tuple[socket.socket, str]]] = {}
         self._next_turn: asyncio.Handle | None = None
-        self._logged_at = -LOG_INTERVAL_S
+        self._throttle = LogThrottle()
 
     def add(self, sock: socket.socket, source: str) -> None:
         """Queues a socket, or refuses it with 503 if its client exceeds its share of the queue."""
@@ -102,9 +102,7 @@ class AcceptQueue:
         return oldest
 
     def _log_refusal(self, source: str) -> None:
-        now = time.monotonic()
-        if now - self._logged_at >= LOG_INTERVAL_S:
-            self._logged_at = now
+        if self._throttle.allows("refused", time.monotonic()):
             log.warning(
                 "limit reached: too many new connections wait at the admin address",
                 extra={"limit": "admin_accept_queue", "key": "LimitNOFILE", "client": source},

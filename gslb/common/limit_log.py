@@ -6,16 +6,17 @@ import logging
 import time
 from collections.abc import Callable
 
+from gslb.common.logs import LogThrottle
 from gslb.common.telemetry import Counters
 from gslb.model import BuiltinLimit
-
-LOG_INTERVAL_S = 60.0  # between two lines about the same limit; the metric counts every event
 
 log = logging.getLogger("gslb.limits")
 
 
 class LimitLog:
     """Reports the limits that one process reaches. Until `configure` is called, it only logs.
+
+    The metric counts every event; the log gets one line a minute for each limit.
 
     Args:
         at_edge: Whether the process belongs to an edge, whose keys differ from a region's.
@@ -29,7 +30,7 @@ class LimitLog:
         self._clock = clock
         self._counters: Counters | None = None
         self._cells: dict[BuiltinLimit, int] = {}
-        self._logged_at: dict[BuiltinLimit, float] = {}
+        self._throttle = LogThrottle()
 
     def configure(self, counters: Counters, *, at_edge: bool) -> None:
         """Switch to the counters of a new Plan."""
@@ -46,10 +47,8 @@ class LimitLog:
         """Report one event. ``details``, such as ``client`` or ``pool``, are added to the log."""
         if self._counters is not None:
             self._counters.add(self._cells[limit])
-        now = self._clock()
-        if now - self._logged_at.get(limit, -LOG_INTERVAL_S) < LOG_INTERVAL_S:
+        if not self._throttle.allows(limit, self._clock()):
             return
-        self._logged_at[limit] = now
         key = limit.key(at_edge=self._at_edge)
         log.warning(
             "limit reached: %s", limit.effect, extra={"limit": limit.label, "key": key, **details}

@@ -5,7 +5,9 @@ members of the JSON object::
 
     2026-01-31T12:00:01Z WARNING control region eu-west is down reason="3 of 3 views: down"
 
-The supervisor configures logging before it forks. Nothing on a worker's hot path logs.
+Modules use the loggers of the standard library. The process has one handler, which passes each
+record to the `NodeLog` of the current node, so nodes that share a process don't share a log.
+Nothing on a worker's hot path logs.
 """
 
 from __future__ import annotations
@@ -14,11 +16,17 @@ import json
 import logging
 import math
 import re
-import sys
+import time
+from collections.abc import Hashable
+from contextvars import ContextVar
 from datetime import UTC, datetime
+from typing import TextIO
 
 FORMATS = ("text", "json")
 VALUE_MAX_CHARACTERS = 8192
+LOG_INTERVAL_S = 60.0  # the default of LogThrottle
+REPEAT_INTERVAL_S = 3600.0  # see `is_repeat`
+THROTTLED_KEYS_MAX = 128
 _STANDARD = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime"}
 _BARE = re.compile(r"[^\s\"=\\\x00-\x1f\x7f]+")
 # Characters that could forge or break a line, control the terminal, or reverse the text's
@@ -98,30 +106,117 @@ class JsonFormatter(logging.Formatter):
         return json.dumps(members)
 
 
-class _Handler(logging.StreamHandler):  # type: ignore[type-arg]  # generic in the type stubs only
-    """A class of its own, so that `configure` can find and replace the handler."""
-
-
-def configure(style: str, level: str, node: str) -> None:
-    """Set up logging to standard error.
+class LogThrottle:
+    """Limits the rate of log lines: one line per key and interval.
 
     Args:
-        style: One of `FORMATS`.
-        level: A name such as "info". Other libraries always log at WARNING and above.
-        node: The node's name, for JSON lines.
-
-    Raises:
-        ValueError: If the style or the level is unknown.
+        interval_s: The minimum time between two lines with the same key.
+        keys_max: The maximum number of keys that get a line within one interval. This also limits
+            the memory, so keys may come from outside.
     """
-    if style not in FORMATS:
-        raise ValueError(f"unknown log format {style!r}; known: {', '.join(FORMATS)}")
-    handler = _Handler(sys.stderr)
-    handler.setFormatter(JsonFormatter(node) if style == "json" else TextFormatter())
-    logging.getLogger("gslb").setLevel(level.upper())
+
+    def __init__(
+        self, interval_s: float = LOG_INTERVAL_S, keys_max: int = THROTTLED_KEYS_MAX
+    ) -> None:
+        self._interval_s = interval_s
+        self._keys_max = keys_max
+        self._logged_at: dict[Hashable, float] = {}
+
+    def allows(self, key: Hashable, now: float) -> bool:
+        """Return whether a line with this key may be logged now, and if so, count it as logged."""
+        logged_at = self._logged_at.get(key)
+        if logged_at is not None:
+            if self._is_recent(logged_at, now):
+                return False
+        elif len(self._logged_at) >= self._keys_max:
+            entries = self._logged_at.copy().items()  # another thread may add one meanwhile
+            self._logged_at = {other: at for other, at in entries if self._is_recent(at, now)}
+            if len(self._logged_at) >= self._keys_max:
+                return False
+        self._logged_at[key] = now
+        return True
+
+    def _is_recent(self, logged_at: float, now: float) -> bool:
+        return 0 <= now - logged_at < self._interval_s  # the clock may have been set back
+
+
+class NodeLog:
+    """The log of one node. Until `configure` is called, it writes warnings and errors as text.
+
+    Args:
+        stream: Where the lines are written; by default, standard error.
+
+    Attributes:
+        repeats: See `is_repeat`.
+    """
+
+    def __init__(self, stream: TextIO | None = None) -> None:
+        self._handler = logging.StreamHandler(stream)
+        self._handler.setFormatter(TextFormatter())
+        self._level = logging.WARNING
+        self.repeats = LogThrottle(REPEAT_INTERVAL_S)
+
+    def configure(self, style: str, level: str, node: str) -> None:
+        """Apply the node's settings.
+
+        Args:
+            style: One of `FORMATS`.
+            level: A name such as "info". Other libraries always log at WARNING and above.
+            node: The node's name, for JSON lines.
+
+        Raises:
+            ValueError: If the style or the level is unknown.
+        """
+        levels = logging.getLevelNamesMapping()
+        if style not in FORMATS:
+            raise ValueError(f"unknown log format {style!r}; known: {', '.join(FORMATS)}")
+        if level.upper() not in levels:
+            raise ValueError(f"unknown log level {level!r}")
+        self._handler.setFormatter(JsonFormatter(node) if style == "json" else TextFormatter())
+        self._level = levels[level.upper()]
+
+    def write(self, record: logging.LogRecord) -> None:
+        """Write a record, unless it is one of gslb's own below the node's level."""
+        if record.levelno >= self._level or record.name.partition(".")[0] != "gslb":
+            self._handler.handle(record)
+
+
+_OUTSIDE_NODES = NodeLog()
+# The log of the node for which the current task or callback runs: see NodeOptions.activate.
+current_log: ContextVar[NodeLog] = ContextVar("current_log")
+
+
+def is_repeat(*key: Hashable) -> bool:
+    """Return whether the current node has logged the line with this key within the last hour.
+
+    This is for lasting faults that every request would report again, such as a misconfigured
+    server. If the result is False, the caller logs the line.
+    """
+    return not current_log.get(_OUTSIDE_NODES).repeats.allows(key, time.monotonic())
+
+
+class _Dispatcher(logging.Handler):
+    """Passes each record to the log of the current node."""
+
+    def __init__(self, default: NodeLog) -> None:
+        super().__init__()
+        self._default = default
+
+    def emit(self, record: logging.LogRecord) -> None:
+        current_log.get(self._default).write(record)
+
+
+def install(default: NodeLog = _OUTSIDE_NODES) -> None:
+    """Send the log records of this process, and Python's warnings, to the logs of its nodes.
+
+    Args:
+        default: Gets the records that are made outside any node, such as in a library's thread.
+    """
     root = logging.getLogger()
-    for old in [old for old in root.handlers if isinstance(old, _Handler)]:
+    for old in [old for old in root.handlers if isinstance(old, _Dispatcher)]:
         root.removeHandler(old)
-    root.addHandler(handler)
+    root.addHandler(_Dispatcher(default))
     root.setLevel(logging.WARNING)
+    logging.getLogger("gslb").setLevel(logging.DEBUG)  # each node applies its own level
     logging.captureWarnings(capture=True)
     logging.raiseExceptions = False  # don't try to log that the log can't be written

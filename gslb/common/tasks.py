@@ -12,10 +12,14 @@ import threading
 import time
 import traceback
 from collections.abc import Callable, Coroutine
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextvars import ContextVar, copy_context
 from dataclasses import dataclass, field, replace
 from types import TracebackType
-from typing import Any
+from typing import Any, Generic, ParamSpec, TypeVar, cast
+from weakref import WeakKeyDictionary
+
+from gslb.common.logs import LogThrottle
 
 # The pause before a restart doubles with each failure, from PAUSE_MIN_S up to PAUSE_MAX_S. It is
 # reset when the task has run for STABLE_S.
@@ -23,10 +27,12 @@ PAUSE_MIN_S = 0.1
 PAUSE_MAX_S = 5.0
 STABLE_S = 60.0
 RECENT_S = 3600.0  # how long a failure is shown
-LOG_INTERVAL_S = 60.0  # minimum time between two log lines about the same task
 FAILED_MAX = 100  # failed tasks that are tracked by name
 OTHERS = "others"  # the name under which tasks beyond FAILED_MAX are counted
 ERROR_MAX_CHARACTERS = 300
+
+P = ParamSpec("P")
+T = TypeVar("T")
 
 log = logging.getLogger("gslb.tasks")
 
@@ -56,10 +62,10 @@ class FailureLog:
     def __init__(self) -> None:
         self.total = 0
         self._by_task: dict[str, TaskFailures] = {}
-        self._logged_at: dict[str, float] = {}
+        self._throttle = LogThrottle(keys_max=FAILED_MAX + 1)
 
     def add(self, task: str, error: BaseException) -> None:
-        """Counts a failure, and logs it with its traceback at most once in LOG_INTERVAL_S."""
+        """Counts a failure, and logs it with its traceback at most once a minute."""
         while isinstance(error, BaseExceptionGroup):  # raised by a TaskGroup
             error = error.exceptions[0]
         now = time.time()
@@ -73,8 +79,7 @@ class FailureLog:
         self._by_task[task] = replace(previous, count=count, error=text, last=now)
         self.total += 1
 
-        if not 0 <= now - self._logged_at.get(task, 0.0) < LOG_INTERVAL_S:
-            self._logged_at[task] = now
+        if self._throttle.allows(task, now):
             log.error("%s failed, and goes on", task, extra={"failures": count}, exc_info=error)
 
     def recent(self) -> tuple[TaskFailures, ...]:
@@ -86,7 +91,6 @@ class FailureLog:
         for failures in tuple(self._by_task.values()):  # a copy, since threads add failures, too
             if failures.last < now - RECENT_S:
                 self._by_task.pop(failures.task, None)
-                self._logged_at.pop(failures.task, None)
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,15 +100,40 @@ class BackgroundTasks:
     Attributes:
         running: Strong references to the tasks. Without them, the garbage collector could end one.
         failures: What has failed.
+        local_values: The values of each NodeLocal, by event loop.
     """
 
     running: set[asyncio.Task[Any]] = field(default_factory=set)
     failures: FailureLog = field(default_factory=FailureLog)
+    local_values: WeakKeyDictionary[asyncio.AbstractEventLoop, dict[object, object]] = field(
+        default_factory=WeakKeyDictionary
+    )
 
 
 _OUTSIDE_NODES = BackgroundTasks()  # for commands and tools, which belong to no node
 # The tasks of the node for which the current task or callback runs: see NodeOptions.activate.
 current_tasks = ContextVar("current_tasks", default=_OUTSIDE_NODES)
+
+
+class NodeLocal(Generic[T]):
+    """Holds one value for each node and event loop, as `threading.local` does for each thread.
+
+    This is for queues whose callbacks run together. If nodes shared such a queue, the work of one
+    would run as that of another.
+
+    Args:
+        create: Returns a new value.
+    """
+
+    def __init__(self, create: Callable[[], T]) -> None:
+        self._create = create
+
+    def get(self) -> T:
+        """Returns the value of the current node in the running event loop."""
+        values = current_tasks.get().local_values.setdefault(asyncio.get_running_loop(), {})
+        if self not in values:
+            values[self] = self._create()
+        return cast("T", values[self])
 
 
 def record_failure(task: str, error: BaseException) -> None:
@@ -192,6 +221,20 @@ def keep_thread(name: str, work: Callable[[], None]) -> threading.Thread:
     thread = threading.Thread(target=context.run, args=[restart_on_failure], name=name, daemon=True)
     thread.start()
     return thread
+
+
+class SerialExecutor(ThreadPoolExecutor):
+    """Runs jobs in one thread, each as part of the node that submits it.
+
+    `loop.run_in_executor`, unlike `asyncio.to_thread`, doesn't pass the current node on.
+    """
+
+    def __init__(self, name: str) -> None:
+        super().__init__(max_workers=1, thread_name_prefix=name)
+
+    def submit(self, work: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
+        context = copy_context()
+        return super().submit(lambda: context.run(work, *args, **kwargs))
 
 
 def watch(loop: asyncio.AbstractEventLoop) -> None:

@@ -100,7 +100,7 @@ def run_node(
 
 def _run(options: NodeOptions, inherited: Inherited) -> int:
     start = Starter(options).choose(inherited)
-    logs.configure(start.config.log.format, start.config.log.level, options.name)
+    logs.install(options.log)
     context = open_node(options, start, inherited)
     if start.untried:
         log.error("the new configuration is not applied yet: the node starts with its last one")
@@ -174,11 +174,12 @@ def _compile(context: NodeContext) -> None:
 
 
 def open_node(options: NodeOptions, start: StartConfig, inherited: Inherited) -> NodeContext:
-    """Opens every socket that was not handed over, and returns the node's context.
+    """Configures the log, opens every socket that was not handed over, and returns the context.
 
     Raises:
         NodeError: A socket can't be opened, or the number of workers is invalid.
     """
+    options.log.configure(start.config.log.format, start.config.log.level, options.name)
     settings_of = edge_settings if options.role == "edge" else region_settings
     settings = settings_of(start.config, options.name, cpu_count=len(os.sched_getaffinity(0)))
     if settings.workers > WORKERS_MAX:

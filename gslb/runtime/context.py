@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Literal
 
 from gslb.common.events import EVENTS_MAX, Event, current_events
+from gslb.common.logs import NodeLog, current_log
 from gslb.common.tasks import BackgroundTasks, current_tasks
 from gslb.config.files.accepted import Accepted
 from gslb.config.files.source import KeyChecks
@@ -152,6 +153,7 @@ class NodeOptions:
         zones: Compiled zones, which the next reload reuses.
         events: The node's most recent events. A forked process inherits those of its parent.
         tasks: The node's background tasks in this process, and their failures.
+        log: The node's log.
     """
 
     role: Role
@@ -163,19 +165,22 @@ class NodeOptions:
     zones: ZoneCache
     events: deque[Event] = field(default_factory=lambda: deque(maxlen=EVENTS_MAX))
     tasks: BackgroundTasks = field(default_factory=BackgroundTasks)
+    log: NodeLog = field(default_factory=NodeLog)
 
     @contextlib.contextmanager
     def activate(self) -> Iterator[None]:
-        """Makes this the current node, which gets emitted events, new tasks and their failures.
+        """Makes this the current node, which gets log lines, events, new tasks and their failures.
 
         Tasks, callbacks and forked processes that are started inside the block inherit the current
         node. So several nodes can share a process and an event loop.
         """
         events_token = current_events.set(self.events)
         tasks_token = current_tasks.set(self.tasks)
+        log_token = current_log.set(self.log)
         try:
             yield
         finally:
+            current_log.reset(log_token)
             current_tasks.reset(tasks_token)
             current_events.reset(events_token)
 

@@ -42,13 +42,11 @@ CONFIGURED = {
     "gslb.steering.geo.centroids._rows",
     "gslb.steering.geo.centroids.table",
     "gslb.common.request_logs.line_format._iso_second",
-    "gslb.balancer.proxy.connector._report_admin",
     "gslb.http.tls.loader._read_once",
     "gslb.config.compile.fingerprints._fields",
     "gslb.admin.static_files._files",
     "gslb.edge.dns.records.type_number",
     "gslb.edge.dns.master_file._meaning",
-    "gslb.balancer.proxy.http2.connection._report_version",
 }
 
 

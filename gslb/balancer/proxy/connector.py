@@ -13,7 +13,7 @@ import math
 import socket
 import ssl
 from collections.abc import Awaitable, Callable, Iterable, Sequence
-from functools import lru_cache, partial
+from functools import partial
 from typing import Protocol
 
 from gslb.balancer.own_address import HostPort, is_reached
@@ -27,6 +27,7 @@ from gslb.balancer.proxy.upstream import (
     ServerConnections,
     Upstream,
 )
+from gslb.common.logs import is_repeat
 from gslb.errors import HttpError
 from gslb.http.listeners.tls_handshake import TlsHandshake
 from gslb.http.proxy_protocol import ConnectionAddresses, encode
@@ -550,17 +551,14 @@ def refuse_admin(
         peer = connected.get_extra_info("peername")
         source = connected.get_extra_info("sockname")
     if peer and source and is_reached(peer[:2], source[:2], admins):
-        _report_admin(host, host_port(*peer[:2]))
+        address = host_port(*peer[:2])
+        if not is_repeat("admin address", host, address):
+            log.error(
+                "the server %s is not used: its name leads to the admin API of a node",
+                host,
+                extra={"address": address},
+            )
         raise ConnectionRefusedError(errno.ECONNREFUSED, "this is the admin address of a node")
-
-
-@lru_cache(maxsize=64)  # once for each address
-def _report_admin(host: str, address: str) -> None:
-    log.error(
-        "the server %s is not used: its name leads to the admin API of a node",
-        host,
-        extra={"address": address},
-    )
 
 
 def has_safe_idle(connections: ServerConnections, now: float) -> bool:

@@ -10,12 +10,12 @@ import smtplib
 import ssl
 from base64 import b64encode
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from email.message import EmailMessage
 from functools import partial
 from pathlib import Path
 from typing import Any
 
+from gslb.common.tasks import SerialExecutor
 from gslb.config.schema.alerts import EmailSection, ReceiverSection
 from gslb.control.alerts import formats
 from gslb.control.hooks import HookFailed, call
@@ -53,7 +53,7 @@ class AlertReceiver:
         self.is_alertmanager = settings.alertmanager is not None
         self._folder = folder
         # A slow mail server would otherwise occupy the event loop's default threads.
-        self._mailer = ThreadPoolExecutor(1, "mail")
+        self._mailer = SerialExecutor("mail")
         self._queue: asyncio.Queue[Mapping[str, Any]] = asyncio.Queue(QUEUE_MAX)
 
     def take(self, message: Mapping[str, Any]) -> None:

@@ -18,11 +18,10 @@ import time
 from abc import abstractmethod
 from collections import deque
 from collections.abc import Callable, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, TypeVar
 
-from gslb.common.tasks import keep_running
+from gslb.common.tasks import SerialExecutor, keep_running
 from gslb.control.history.row_table import R, RowTable
 from gslb.control.sync.store_sync import MEET_S
 from gslb.errors import DatabaseUnavailable, StateError, StoreUnavailable
@@ -76,7 +75,7 @@ class SharedHistory(Component, Generic[R]):
         self._urls = tuple(dict.fromkeys(urls))
         self._table = table
         self._waiting = deque[R]()
-        self._thread = ThreadPoolExecutor(1, self.kind)
+        self._thread = SerialExecutor(self.kind)
         self._redis: list[RedisMessages] = []
         self._cursors: dict[str, int] = {}  # by Redis, the score of the last message that was read
         self._last_saved_key = ""  # the key of this node's last row in the database

@@ -11,13 +11,13 @@ import asyncio
 import logging
 from array import array
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from functools import partial
 from typing import Any, TypeVar
 
 from gslb.balancer.own_address import without_own
 from gslb.common.events import emit
+from gslb.common.tasks import SerialExecutor
 from gslb.common.telemetry import SERVER_CELLS, SeriesTable
 from gslb.config.compile.plan import compile_plan, needs_restart
 from gslb.config.files.accepted import STATE_FILE, Accepted
@@ -84,7 +84,7 @@ class Plans(Component):
         self._header = context.scoreboard.rows[0].header
         self.reading = asyncio.Lock()
         # The loop's default executor would delay the exit of control.
-        self._executor = ThreadPoolExecutor(1, "reload")
+        self._executor = SerialExecutor("reload")
 
         inherited = {
             name: unpack(file)

@@ -15,7 +15,6 @@ import logging
 import time
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import asdict
 from pathlib import Path
 from typing import Any, TypeVar
@@ -23,7 +22,7 @@ from typing import Any, TypeVar
 from gslb.balancer.own_address import is_own_address
 from gslb.balancer.server_stats import NOTHING
 from gslb.common.signals import Signal
-from gslb.common.tasks import run_once
+from gslb.common.tasks import SerialExecutor, run_once
 from gslb.control.monitors.server_monitor import ServerMonitor
 from gslb.control.plans.component import Plans
 from gslb.control.plans.pools import ServerKey
@@ -85,7 +84,7 @@ class ServerRegistry(Component):
         self.set_asides = 0
         self.removed: Signal[[ServerKey]] = Signal()  # sent after a server was removed
         self._table = ServerTable(Path(context.directory.path) / FILE)
-        self._thread = ThreadPoolExecutor(1, "registry")
+        self._thread = SerialExecutor("registry")
         self._lock = asyncio.Lock()
         self._corrupt_files: deque[str] = deque(maxlen=SET_ASIDE_MAX)
         self._invalid: deque[str] = deque(maxlen=SKIPPED_MAX)

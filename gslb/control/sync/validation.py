@@ -4,19 +4,18 @@ from __future__ import annotations
 
 import logging
 import marshal
-import math
 from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import Any
 
+from gslb.common.logs import LogThrottle
 from gslb.common.report_fields import ReportField, Validated
 from gslb.store.store import KINDS, NODES_MAX, Report
 
 SENDERS_MAX = len(KINDS) * NODES_MAX  # nodes whose last report is cached
 CACHE_S = 60.0  # how long the report of a silent node stays cached
-LOG_INTERVAL_S = 60.0
-LOGGED_NODES_MAX = 10  # in one interval, with one line each
+LOGGED_NODES_MAX = 10  # in one minute, with one line each
 
 log = logging.getLogger("gslb.state")
 
@@ -46,8 +45,7 @@ class ReportValidator:
     def __init__(self, fields: Mapping[str, ReportField[Any]]) -> None:
         self._fields = fields
         self._cache: dict[tuple[str, str], _CachedReport] = {}  # by kind and node, oldest first
-        self._logged_nodes: set[str] = set()
-        self._log_interval_began = -math.inf
+        self._throttle = LogThrottle(keys_max=LOGGED_NODES_MAX)
         self.dropped = Counter[str]()
 
     def validate(self, report: Report, now: float) -> Report:
@@ -84,12 +82,8 @@ class ReportValidator:
             del self._cache[oldest]
 
     def _log(self, node: str, dropped: Mapping[str, int], now: float) -> None:
-        if now - self._log_interval_began >= LOG_INTERVAL_S:
-            self._log_interval_began = now
-            self._logged_nodes.clear()
-        if node in self._logged_nodes or len(self._logged_nodes) >= LOGGED_NODES_MAX:
+        if not self._throttle.allows(node, now):
             return
-        self._logged_nodes.add(node)
         log.warning(
             "ignoring invalid entries in the report of %s",
             node,

@@ -7,9 +7,8 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from time import monotonic
 from typing import Any, cast
-from weakref import WeakKeyDictionary
 
-from gslb.common.tasks import Contained
+from gslb.common.tasks import Contained, NodeLocal
 from gslb.http.http2.codec import (
     DataReceived,
     Http2Codec,
@@ -37,7 +36,7 @@ UNDECODED = 1  # a reason to pause reading: see SocketReader
 WRITE_BUFFER_BYTES = 65_536
 UNREAD_S = 60.0  # how long a closed connection waits for a peer that doesn't read its last frames
 
-_scheduled = WeakKeyDictionary[asyncio.AbstractEventLoop, list["Multiplexer"]]()  # see `flush_soon`
+_scheduled = NodeLocal[list["Multiplexer"]](list)  # see `flush_soon`
 
 
 class Multiplexer(asyncio.Protocol, ABC):
@@ -64,7 +63,7 @@ class Multiplexer(asyncio.Protocol, ABC):
         self.responses: list[tuple[int, Fields, bytes]] = []
         self.windows = Windows()
         self.is_closed = False
-        self._due = _scheduled.setdefault(self.loop, [])
+        self._due = _scheduled.get()
         self._input = b""
         self._output = b""
         self._has_input = False

@@ -1,6 +1,7 @@
 """A limit that acts is counted every time, and logged once a minute."""
 
-from gslb.common.limit_log import LOG_INTERVAL_S, LimitLog
+from gslb.common.limit_log import LimitLog
+from gslb.common.logs import LOG_INTERVAL_S
 from gslb.common.telemetry import Counters, SeriesTable
 from gslb.model import BuiltinLimit, Plan
 

@@ -104,22 +104,18 @@ def test_length_is_bounded():
     assert len(text("%s", "x" * 100_000, reason="y" * 100_000)) < 3 * logs.VALUE_MAX_CHARACTERS
 
 
-@pytest.fixture
-def kept():
-    """Puts logging back as it was."""
-    root, ours = logging.getLogger(), logging.getLogger("gslb")
-    before = list(root.handlers), root.level, ours.level, logging.raiseExceptions
-    yield
-    root.handlers[:], root.level, ours.level, logging.raiseExceptions = before[0], *before[1:]
-    logging.captureWarnings(capture=False)
+def installed(style, level):
+    node_log = logs.NodeLog()
+    node_log.configure(style, level, "edge-1")
+    logs.install(node_log)
 
 
-def test_configuring_again_replaces_only_our_own(kept, monkeypatch):
+def test_installing_again_replaces_only_our_own(restore_logging, monkeypatch):
     stderr = io.StringIO()
     monkeypatch.setattr(sys, "stderr", stderr)
     others = len(logging.getLogger().handlers)
-    logs.configure("json", "info", "edge-1")
-    logs.configure("text", "debug", "edge-1")
+    installed("json", "info")
+    installed("text", "debug")
     assert len(logging.getLogger().handlers) == others + 1
     logging.getLogger("gslb.node").debug("heard")
     logging.getLogger("aiohttp").info("not heard")
@@ -131,28 +127,48 @@ def test_configuring_again_replaces_only_our_own(kept, monkeypatch):
     ]
 
 
-def test_warnings_of_python_are_logged(kept, monkeypatch):
+def test_warnings_of_python_are_logged(restore_logging, monkeypatch):
     stderr = io.StringIO()
     monkeypatch.setattr(sys, "stderr", stderr)
     with warnings.catch_warnings():
         warnings.simplefilter("always")
-        logs.configure("json", "error", "edge-1")
+        installed("json", "error")
         warnings.warn("old", stacklevel=1)
         logging.captureWarnings(capture=False)
     assert "old" in json.loads(stderr.getvalue())["msg"]
 
 
 @pytest.mark.parametrize(("style", "level"), [("xml", "info"), ("text", "loud")])
-def test_an_unknown_style_or_level_is_refused(kept, style, level):
-    with pytest.raises(ValueError, match=r"xml|LOUD"):
-        logs.configure(style, level, "edge-1")
+def test_an_unknown_style_or_level_is_refused(style, level):
+    with pytest.raises(ValueError, match=r"xml|loud"):
+        logs.NodeLog().configure(style, level, "edge-1")
 
 
 def test_a_log_that_cannot_be_written_stops_nothing():
     code = (
-        "import logging, os; from gslb.common import logs; logs.configure('text', 'info', 'n'); "
+        "import logging, os; from gslb.common import logs; logs.install(); "
         "os.close(2); logging.getLogger('gslb').error('lost'); print('alive')"
     )
     # Python itself ends with 120 where it can't flush stderr at its end
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=False)
     assert done.stdout == "alive\n"
+
+
+def test_a_throttle_allows_one_line_per_key_and_interval():
+    throttle = logs.LogThrottle(10.0)
+    attempts = [("a", 0.0), ("a", 9.9), ("b", 9.9), ("a", 10.0), ("a", 19.0)]
+    allowed = [attempt for attempt in attempts if throttle.allows(*attempt)]
+    assert allowed == [("a", 0.0), ("b", 9.9), ("a", 10.0)]
+
+
+def test_a_throttle_limits_its_keys_and_reuses_those_that_expired():
+    throttle = logs.LogThrottle(10.0, keys_max=3)
+    for now in (0.0, 10.0):
+        assert sum(throttle.allows((now, number), now) for number in range(100)) == 3
+    assert len(throttle._logged_at) == 3
+
+
+def test_a_clock_that_is_set_back_does_not_silence_a_throttle():
+    throttle = logs.LogThrottle(10.0)
+    assert throttle.allows("a", 5000.0)
+    assert throttle.allows("a", 1000.0)

@@ -13,12 +13,12 @@ import logging
 import socket
 import ssl
 from collections.abc import Awaitable, Callable
-from functools import lru_cache
 from typing import cast
 
 from gslb.balancer.proxy.protocols import UpstreamProtocol
 from gslb.balancer.proxy.runtime import Runtime
 from gslb.balancer.proxy.upstream import ServerConnections, Upstream
+from gslb.common.logs import is_repeat
 from gslb.http import grpc
 from gslb.http.http2.codec import (
     SERVER_STREAMS_MAX,
@@ -381,8 +381,9 @@ async def _connect(
         raise
 
 
-@lru_cache(maxsize=64)  # once for each address
 def _report_version(address: str) -> None:
+    if is_repeat("no HTTP/2", address):
+        return
     log.error(
         "the server %s doesn't speak HTTP/2",
         address,

@@ -3,12 +3,18 @@
 import asyncio
 import contextlib
 import gc
+import io
+import json
+import logging
+import socket
 import time
 
 import aiohttp
 import pytest
 
-from gslb.common.tasks import Contained, keep_thread, run_once, watch
+from gslb.balancer.proxy.connector import refuse_admin
+from gslb.common import logs
+from gslb.common.tasks import Contained, NodeLocal, keep_thread, run_once, watch
 from gslb.config.files.zone_cache import ZoneCache
 from gslb.control.plans import prefix_table_builder
 from gslb.control.plans.start_config import Starter
@@ -21,7 +27,7 @@ from tests.support.sandbox import Sandbox
 
 
 @contextlib.asynccontextmanager
-async def running_edge(box, name, on_ready):
+async def running_edge(box, name, on_ready, stream=None):
     state = box.folder / "state"
     options = NodeOptions(
         role="edge",
@@ -31,6 +37,7 @@ async def running_edge(box, name, on_ready):
         command_line=CommandLineSettings(state_directory=state),
         environment={},
         zones=ZoneCache(state),
+        log=logs.NodeLog(stream),
     )
     context = open_node(options, Starter(options).choose(Inherited()), Inherited())
     stop = asyncio.Event()
@@ -117,3 +124,85 @@ async def test_the_events_and_failures_of_two_nodes_stay_apart(box):
             }
             assert failed_tasks(control) == errors
             assert reported_tasks(control) == {name, "thread", "the event loop"}
+
+
+async def test_each_node_has_its_own_log(box, restore_logging):
+    """Each has its own name, format and level, in threads too, and suppresses only its repeats."""
+    log = logging.getLogger("gslb.test")
+    outside = io.StringIO()
+    logs.install(logs.NodeLog(outside))
+    streams = {"edge-1": io.StringIO(), "edge-2": io.StringIO(), "edge-3": io.StringIO()}
+    settings = {
+        "edge-1": "{format: json, level: info}",
+        "edge-2": "{format: json, level: warning}",
+        "edge-3": "{format: text, level: debug}",
+    }
+    box.add_edge("edge-3")
+    config = box.config / "gslb.yaml"
+    original = config.read_text()
+    jobs = []
+
+    async def write_lines(control, client):
+        name = control.context.node
+        log.debug("debug of %s", name)
+        log.info("info of %s", name)
+        await control.components.plans.in_thread(lambda: log.warning("thread of %s", name))
+        for _ in range(2):
+            with pytest.raises(ConnectionRefusedError):
+                refuse_admin("web-1", client, [client.getpeername()])
+
+    async with contextlib.AsyncExitStack() as stack:
+        listener = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
+        client = stack.enter_context(socket.create_connection(listener.getsockname()))
+        all_started = asyncio.Event()
+
+        async def job(control):
+            await all_started.wait()
+            await write_lines(control, client)
+
+        def on_ready(control):
+            jobs.append(asyncio.create_task(job(control)))
+
+        for name, stream in streams.items():
+            config.write_text(f"{original}\nlog: {settings[name]}\n")
+            await stack.enter_async_context(running_edge(box, name, on_ready, stream))
+        all_started.set()
+        await asyncio.gather(*jobs)
+        log.warning("outside all nodes")
+
+    refusal = "the server web-1 is not used: its name leads to the admin API of a node"
+
+    def json_messages(name):
+        lines = [json.loads(line) for line in streams[name].getvalue().splitlines()]
+        assert {line["node"] for line in lines} == {name}
+        return [
+            line["msg"] for line in lines if line["logger"] == "gslb.test" or line["msg"] == refusal
+        ]
+
+    assert json_messages("edge-1") == ["info of edge-1", "thread of edge-1", refusal]
+    assert json_messages("edge-2") == ["thread of edge-2", refusal]
+    text = streams["edge-3"].getvalue()
+    assert [line.split(" ", 1)[1] for line in text.splitlines() if " test " in line] == [
+        "DEBUG test debug of edge-3",
+        "INFO test info of edge-3",
+        "WARNING test thread of edge-3",
+    ]
+    assert text.count(refusal) == 1
+    assert "outside all nodes" in outside.getvalue()
+    assert " of edge-" not in outside.getvalue()
+
+
+async def test_nodes_do_not_share_node_locals(box):
+    queue = NodeLocal(list)
+
+    def on_ready(control):
+        queue.get().append(control.context.node)
+
+    async with (
+        running_edge(box, "edge-1", on_ready) as first,
+        running_edge(box, "edge-2", on_ready) as second,
+    ):
+        for control in (first, second):
+            with control.context.activate():
+                assert queue.get() == [control.context.node]
+    assert queue.get() == []

@@ -7,9 +7,10 @@ from typing import Annotated
 import pytest
 
 import gslb.node.control  # noqa: F401 - declares the fields of all features
+from gslb.common.logs import LOG_INTERVAL_S
 from gslb.common.report_fields import DECLARED_FIELDS, Count, Entries, ReportField
 from gslb.control.sync import validation
-from gslb.control.sync.validation import CACHE_S, LOG_INTERVAL_S, LOGGED_NODES_MAX, ReportValidator
+from gslb.control.sync.validation import CACHE_S, LOGGED_NODES_MAX, ReportValidator
 from gslb.health.services.reports import short_name, write_report
 from gslb.model import State
 from gslb.store.store import Report
