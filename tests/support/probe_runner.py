@@ -12,17 +12,17 @@ from tests.support.steady_loop import now_s
 @asynccontextmanager
 async def running(targets, changing=lambda key: False, keys=None, **options):
     results: list[tuple] = []
+    prober = Prober()
+    if keys is not None:
+        prober.certify(keys)
     runner = ProbeRunner(
         lambda *result: results.append(result),
         clock=now_s,
         rng=random.Random(1),
         changing=changing,
+        probe=prober.probe,
         **options,
     )
-    if keys is not None:
-        prober = Prober()
-        prober.certify(keys)
-        runner.probe = prober.probe
     runner.set_targets(targets)
     await runner.start()
     try:

@@ -45,9 +45,8 @@ class Probes(Component):
             rng=random.Random(),
             changing=in_doubt,
             rate_max=rate_max,
+            probe=probe,
         )
-        if probe is not None:
-            self.runner.probe = probe
 
     def _count(
         self, key: Hashable, ok: bool, reason: str, rtt_s: float, body: bytes | None, now: float

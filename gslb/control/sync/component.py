@@ -66,8 +66,8 @@ class ReportSync(Component):
             clock=time.monotonic,
             interval_s=INTERVAL_S if config.state.redis else ALONE_S,
             raise_incarnation=context.directory.raise_incarnation,
+            now_ms=context.now_ms,
         )
-        self.sync.now_ms = context.now_ms
         self._validator = ReportValidator(DECLARED_FIELDS)
 
     def _receive(self, kind: str, reports: Sequence[Report], now: float) -> None:

@@ -91,11 +91,10 @@ class StoreSync:
     """Exchanges reports with every endpoint, once in `interval_s`.
 
     Attributes:
-        now_ms: The clock for the times in this node's reports.
         doubled_at: When another node was last found to use this node's name.
     """
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - nearly all are keywords
         self,
         stores: Sequence[Store],
         signer: Signer,
@@ -108,6 +107,7 @@ class StoreSync:
         clock: Callable[[], float],
         interval_s: float = INTERVAL_S,
         raise_incarnation: Callable[[int], int] | None = None,
+        now_ms: Callable[[], int] = lambda: int(time.time() * 1000),
     ) -> None:
         """Prepare the exchange; `run` starts it.
 
@@ -124,6 +124,7 @@ class StoreSync:
             raise_incarnation: Saves and returns an incarnation greater than its argument. It is
                 called if the store has a newer report of this node than this process has made,
                 which happens if the state directory was lost.
+            now_ms: The clock for the times in this node's reports.
         """
         self.incarnation = incarnation
         self._endpoints = tuple(StoreEndpoint(store) for store in stores)
@@ -136,7 +137,7 @@ class StoreSync:
         self._interval_s = interval_s
         self._raise_incarnation = raise_incarnation or (lambda at_least: at_least + 1)
         self.wall_clock = time.time
-        self.now_ms: Callable[[], int] = lambda: int(time.time() * 1000)
+        self._now_ms = now_ms
         self.replays = ReplayGuard(lambda: secrets.token_hex(6))
         self.lost = UnreachableNodes(REPORT_TTL_S)
 
@@ -224,7 +225,7 @@ class StoreSync:
         """Return this node's report, and a text that changes whenever others should read it."""
         now = self._clock()
         payload = self._payload()
-        freshness = self.replays.field(now, self.wall_clock()) | {"now_ms": self.now_ms()}
+        freshness = self.replays.field(now, self.wall_clock()) | {"now_ms": self._now_ms()}
         content = repr((self.incarnation, payload, freshness["challenge"], freshness["answers"]))
         is_old = now - self._reported_at >= SAME_REPORT * self._interval_s
         if self._report is None or content != self._content or is_old:

@@ -122,8 +122,10 @@ class Reply(Protocol):
 Relay = Callable[[bytes, str, Reply], None]
 
 
-def logged(respond: Respond, query_log: RequestLog[QueryLines]) -> Respond:
-    """Wrap `respond`, so that it also writes a sample of the packets to the query log."""
+def logged(respond: Respond, query_log: RequestLog[QueryLines] | None) -> Respond:
+    """Wrap `respond`, so that it also writes a sample of the packets to the query log, if any."""
+    if query_log is None:
+        return respond
     # Looked up once here, not for each query.
     share = query_log.share
     add = query_log.add
@@ -142,16 +144,24 @@ def logged(respond: Respond, query_log: RequestLog[QueryLines]) -> Respond:
 class UdpServer:
     """Answers the packets of one bound, non-blocking UDP socket."""
 
-    def __init__(self, sock: socket.socket, responder: Responder, now: Callable[[], float]) -> None:
+    def __init__(
+        self,
+        sock: socket.socket,
+        responder: Responder,
+        now: Callable[[], float],
+        limit_log: LimitLog,
+        *,
+        relay: Relay = lambda *_: None,
+    ) -> None:
         """`now` is the clock of the Status."""
         self._sock = sock
         self._responder = responder
         self._now = now
-        self.respond: Respond = responder.respond  # or with the query log, see `logged`
-        self.relay: Relay = lambda *_: None
+        self.respond: Respond = responder.respond  # see `log_to`
+        self._relay = relay
         self._has_backlog = False
         self._has_truncated_update = False
-        self.limit_log = LimitLog(at_edge=True)
+        self._limit_log = limit_log
         self._flooded = False
         self._backlog_at = -math.inf  # when the queue last exceeded QUEUE_BYTES_MAX
         self._burst = 0  # packets since the current burst began
@@ -160,6 +170,10 @@ class UdpServer:
     def start(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
         loop.add_reader(self._sock.fileno(), self._drain)
+
+    def log_to(self, query_log: RequestLog[QueryLines] | None) -> None:
+        """Start, change or stop the query log."""
+        self.respond = logged(self._responder.respond, query_log)
 
     def close(self) -> None:
         """Answer a last batch of queued packets, and close the socket."""
@@ -218,14 +232,14 @@ class UdpServer:
         self._has_backlog = received == BATCH_MAX
         self._flooded = received == BATCH_MAX and self._is_flood(now)
         if self._flooded:
-            self.limit_log.reached(BuiltinLimit.DNS_UDP_QUEUE, client=peer[0])
+            self._limit_log.reached(BuiltinLimit.DNS_UDP_QUEUE, client=peer[0])
 
     def _relay_packet(self, wire: bytes, peer: tuple[str, int], *, is_truncated: bool) -> None:
         """Relay a packet that `respond` can't answer."""
         if is_truncated and is_update(wire):
             self._has_truncated_update = True  # the client sends it again, as after any lost packet
         else:
-            self.relay(wire, peer[0], partial(self._send_later, peer))
+            self._relay(wire, peer[0], partial(self._send_later, peer))
 
     def _is_flood(self, now: float) -> bool:
         """Whether the backlog has outlasted a burst, or the queue may overflow.
@@ -372,13 +386,15 @@ class TcpServer:
         responder: Responder,
         now: Callable[[], float],
         connections: TcpConnections,
+        *,
+        relay: Relay = lambda *_: None,
     ) -> None:
         """`now` is the clock of the Status. All servers of a worker share `connections`."""
         self.responder = responder
         self.now = now
         self.connections = connections
-        self.respond: Respond = responder.respond  # see UdpServer
-        self.relay: Relay = lambda *_: None
+        self.respond: Respond = responder.respond  # see `log_to`
+        self.relay = relay
         self.loop: asyncio.AbstractEventLoop | None = None
         self._sock = sock
         self._opening: asyncio.Task[None] | None = None
@@ -388,6 +404,10 @@ class TcpServer:
         self.loop = loop
         self._sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, RECEIVE_BUFFER_BYTES)
         self._opening = keep_running("DNS over TCP", self._open)
+
+    def log_to(self, query_log: RequestLog[QueryLines] | None) -> None:
+        """Start, change or stop the query log."""
+        self.respond = logged(self.responder.respond, query_log)
 
     async def _open(self) -> None:
         assert self.loop is not None

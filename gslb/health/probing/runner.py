@@ -13,12 +13,12 @@ from __future__ import annotations
 import asyncio
 import math
 import random
-from collections.abc import Callable, Collection, Hashable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Collection, Hashable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from functools import partial
 
 from gslb.common.tasks import Contained, keep_running
-from gslb.health.check import Check
+from gslb.health.check import Check, Result
 from gslb.health.probing.prober import Prober
 from gslb.health.probing.probes import ProbeTarget
 from gslb.model import ServerTls
@@ -75,6 +75,7 @@ class ProbeRunner:
         changing: Says whether the state of a key's target is changing.
         concurrent_max: The maximum number of probes in flight.
         rate_max: The maximum number of probes per second. Further probes wait for their turn.
+        probe: Sends one probe; by default, from this process.
     """
 
     def __init__(
@@ -86,6 +87,7 @@ class ProbeRunner:
         changing: Callable[[Hashable], bool],
         concurrent_max: int = CONCURRENT_MAX,
         rate_max: float = math.inf,
+        probe: Callable[[ProbeTarget], Awaitable[Result]] | None = None,
     ) -> None:
         self._on_result = on_result
         self._clock = clock
@@ -96,7 +98,7 @@ class ProbeRunner:
         self._apart_s = 1.0 / rate_max
         self._next_turn = -math.inf
         self._probing = False
-        self.probe = Prober().probe  # control replaces this, to probe in a separate process
+        self._send_probe = probe or Prober().probe
 
     # ------------------------------------------------------------ what to probe
     def set_targets(self, targets: Mapping[Hashable, ProbeTarget]) -> None:
@@ -203,7 +205,7 @@ class ProbeRunner:
 
     async def _probe_and_report(self, shared: _ProbeGroup, started: float) -> None:
         """Send one probe, and report its result for all targets that share it."""
-        result = await self.probe(shared.next_target())
+        result = await self._send_probe(shared.next_target())
         now = self._clock()
         shared.usual_s = now - started if result.ok else None
         if result.excerpt is not None:

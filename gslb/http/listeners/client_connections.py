@@ -60,21 +60,28 @@ class ClientConnection(Protocol):
 class ClientConnections:
     """All client connections of one worker.
 
+    Args:
+        on_limit: Called with the scope, the new connection's client, and whether that connection
+            was refused.
+
     Attributes:
         capacity: The number of connections for which there are descriptors and memory.
         client_max: The configured limit for each client; 0 for none.
         trusted: The networks of trusted proxies.
         probe_tokens: See `http/probe_token.py`.
-        on_limit: Called with the scope, the new connection's client, and whether that connection
-            was refused.
     """
 
-    def __init__(self, capacity: int = CAPACITY_DEFAULT) -> None:
+    def __init__(
+        self,
+        capacity: int = CAPACITY_DEFAULT,
+        *,
+        on_limit: Callable[[Scope, Address, bool], None] = lambda *_: None,
+    ) -> None:
         self.capacity = capacity
         self.client_max = 0
         self.trusted: Sequence[Network] = ()
         self.probe_tokens: Sequence[bytes] = ()
-        self.on_limit: Callable[[Scope, Address, bool], None] = lambda *_: None
+        self._on_limit = on_limit
         self._clients: dict[ClientConnection, bytes] = {}
         self._of_client: dict[bytes, OrderedDict[ClientConnection, None]] = {}
         self._overflow: OrderedDict[ClientConnection, None] = OrderedDict()
@@ -131,11 +138,11 @@ class ClientConnections:
             return None
         evicted = self._evict(scope, client, now)
         if evicted is not None:
-            self.on_limit(scope, address, False)
+            self._on_limit(scope, address, False)
             self._insert(connection, client)
             self._ranking.append(connection)
             return evicted
-        self.on_limit(scope, address, True)
+        self._on_limit(scope, address, True)
         if scope == "client" or not may_overflow:
             return connection
         self._overflow[connection] = None
@@ -169,7 +176,7 @@ class ClientConnections:
         scope = self._lacks_room(client) if client in self._of_client else None
         if scope is not None and not self._forget_finished_request(client):
             self._insert(connection, PROXY)
-            self.on_limit(scope, parse_address(address.decode()) or NOBODY, True)
+            self._on_limit(scope, parse_address(address.decode()) or NOBODY, True)
             return False
         self._insert(connection, client)
         self._attributed.add(connection)

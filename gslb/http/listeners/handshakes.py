@@ -64,6 +64,9 @@ class Handshakes:
         scheme: The scheme of the listener.
         context: The TLS context, if the listener has TLS.
         head_s: The timeout of a handshake.
+        in_progress: Limits the handshakes that have allocated their memory; None for no limit.
+        limit_log: The worker's; by default, one that only logs.
+        serves: Returns whether a connection's certificate is valid for a host: see TlsTerminator.
     """
 
     def __init__(
@@ -74,13 +77,15 @@ class Handshakes:
         scheme: bytes,
         context: ssl.SSLContext | None,
         head_s: float,
+        in_progress: ClientConnections | None = None,
+        limit_log: LimitLog | None = None,
+        serves: Callable[[ssl.SSLObject, str], bool] = lambda *_: True,
     ) -> None:
         self.clients = clients
-        # Limits the handshakes that have allocated their memory.
-        self.in_progress: ClientConnections | None = None
+        self.in_progress = in_progress
         self.head_s = head_s
-        self.limit_log = LimitLog()
-        self.serves: Callable[[ssl.SSLObject, str], bool] = lambda *_: True  # see TlsTerminator
+        self.limit_log = limit_log or LimitLog()
+        self._serves = serves
         self._serve = serve
         self._scheme = scheme
         self._context = context
@@ -144,7 +149,7 @@ class Handshakes:
         """Return the protocol of a connection after its handshake."""
         serve = partial(self._serve, self._scheme, source)
         if tls.selected_alpn_protocol() == HTTP2:
-            return _http2(serve, lambda host: self.serves(tls, host_name(host)))
+            return _http2(serve, lambda host: self._serves(tls, host_name(host)))
         return serve()
 
 

@@ -64,9 +64,17 @@ class HttpServer:
     Args:
         clock: Returns monotonic seconds.
         wall_clock: Returns the Unix time.
+        clients: The connections of all listeners of the worker; by default, only this server's.
+        limit_log: The worker's; by default, a new one.
     """
 
-    def __init__(self, clock: Callable[[], float], wall_clock: Callable[[], float]) -> None:
+    def __init__(
+        self,
+        clock: Callable[[], float],
+        wall_clock: Callable[[], float],
+        clients: ClientConnections | None = None,
+        limit_log: LimitLog | None = None,
+    ) -> None:
         self.loop = asyncio.get_running_loop()
         self.clock = clock
         self.wall_clock = wall_clock  # for session cookies, region hops and the access log
@@ -74,8 +82,8 @@ class HttpServer:
         self.number = 0  # the number of the last request; with the prefix it is the request's id
         self.id_prefix = os.urandom(6).hex().encode() + b"-"
         self.connections: set[HttpConnection] = set()  # the connections of this server
-        self.clients = ClientConnections()  # the connections of all listeners of the worker
-        self.limit_log = LimitLog(clock=clock)
+        self.clients = clients if clients is not None else ClientConnections()
+        self.limit_log = limit_log or LimitLog(clock=clock)
         self.access_log: RequestLog[AccessLines] | None = None
         self.draining = False  # connections close after their next response
         self.head_s = HEAD_S

@@ -18,8 +18,10 @@ import asyncio
 import time
 from collections.abc import Callable, Iterable
 
+from gslb.common.limit_log import LimitLog
 from gslb.errors import HttpError
 from gslb.http import region_hop
+from gslb.http.listeners.client_connections import ClientConnections
 from gslb.http.listeners.redirect_server import SAFE, RedirectConnection, RedirectServer
 from gslb.http.own_responses import WELL_KNOWN
 from gslb.http.request import host_name
@@ -84,6 +86,8 @@ class HttpsRedirect(RedirectServer):
         serve: Creates a connection as the other listeners do, for the requests that are served.
         clock: See HttpServer.
         wall_clock: See HttpServer.
+        clients: See HttpServer.
+        limit_log: See HttpServer.
     """
 
     def __init__(
@@ -93,8 +97,10 @@ class HttpsRedirect(RedirectServer):
         *,
         clock: Callable[[], float],
         wall_clock: Callable[[], float] = time.time,
+        clients: ClientConnections | None = None,
+        limit_log: LimitLog | None = None,
     ) -> None:
-        super().__init__(clock, wall_clock)
+        super().__init__(clock, wall_clock, clients, limit_log)
         self.count_status = count
         self.serve = serve
         self.target = SAME_HOST

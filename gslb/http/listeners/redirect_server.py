@@ -13,9 +13,11 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from typing import cast
 
+from gslb.common.limit_log import LimitLog
 from gslb.common.request_logs.access_lines import Details
 from gslb.errors import HttpError
 from gslb.http.client_address import Network, client_end, is_trusted
+from gslb.http.listeners.client_connections import ClientConnections
 from gslb.http.listeners.client_socket import DRAIN_IDLE_S
 from gslb.http.listeners.http_server import IDLE, HttpConnection, HttpServer
 from gslb.http.own_responses import WELL_KNOWN, error_response
@@ -31,9 +33,13 @@ class RedirectServer(HttpServer, ABC):
     """All connections of one worker."""
 
     def __init__(
-        self, clock: Callable[[], float], wall_clock: Callable[[], float] = time.time
+        self,
+        clock: Callable[[], float],
+        wall_clock: Callable[[], float] = time.time,
+        clients: ClientConnections | None = None,
+        limit_log: LimitLog | None = None,
     ) -> None:
-        super().__init__(clock, wall_clock)
+        super().__init__(clock, wall_clock, clients, limit_log)
         self.trusted: Sequence[Network] = ()  # the networks of trusted proxies
         self.real_ip_header = ""  # the field in which they name the client
         self._sweep()

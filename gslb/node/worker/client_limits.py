@@ -69,10 +69,8 @@ class ClientLimits:
         self._row = row
         self._by_descriptors = client_connections_max()
         self.default_buffer_bytes = default_buffer_bytes(workers)
-        self.clients = ClientConnections(self._by_descriptors)
-        self.clients.on_limit = self._report
-        self.handshakes = ClientConnections()
-        self.handshakes.on_limit = self._report_handshake
+        self.clients = ClientConnections(self._by_descriptors, on_limit=self._report)
+        self.handshakes = ClientConnections(on_limit=self._report_handshake)
         self._counters = Counters(row.cells, {})
         self.limit_log = LimitLog()
 

@@ -12,12 +12,11 @@ from collections.abc import Callable
 from gslb.model import World
 from gslb.runtime.messages import Message
 
+Send = Callable[[Message], bool]  # sends to control; returns False without a link
+
 
 class DataPlane:
     """The data plane of one worker. A subclass overrides the methods that it needs."""
-
-    # Sends to control, and returns False without a link. The worker sets it before the first World.
-    send: Callable[[Message], bool]
 
     async def swap(self, world: World, cookie_secret: bytes) -> None:
         """Use `world` from now on. The first call starts reading from the sockets."""

@@ -6,7 +6,6 @@ import asyncio
 import random
 import socket
 import time
-from collections.abc import Sequence
 from functools import partial
 
 from gslb.common.limit_log import LimitLog
@@ -15,10 +14,10 @@ from gslb.common.tasks import keep_running
 from gslb.common.telemetry import Counters
 from gslb.edge.dns.query_lines import QueryLines
 from gslb.edge.dns.responder import Responder
-from gslb.edge.dns.server import TcpConnections, TcpServer, UdpServer, logged
+from gslb.edge.dns.server import TcpConnections, TcpServer, UdpServer
 from gslb.model import Plan, World
 from gslb.node.worker.client_limits import dns_connections_max
-from gslb.node.worker.data_plane import DataPlane
+from gslb.node.worker.data_plane import DataPlane, Send
 from gslb.node.worker.geo_locator import GeoLocator
 from gslb.node.worker.update_relay import UpdateRelay
 from gslb.node.worker.zone_transfers import ZoneTransfers
@@ -33,8 +32,9 @@ NETWORKS_INTERVAL_S = 10.0
 class DnsPlane(DataPlane):
     """All DNS sockets of one worker, which share one Responder."""
 
-    def __init__(self, context: NodeContext, index: int, row: Row) -> None:
+    def __init__(self, context: NodeContext, index: int, row: Row, send: Send) -> None:
         self._context = context
+        self._send = send
         self._index = index
         self._row = row
         self._plan: Plan | None = None
@@ -71,10 +71,8 @@ class DnsPlane(DataPlane):
         self._query_log = log
         if log is not None:
             log.lines.regions = plan.regions_by_address
-        assert self._responder is not None
-        respond = self._responder.respond if log is None else logged(self._responder.respond, log)
         for server in self._servers:
-            server.respond = respond
+            server.log_to(log)
 
     def _open(
         self, world: World, locator: Locator, cookie_secret: bytes, counters: Counters
@@ -88,7 +86,7 @@ class DnsPlane(DataPlane):
             unix_s=self._context.unix_s,
         )
         relay = self._relay = UpdateRelay(
-            responder, world.plan, self.send, self._context.unix_s, self._transfers.answer
+            responder, world.plan, self._send, self._context.unix_s, self._transfers.answer
         )
         sockets = self._context.sockets
         index = self._index
@@ -109,23 +107,26 @@ class DnsPlane(DataPlane):
                 continue
             networks = self._responder.recent_networks(random.random())
             if networks:
-                self.send(RecentNetworks(networks))
+                self._send(RecentNetworks(networks))
 
     def _serve(
         self, responder: Responder, relay: UpdateRelay, udp: socket.socket, tcp: socket.socket
     ) -> None:
         """Answer DNS on one address."""
-        udp_server = UdpServer(udp, responder, time.monotonic)
-        udp_server.limit_log = self._limit_log
-        tcp_server = TcpServer(tcp, responder, time.monotonic, self._connections)
-        servers: Sequence[tuple[str, UdpServer | TcpServer]] = (
-            ("udp", udp_server),
-            ("tcp", tcp_server),
+        servers = (
+            UdpServer(
+                udp, responder, time.monotonic, self._limit_log, relay=partial(relay.forward, "udp")
+            ),
+            TcpServer(
+                tcp,
+                responder,
+                time.monotonic,
+                self._connections,
+                relay=partial(relay.forward, "tcp"),
+            ),
         )
-        for transport, server in servers:
-            if self._servers:
-                server.respond = self._servers[0].respond  # with the query log
-            server.relay = partial(relay.forward, transport)
+        for server in servers:
+            server.log_to(self._query_log)
             server.start(asyncio.get_running_loop())
             self._servers.append(server)
 

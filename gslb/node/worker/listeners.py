@@ -68,10 +68,13 @@ class Listeners:
         for listener in self._context.listeners if sockets else ():
             if listener.redirect:
                 self._redirects[listener.address] = HttpsRedirect(
-                    count, serve, clock=time.monotonic, wall_clock=self._context.unix_s
+                    count,
+                    serve,
+                    clock=time.monotonic,
+                    wall_clock=self._context.unix_s,
+                    clients=self.clients,
+                    limit_log=self._limits.limit_log,
                 )
-                self._redirects[listener.address].clients = self.clients
-                self._redirects[listener.address].limit_log = self._limits.limit_log
         self.swap(plan)
         for listener, sock in zip(self._context.listeners, sockets, strict=True):
             sock.listen(BACKLOG)  # a new address after a restart in place: see `open_group`
@@ -92,12 +95,15 @@ class Listeners:
         if terminator is None and listener.http2:
             serve = with_h2c(serve)
         handshakes = Handshakes(
-            serve, self.clients, scheme=listener.scheme, context=context, head_s=head_s
+            serve,
+            self.clients,
+            scheme=listener.scheme,
+            context=context,
+            head_s=head_s,
+            in_progress=self._limits.handshakes,
+            limit_log=self._limits.limit_log,
+            serves=terminator.serves if terminator is not None else lambda *_: True,
         )
-        handshakes.in_progress = self._limits.handshakes
-        handshakes.limit_log = self._limits.limit_log
-        if terminator is not None:
-            handshakes.serves = terminator.serves
         if listener.proxy_networks:
             acceptor = ProxyProtocolAcceptor(sock, handshakes.begin, self.clients, head_s=head_s)
             acceptor.allow(listener.proxy_networks)

@@ -12,7 +12,7 @@ from gslb.balancer.proxy.tcp.forwarder import Forwarder
 from gslb.common.telemetry import Counters
 from gslb.http.tls.material import TlsSecrets
 from gslb.model import Plan, World
-from gslb.node.worker.data_plane import DataPlane
+from gslb.node.worker.data_plane import DataPlane, Send
 from gslb.node.worker.geo_locator import GeoLocator
 from gslb.node.worker.listeners import Listeners
 from gslb.runtime.context import NodeContext
@@ -35,8 +35,9 @@ from gslb.runtime.shared_memory import Row
 class RegionPlane(DataPlane):
     """The regional proxy."""
 
-    def __init__(self, context: NodeContext, index: int, row: Row) -> None:
+    def __init__(self, context: NodeContext, index: int, row: Row, send: Send) -> None:
         self._context = context
+        self._send = send
         self._row = row
         self._plan: Plan | None = None
         self._proxy: Proxy | None = None
@@ -72,9 +73,8 @@ class RegionPlane(DataPlane):
                 proxy.sessions.take_first(pool, entries)
             self._sessions.clear()
             head_s = proxy.runtime.balancer.timeouts.head_s
-            forwarder = self._forwarder = Forwarder(lambda: proxy.pools)
+            forwarder = self._forwarder = Forwarder(lambda: proxy.pools, self._listeners.clients)
             proxy.runtime.clients = self._listeners.clients
-            forwarder.clients = self._listeners.clients
             await self._listeners.open(
                 world.plan, proxy.protocol, proxy.runtime.count_refused, head_s, forwarder
             )
@@ -94,7 +94,7 @@ class RegionPlane(DataPlane):
 
     def _link(self, proxy: Proxy) -> None:
         """Turn the proxy's reports and requests into messages to control."""
-        send = self.send
+        send = self._send
         proxy.reporter.report = lambda outcomes: send(Outcomes(outcomes))
         proxy.report_failures = lambda failures: send(FailedRequests(failures))
         proxy.limiter.request_quotas = lambda number, requests: send(

@@ -24,7 +24,7 @@ from gslb.common.tasks import current_tasks, keep_running, run_once, watch
 from gslb.errors import GslbError
 from gslb.model import Plan, Status, World
 from gslb.node.worker.client_limits import raise_descriptor_limit
-from gslb.node.worker.data_plane import DataPlane
+from gslb.node.worker.data_plane import DataPlane, Send
 from gslb.runtime.context import NodeContext
 from gslb.runtime.link import Link, unpack, watch_channel
 from gslb.runtime.messages import (
@@ -98,8 +98,7 @@ class Worker:
         self._old_worker_row: memoryview | None = None  # the row in the table of old workers
         self._tasks: list[asyncio.Task[None]] = []
         self._reported = 0  # failures of tasks
-        self.plane = _plane(context, index, row)
-        self.plane.send = self.send
+        self.plane = _plane(context, index, row, self.send)
 
     async def start(self, published: MutableMapping[str, SealedMemory] | None = None) -> None:
         """Start the heartbeat and the inbox.
@@ -260,19 +259,19 @@ class Worker:
             self._done.set()
 
 
-def _plane(context: NodeContext, index: int, row: Row) -> DataPlane:
+def _plane(context: NodeContext, index: int, row: Row, send: Send) -> DataPlane:
     """Create the data plane. A worker starts faster without importing the other planes."""
     if row.serves == DNS:
         from gslb.node.worker.dns_plane import DnsPlane  # noqa: PLC0415 - see above
 
-        return DnsPlane(context, index, row)
+        return DnsPlane(context, index, row, send)
     if row.serves == HTTP:
         from gslb.node.worker.frontdoor_plane import FrontDoorPlane  # noqa: PLC0415 - see above
 
         return FrontDoorPlane(context, index, row)
     from gslb.node.worker.region_plane import RegionPlane  # noqa: PLC0415 - see above
 
-    return RegionPlane(context, index, row)
+    return RegionPlane(context, index, row, send)
 
 
 async def _main(context: NodeContext, index: int, channel: socket.socket) -> int:

@@ -39,13 +39,20 @@ _NO_ADDRESS = "", 0
 class Forwarder:
     """All TCP listeners of one worker."""
 
-    def __init__(self, pools: Callable[[], Mapping[str, ProxyPool]]) -> None:
-        """Needs a running event loop. `pools` returns the worker's current pools."""
+    def __init__(
+        self, pools: Callable[[], Mapping[str, ProxyPool]], clients: ClientConnections
+    ) -> None:
+        """Needs a running event loop.
+
+        Args:
+            pools: Returns the worker's current pools.
+            clients: The connections of all listeners of the worker.
+        """
         self.pools = pools
         self.clock = time.monotonic
         self.loop = asyncio.get_running_loop()
         self.sessions: set[TcpSession] = set()
-        self.clients = ClientConnections()  # the connections of all listeners of the worker
+        self.clients = clients
         self.limit_log = LimitLog()
         self.listeners: dict[str, TcpListener] = {}
         self.timeouts = Timeouts()

@@ -61,9 +61,13 @@ async def listen():
         clients.probe_tokens = (TOKEN.encode(),)
         scheme = b"http" if context is None else b"https"
         handshakes = Handshakes(
-            running.proxy.protocol, clients, scheme=scheme, context=context, head_s=head_s
+            running.proxy.protocol,
+            clients,
+            scheme=scheme,
+            context=context,
+            head_s=head_s,
+            in_progress=in_progress,
         )
-        handshakes.in_progress = in_progress
         sock = socket.create_server(("127.0.0.1", 0))
         servers.append(ProtocolServer(handshakes.protocol, handshakes.take_accepted))
         await servers[-1].start(sock, 4096)
@@ -146,9 +150,10 @@ async def test_an_incomplete_hello_is_stalled_also_while_handshakes_are_queued(
 async def test_stalled_handshakes_get_limited_memory_and_others_are_served(
     start, backend, listen, context
 ):
-    running, in_progress = await start(plan_of(pool_of([await backend()]))), ClientConnections(10)
-    port, closed = await listen(running, context, in_progress=in_progress), []
-    in_progress.on_limit = lambda *_: closed.append(1)
+    running = await start(plan_of(pool_of([await backend()])))
+    closed = []
+    in_progress = ClientConnections(10, on_limit=lambda *_: closed.append(1))
+    port = await listen(running, context, in_progress=in_progress)
     with contextlib.ExitStack() as stack:
         for _ in range(50):
             sock = stack.enter_context(

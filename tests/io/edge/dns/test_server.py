@@ -19,6 +19,7 @@ import dns.rcode
 import pytest
 import uvloop
 
+from gslb.common.limit_log import LimitLog
 from gslb.edge.dns import server as server_module
 from gslb.edge.dns.responder import Responder
 from gslb.edge.dns.server import TcpConnections, TcpServer, UdpServer
@@ -60,9 +61,10 @@ class Edge:
         self.responder = Responder(
             World(plan, Status()), Locator(None, plan.services), self.counters
         )
-        self.udp = UdpServer(self.udp_sock, self.responder, time.monotonic)
-        self.udp.limit_log.configure(self.counters, at_edge=True)
-        connections = TcpConnections(descriptors, self.udp.limit_log)
+        limit_log = LimitLog()
+        limit_log.configure(self.counters, at_edge=True)
+        self.udp = UdpServer(self.udp_sock, self.responder, time.monotonic, limit_log)
+        connections = TcpConnections(descriptors, limit_log)
         self.tcp = TcpServer(self.tcp_sock, self.responder, time.monotonic, connections)
 
     async def __aenter__(self) -> Self:

@@ -310,11 +310,14 @@ def tasks():
 async def test_a_tcp_client_that_has_closed_its_side_gets_the_answer(tasks):
     loop, sock = asyncio.get_running_loop(), socket.create_server(("127.0.0.1", 0))
     sock.setblocking(False)
-    port, server = (
-        sock.getsockname()[1],
-        TcpServer(sock, AllForControl(), loop.time, TcpConnections(9, LimitLog())),
+    port = sock.getsockname()[1]
+    server = TcpServer(
+        sock,
+        AllForControl(),
+        loop.time,
+        TcpConnections(9, LimitLog()),
+        relay=lambda *packet: tasks.append(loop.create_task(answer_later(*packet))),
     )
-    server.relay = lambda *packet: tasks.append(loop.create_task(answer_later(*packet)))
     server.start(loop)
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
     writer.write(2 * (struct.pack("!H", len(UPDATE)) + UPDATE))
@@ -332,9 +335,14 @@ async def test_the_idle_timeout_spares_a_waiting_update_for_a_limited_time(
     sock = socket.create_server(("127.0.0.1", 0))
     sock.setblocking(False)
     port = sock.getsockname()[1]
-    server = TcpServer(sock, AllForControl(), loop.time, TcpConnections(9, LimitLog()))
     replies = []
-    server.relay = lambda wire, source, reply: replies.append(reply)
+    server = TcpServer(
+        sock,
+        AllForControl(),
+        loop.time,
+        TcpConnections(9, LimitLog()),
+        relay=lambda wire, source, reply: replies.append(reply),
+    )
     monkeypatch.setattr(server_module, "IDLE_TIMEOUT_S", 600.0)
     monkeypatch.setattr(server_module, "RELAY_WAIT_S", relay_wait_s)
     server.start(loop)
@@ -356,11 +364,14 @@ async def test_other_clients_have_their_turn_between_the_queries_of_one():
     loop, sock = asyncio.get_running_loop(), socket.create_server(("127.0.0.1", 0))
     sock.setblocking(False)
     turn, turns, wire = 0, Counter(), bytes(1000)
-    port, server = (
-        sock.getsockname()[1],
-        TcpServer(sock, AllForControl(), loop.time, TcpConnections(9, LimitLog())),
+    port = sock.getsockname()[1]
+    server = TcpServer(
+        sock,
+        AllForControl(),
+        loop.time,
+        TcpConnections(9, LimitLog()),
+        relay=lambda wire, source, reply: (turns.update([turn]), reply(wire)),
     )
-    server.relay = lambda wire, source, reply: (turns.update([turn]), reply(wire))
     server.start(loop)
     _, writer = await asyncio.open_connection("127.0.0.1", port)
     writer.write(50 * (struct.pack("!H", len(wire)) + wire))
@@ -386,8 +397,14 @@ def udp():
         sock.bind(("127.0.0.1", 0))
         sock.setblocking(False)
         client.connect(sock.getsockname())
-        sizes, server = [], UdpServer(sock, AllForControl(), time.monotonic)
-        server.relay = lambda wire, source, reply: sizes.append(len(wire))
+        sizes = []
+        server = UdpServer(
+            sock,
+            AllForControl(),
+            time.monotonic,
+            LimitLog(),
+            relay=lambda wire, source, reply: sizes.append(len(wire)),
+        )
         yield server, client, sizes
 
 

@@ -87,14 +87,15 @@ class Edge:
         self.port = tcp.getsockname()[1]
         udp = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
         udp.bind(("127.0.0.1", self.port))
-        self.servers, connections = [], TcpConnections(1000, LimitLog())
-        for transport, server in (
-            ("tcp", TcpServer(tcp, self.responder, time.monotonic, connections)),
-            ("udp", UdpServer(udp, self.responder, time.monotonic)),
-        ):
-            server.relay = functools.partial(relay.forward, transport)
-            server._sock.setblocking(False)
-            self.servers.append(server)
+        tcp.setblocking(False)
+        udp.setblocking(False)
+        connections = TcpConnections(1000, LimitLog())
+        relay_tcp = functools.partial(relay.forward, "tcp")
+        relay_udp = functools.partial(relay.forward, "udp")
+        self.servers = [
+            TcpServer(tcp, self.responder, time.monotonic, connections, relay=relay_tcp),
+            UdpServer(udp, self.responder, time.monotonic, LimitLog(), relay=relay_udp),
+        ]
 
     def serve(self, **names):
         """Serves the zone with these dynamic TXT records, and the serial 8."""

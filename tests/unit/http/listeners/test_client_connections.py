@@ -53,11 +53,10 @@ def reports():
 
 @pytest.fixture
 def clients(reports):
-    made = ClientConnections(90)
-    made.on_limit = lambda scope, address, is_refused: reports.append(
-        (scope, str(address), is_refused)
-    )
-    return made
+    def on_limit(scope, address, is_refused):
+        reports.append((scope, str(address), is_refused))
+
+    return ClientConnections(90, on_limit=on_limit)
 
 
 def test_one_address_may_use_the_room_of_a_large_worker():
