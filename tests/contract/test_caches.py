@@ -33,6 +33,7 @@ SMALL = {"gslb.cli", "gslb.tools.demo", "gslb.tools.drill", "gslb.tools.geoip"}
 CONFIGURED = {
     "gslb.config.schema.plugins.adapter_of",
     "gslb.model.keys._fields_of",
+    "gslb.common.json_documents._adapter",
     "gslb.common.patterns.wildcard_matcher",
     "gslb.http.cookies._set",
     "gslb.http.request._field",

@@ -103,7 +103,7 @@ Respond = Callable[[bytes, str, str, float], bytes | None]  # see Responder.resp
 log = logging.getLogger("gslb.dns")
 
 
-class Reply(Protocol):
+class SendAnswer(Protocol):
     """Sends the answer to a relayed packet."""
 
     def __call__(self, answer: bytes, *, more: bool = False) -> bool | None:
@@ -119,7 +119,7 @@ class Reply(Protocol):
 
 
 # Receives a packet that `respond` can't answer, and its source address.
-Relay = Callable[[bytes, str, Reply], None]
+Relay = Callable[[bytes, str, SendAnswer], None]
 
 
 def logged(respond: Respond, query_log: RequestLog[QueryLines]) -> Respond:

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 
 from gslb.balancer.limits.token_bucket import TokenBucket
 from gslb.edge.dns.responder import Responder
-from gslb.edge.dns.server import Reply
+from gslb.edge.dns.server import SendAnswer
 from gslb.edge.dns.updates.message import parse_update
 from gslb.edge.dns.updates.request import RequestVerifier, SignedRequest, rcode_of, result_name
 from gslb.edge.dns.updates.tsig import BADTIME
@@ -39,7 +39,7 @@ _NO_TRANSFER = {
     SERVFAIL: "the first lookup of a host name in the zone has not ended",
 }
 
-Transfer = Callable[[SignedRequest, str, str, Reply], int]  # see ZoneTransfers.answer
+Transfer = Callable[[SignedRequest, str, str, SendAnswer], int]  # see ZoneTransfers.answer
 log = logging.getLogger("gslb.updates")
 
 
@@ -49,7 +49,7 @@ class _Update:
 
     source: str
     since: float
-    waiting: list[tuple[SignedRequest, Reply]] = field(default_factory=list)
+    waiting: list[tuple[SignedRequest, SendAnswer]] = field(default_factory=list)
     result: int | None = None
 
 
@@ -82,7 +82,7 @@ class UpdateRelay:
         self._verifier = RequestVerifier(plan)
         self._buckets.clear()
 
-    def forward(self, transport: str, wire: bytes, source: str, reply: Reply) -> None:
+    def forward(self, transport: str, wire: bytes, source: str, reply: SendAnswer) -> None:
         """Handle a packet that a DNS server has relayed. `reply` gets the answer, now or later."""
         now_s = int(self._clock_s())
         counters = self._responder.counters
@@ -116,7 +116,7 @@ class UpdateRelay:
             counters.forwarded()
         self._refuse(request, request.result, source, reply)
 
-    def _relay(self, request: SignedRequest, source: str, reply: Reply) -> None:
+    def _relay(self, request: SignedRequest, source: str, reply: SendAnswer) -> None:
         """Send a verified update to control, or repeat the answer that it got before."""
         assert request.signature is not None
         update_id = (request.signature.mac, request.is_forwarded)
@@ -133,7 +133,7 @@ class UpdateRelay:
             self._send_to_control(request, source, reply, now)
 
     def _send_to_control(
-        self, request: SignedRequest, source: str, reply: Reply, now: float
+        self, request: SignedRequest, source: str, reply: SendAnswer, now: float
     ) -> None:
         """Send a new update to control, within the rate limit of its key."""
         signature = request.signature
@@ -198,12 +198,12 @@ class UpdateRelay:
         for update_id in lost:
             self.answered(DnsUpdateAnswer(*update_id, SERVFAIL))
 
-    def _answer(self, request: SignedRequest, result: int, reply: Reply) -> None:
+    def _answer(self, request: SignedRequest, result: int, reply: SendAnswer) -> None:
         self._responder.counters.updated(rcode_of(result), result_name(result))
         reply(request.response(result, int(self._clock_s())))
 
     def _refuse(
-        self, request: SignedRequest, result: int, source: str, reply: Reply, reason: str = ""
+        self, request: SignedRequest, result: int, source: str, reply: SendAnswer, reason: str = ""
     ) -> None:
         """Answer and log a request that is not sent to control."""
         self._answer(request, result, reply)

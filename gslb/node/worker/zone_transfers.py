@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from gslb.balancer.limits.token_bucket import TokenBucket
 from gslb.common.tasks import Contained, keep_running
 from gslb.config.files.zone_names import by_zone
-from gslb.edge.dns.server import Reply
+from gslb.edge.dns.server import SendAnswer
 from gslb.edge.dns.transfers.zone_transfer import StaticRecords, ZoneTransfer
 from gslb.edge.dns.updates.request import SignedRequest
 from gslb.edge.dns.updates.tsig import AnswerSigner
@@ -37,7 +37,7 @@ log = logging.getLogger("gslb.transfers")
 class _Running:
     messages: Iterator[bytes]
     signer: AnswerSigner | None
-    reply: Reply
+    reply: SendAnswer
 
 
 class ZoneTransfers:
@@ -79,7 +79,7 @@ class ZoneTransfers:
             if updates.view is not None and updates.view.plan_generation == world.plan.generation:
                 self._worlds[name] = world
 
-    def answer(self, request: SignedRequest, transport: str, source: str, reply: Reply) -> int:
+    def answer(self, request: SignedRequest, transport: str, source: str, reply: SendAnswer) -> int:
         """Answer or queue an authorized transfer request.
 
         Returns:
