@@ -2,7 +2,7 @@
 
 import pytest
 
-from gslb.model import NodeId, OverrideTarget, ServerKey
+from gslb.model.identifiers import NodeId, OverrideTarget, ServerKey
 
 CASES = {
     "edge-1": NodeId("edge-1"),
