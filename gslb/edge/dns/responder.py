@@ -524,8 +524,10 @@ class Responder:
             self._known.clear()
             self._shape_count = 0
         shapes = self._known.setdefault(wire[2:end].lower(), {})
-        self._shape_count += 1
-        shapes[wire[end : end + 17]] = shape
+        fixed_bytes = wire[end : end + 17]
+        if fixed_bytes not in shapes:  # a query with NSID takes the slow path despite its shape
+            self._shape_count += 1
+        shapes[fixed_bytes] = shape
         if shape.answer is not None:
             self._track_expiry(shape.answer)
 

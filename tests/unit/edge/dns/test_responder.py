@@ -749,6 +749,20 @@ def test_what_is_remembered_is_bounded(small, tools, monkeypatch):
     assert small.counters.read("gslb_dns_cache_evictions_total") > 300
 
 
+def test_queries_that_always_take_the_slow_path_do_not_evict_the_cache(small, monkeypatch):
+    """Each query with NSID stores its shape again, which must not count as another entry."""
+    monkeypatch.setattr(responder_module, "SHAPES_MAX", 20)
+    respond = small.responder.respond
+    respond(raw(), "127.0.0.1", "udp", 1.0)
+    with_nsid = raw(opt=opt(option(3, b"")))
+    for _ in range(100):
+        assert b"node-1" in respond(with_nsid, "127.0.0.1", "udp", 1.0)
+    respond(raw(), "127.0.0.1", "udp", 1.0)
+    small.responder.settle("udp", 102)
+    assert small.counters.read("gslb_dns_cache_evictions_total") == 0
+    assert small.counters.read("gslb_dns_slow_path_total") == 101
+
+
 # ---------------------------------------------------------------- counters
 def test_every_packet_is_counted_once(small, tools):
     respond = small.responder.respond
