@@ -8,6 +8,14 @@ import os
 import signal
 
 
+async def kill_process(process: asyncio.subprocess.Process) -> None:
+    """Kills a command unless it has ended, waits for its end, and closes its pipes."""
+    if process.returncode is None:
+        with contextlib.suppress(ProcessLookupError):
+            process.kill()
+    await _wait_and_close(process)
+
+
 async def kill_process_group(process: asyncio.subprocess.Process) -> None:
     """Kills a command with its child processes, waits for its end, and closes its pipes.
 
@@ -16,6 +24,10 @@ async def kill_process_group(process: asyncio.subprocess.Process) -> None:
     """
     with contextlib.suppress(ProcessLookupError):
         os.killpg(process.pid, signal.SIGKILL)
+    await _wait_and_close(process)
+
+
+async def _wait_and_close(process: asyncio.subprocess.Process) -> None:
     try:
         await asyncio.shield(process.wait())
     finally:

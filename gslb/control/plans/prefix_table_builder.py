@@ -14,6 +14,7 @@ import signal
 import sys
 
 from gslb.common.linux import end_with_parent
+from gslb.common.subprocesses import kill_process
 from gslb.errors import GslbError, NodeError
 from gslb.model import Plan
 from gslb.steering.geo.prefix_image import pack
@@ -24,6 +25,7 @@ NICENESS = 10
 
 async def build(plan: Plan) -> bytes:
     """Returns the image of the tables for all services of `plan`. Raises NodeError."""
+    # Not in a session of its own, where the kernel's autogroups would cancel its niceness.
     process = await asyncio.create_subprocess_exec(
         # -P: import nothing from the current folder, in which others may write
         sys.executable,
@@ -42,9 +44,7 @@ async def build(plan: Plan) -> bytes:
     except TimeoutError:
         raise NodeError(f"building prefix tables took longer than {TIMEOUT_S:.0f} s") from None
     finally:
-        if process.returncode is None:
-            process.kill()
-            await process.wait()
+        await kill_process(process)
     if process.returncode:
         raise NodeError(f"building prefix tables failed with exit code {process.returncode}")
     return out
