@@ -46,7 +46,7 @@ def is_in_use(
     if server.weight <= 0 or states.get(server.id, State.UP) not in _IN_USE:
         return False
     breaker = breakers.get(server.id)
-    return breaker is None or breaker.gate is BreakerPhase.CLOSED
+    return breaker is None or breaker.phase is BreakerPhase.CLOSED
 
 
 def in_use(

@@ -13,6 +13,7 @@ from dataclasses import replace
 
 from gslb.http.client_address import parse_address
 from gslb.model import Address, Pool
+from gslb.model.identifiers import ServerKey
 
 HostPort = tuple[str, int]
 _LOOPBACK = (ipaddress.IPv4Address("127.0.0.1"), ipaddress.IPv6Address("::1"))
@@ -82,5 +83,5 @@ def without_own(
             filtered[name] = replace(
                 pool, servers=tuple(server for server in pool.servers if server.id not in own_ids)
             )
-            left_out += [f"{name}/{server}" for server in sorted(own_ids)]
+            left_out += [str(ServerKey(name, server)) for server in sorted(own_ids)]
     return filtered, left_out

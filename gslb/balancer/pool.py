@@ -96,36 +96,40 @@ class PoolState:
             now: The time, on the clock of `pick` and `sweep`.
         """
         states = of_pool(pool.name, servers)
-        gates = of_pool(pool.name, breakers or {})
-        if pool is self.pool and states == self._states and gates == self._breakers:
+        own_breakers = of_pool(pool.name, breakers or {})
+        if pool is self.pool and states == self._states and own_breakers == self._breakers:
             return
         for server_id in list(self._tripped):
-            if gates.get(server_id) != self._breakers.get(server_id):
+            if own_breakers.get(server_id) != self._breakers.get(server_id):
                 del self._tripped[server_id]  # control has decided
-        self._begin_slow_starts(pool, states, gates, now)
-        self._apply(pool, states, gates)
+        self._begin_slow_starts(pool, states, own_breakers, now)
+        self._apply(pool, states, own_breakers)
 
     def _begin_slow_starts(
-        self, pool: Pool, states: Mapping[str, State], gates: Mapping[str, BreakerState], now: float
+        self,
+        pool: Pool,
+        states: Mapping[str, State],
+        own_breakers: Mapping[str, BreakerState],
+        now: float,
     ) -> None:
         """Begin a slow start for each server that recovers or joins."""
         if getattr(pool.algorithm, "key", None) is not None:
             return  # with hashing, each step would move keys
         if pool.slow_start is not None:
-            for server_id in self._newly_available(pool, states, gates):
+            for server_id in self._newly_available(pool, states, own_breakers):
                 self._slow_starts.start(server_id, pool.slow_start, now)
         if pool.breaker is not None and pool.breaker.ramp_s:
-            for server_id, breaker in gates.items():
+            for server_id, breaker in own_breakers.items():
                 old = self._breakers.get(server_id)
-                was_open = old is not None and old.gate in (
+                was_open = old is not None and old.phase in (
                     BreakerPhase.OPEN,
                     BreakerPhase.HALF_OPEN,
                 )
-                if was_open and breaker.gate is BreakerPhase.CLOSED:
+                if was_open and breaker.phase is BreakerPhase.CLOSED:
                     self._slow_starts.start(server_id, SlowStart(pool.breaker.ramp_s), now)
 
     def _newly_available(
-        self, pool: Pool, states: Mapping[str, State], gates: Mapping[str, BreakerState]
+        self, pool: Pool, states: Mapping[str, State], own_breakers: Mapping[str, BreakerState]
     ) -> Iterator[str]:
         """Yield the ids of the servers that have joined, recovered, or are no longer ejected."""
         if pool is not self.pool and self.pool.servers:
@@ -135,18 +139,23 @@ class PoolState:
             if old_state in _NOT_READY and states.get(server_id) not in _NOT_READY:
                 yield server_id
         for server_id, old in self._breakers.items():
-            is_closed = server_id not in gates or gates[server_id].gate is BreakerPhase.CLOSED
-            if old.gate is BreakerPhase.EJECTED and is_closed:
+            is_closed = (
+                server_id not in own_breakers
+                or own_breakers[server_id].phase is BreakerPhase.CLOSED
+            )
+            if old.phase is BreakerPhase.EJECTED and is_closed:
                 yield server_id
 
     def _apply(
-        self, pool: Pool, states: Mapping[str, State], gates: Mapping[str, BreakerState]
+        self, pool: Pool, states: Mapping[str, State], own_breakers: Mapping[str, BreakerState]
     ) -> None:
-        self._eligible = eligible(pool, states, gates, self._tripped)
+        self._eligible = eligible(pool, states, own_breakers, self._tripped)
         usable = self._eligible.servers
-        if gates:
+        if own_breakers:
             usable = tuple(
-                replace(server, epoch=gates[server.id].epoch) if server.id in gates else server
+                replace(server, epoch=own_breakers[server.id].epoch)
+                if server.id in own_breakers
+                else server
                 for server in usable
             )
         ready = usable  # for the algorithm; those in slow start are picked by `_pick_starting`
@@ -167,13 +176,15 @@ class PoolState:
                     self._picker.started(server)
         self.pool = pool
         self._states = states
-        self._breakers = gates
+        self._breakers = own_breakers
         self._all = {server.id: server for server in (*pool.servers, *usable)}
         # The servers that only a breaker or an ejection keeps out. They keep their sessions, but
         # the requests go to other servers for now.
         held = set(self._tripped)
         held.update(
-            name for name, breaker in gates.items() if breaker.gate is not BreakerPhase.CLOSED
+            name
+            for name, breaker in own_breakers.items()
+            if breaker.phase is not BreakerPhase.CLOSED
         )
         if self._eligible.panic:
             held.clear()
@@ -210,7 +221,7 @@ class PoolState:
     def probe(self, server_id: str, epoch: int, lease: int) -> Server | None:
         """Return the half-open server for a lease's request, or None if the lease is outdated."""
         breaker = self._breakers.get(server_id)
-        if breaker is None or breaker.epoch != epoch or breaker.gate is not BreakerPhase.HALF_OPEN:
+        if breaker is None or breaker.epoch != epoch or breaker.phase is not BreakerPhase.HALF_OPEN:
             return None
         if self._states.get(server_id, State.UP) not in (State.UP, State.UNKNOWN):
             return None

@@ -54,7 +54,7 @@ def lookup(text: str, database: Path | None, directory: Path, as_json: bool) -> 
     path = database or _configured_database(directory)
     reader = Database(path)
     location, prefix_length = reader.lookup(int(address), address.version)
-    name = reader.place_name(int(address), address.version)
+    name = reader.location_name(int(address), address.version)
     network = ipaddress.ip_network(f"{address}/{prefix_length}", strict=False)
     if location:
         details = {**asdict(location), "name": name}

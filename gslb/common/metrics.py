@@ -227,7 +227,7 @@ UPSTREAM_ERRORS = (
     "queue_timeout",
 )
 SERVICE_RESULTS = ("ok", "failed")
-LOAD_REPORTS = ("ok", "wrong")
+LOAD_REPORTS = ("ok", "invalid")
 LIMITED = ("rate_limited", "concurrency_limited", "overloaded")
 TCP_RESULTS = ("ok", "connect_failed", "no_server")
 MIRRORED = ("answered", "failed", "too_large", "busy", "no_server")
@@ -244,7 +244,7 @@ IGNORED = (
     "shape",
     "type",
 )
-GATES = ("closed", "open", "half_open", "ejected")
+BREAKER_PHASES = ("closed", "open", "half_open", "ejected")
 
 _ALL = (
     # ---------------------------------------------------------------- an edge's DNS
@@ -358,7 +358,7 @@ _ALL = (
     Metric(
         "gslb_http_load_reports_total",
         "counter",
-        "Load reports in responses; `wrong`: with at least one invalid value.",
+        "Load reports in responses; `invalid`: with at least one invalid value.",
         ("pool", "result"),
         LOAD_REPORTS,
         _pools,
@@ -380,7 +380,7 @@ _ALL = (
         _region,
     ),
     Metric(
-        "gslb_sessions_away_total",
+        "gslb_remote_session_requests_total",
         "counter",
         "Requests whose sticky session lives in another region that is up, by result: sent there, "
         "or served here.",
@@ -473,7 +473,7 @@ _ALL = (
         _limits,
     ),
     Metric(
-        "gslb_limit_running",
+        "gslb_limit_active_requests",
         "gauge",
         "Active requests under a concurrency limit.",
         ("limit",),
@@ -504,7 +504,7 @@ _ALL = (
         "gslb_client_connections_limited_total",
         "counter",
         "Client connections that were closed or refused: the worker or the client had too many.",
-        ("bound", "result"),
+        ("scope", "result"),
         ("closed", "refused"),
         lambda _: (("worker",), ("client",)),
     ),
@@ -665,7 +665,7 @@ _ALL = (
         "gauge",
         "1 for the current state of the server's circuit breaker, else 0.",
         ("pool", "server", "state"),
-        GATES,
+        BREAKER_PHASES,
     ),
     _control(
         "gslb_breaker_opened_total",

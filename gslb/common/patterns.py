@@ -42,13 +42,13 @@ def compile_pattern(text: str) -> Any:
     if len(text) > PATTERN_CHARACTERS_MAX:
         raise ValueError(f"the pattern is longer than {PATTERN_CHARACTERS_MAX} characters")
     if not text.isascii() or not text.isprintable():
-        raise ValueError("the pattern holds other characters than printable ASCII")
+        raise ValueError("the pattern contains characters other than printable ASCII")
     try:
         return re2.compile(text.encode("ascii"), _options(PATTERN_MEMORY_BYTES_MAX))
     except re2.error as error:
         argument = error.args[0] if error.args else b"no reason given"
         reason = argument.decode("latin-1") if isinstance(argument, bytes) else str(argument)
-        raise ValueError(f"RE2 does not take the pattern: {reason}") from None
+        raise ValueError(f"RE2 rejects the pattern: {reason}") from None
 
 
 @lru_cache(MATCHERS_MAX)

@@ -160,10 +160,12 @@ class SqliteFile:
         code = code & 0xFF if isinstance(code, int) else None  # the low byte is the kind of error
         if code in {sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED}:
             return DatabaseUnavailable(
-                f"{self.path} is locked by another process: let it end, then try again"
+                f"{self.path} is locked by another process: stop that process, then try again"
             )
         if code in {sqlite3.SQLITE_FULL, sqlite3.SQLITE_IOERR}:
-            return DatabaseUnavailable(f"can't write {self.path} ({error}): make room on its disk")
+            return DatabaseUnavailable(
+                f"can't write {self.path} ({error}): free some space on its disk"
+            )
         is_damaged = code in {sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB}
         if is_damaged or "decode to UTF-8" in str(error):
             return DatabaseUnavailable(f"{self.path} is corrupt: {error}", corrupt=True)

@@ -80,7 +80,7 @@ class FailureLog:
         self.total += 1
 
         if self._throttle.allows(task, now):
-            log.error("%s failed, and goes on", task, extra={"failures": count}, exc_info=error)
+            log.error("%s failed", task, extra={"failures": count}, exc_info=error)
 
     def recent(self) -> tuple[TaskFailures, ...]:
         """Returns the tasks that failed within RECENT_S."""

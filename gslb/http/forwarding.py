@@ -322,7 +322,7 @@ def switch_head(data: bytes, head: ResponseHead, offered: bytes) -> bytes:
         HttpError: The server switches to a protocol that was not offered (502).
     """
     if not head.upgrade or head.upgrade not in offered.split(b", "):
-        raise bad_response("the server switches to a protocol that the request didn't ask for")
+        raise bad_response("the server switches to a protocol that the client didn't request")
     fields = response_head(data, head, None, False, b"")[:-2]
     return fields + b"Connection: Upgrade\r\nUpgrade: " + head.upgrade + b"\r\n\r\n"
 

@@ -103,7 +103,7 @@ def parse_v1(line: bytes) -> ConnectionAddresses:
         source_port = _port(parts[4])
         destination_port = _port(parts[5])
     except ValueError:
-        raise _bad_header("the PROXY line holds no addresses") from None
+        raise _bad_header("the PROXY line contains no addresses") from None
     return ConnectionAddresses(source, source_port, destination, destination_port)
 
 

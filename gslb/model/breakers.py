@@ -70,7 +70,7 @@ class BreakerRule:
         """Raise `ValueError` if nothing can open the breaker."""
         if not self.failures and not self.error_rate:
             raise ValueError(
-                "nothing opens this breaker: write failures: 1 or more, or an error_rate"
+                "this breaker can never open: write failures: 1 or more, or an error_rate"
             )
 
 
@@ -114,7 +114,7 @@ class OutlierRule:
 class SlowStart:
     """How the share of a new or recovered server grows; not at the balancer's own start."""
 
-    window_s: Annotated[LongTime, doc("time until it has its whole share")] = 30.0
+    window_s: Annotated[LongTime, doc("the time until the server has its full share")] = 30.0
     aggression: Annotated[
         float,
         Ge(0.1),
@@ -124,7 +124,7 @@ class SlowStart:
             "aggression)"
         ),
     ] = 1.0
-    min_weight: Annotated[PositiveShare, doc("its share at first")] = 0.1
+    min_weight: Annotated[PositiveShare, doc("the server's initial share")] = 0.1
 
 
 class BreakerPhase(StrEnum):
@@ -141,13 +141,13 @@ class BreakerState:
     """The state of one server's breaker.
 
     Attributes:
-        gate: Its phase.
+        phase: Whether it is closed, open, half-open, or the server is ejected.
         epoch: Increases with every change of phase, so that results of older requests are ignored.
         reason: The reason for the phase.
         since_s: When the phase changed, on this host's monotonic clock.
     """
 
-    gate: BreakerPhase
+    phase: BreakerPhase
     epoch: int
     reason: str = ""
     since_s: float = 0.0

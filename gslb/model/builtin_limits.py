@@ -128,7 +128,7 @@ class BuiltinLimit(Enum):
     DNS_UDP_QUEUE = (
         (
             "more DNS queries come over UDP than can be answered: those without a cached answer "
-            "are told to use TCP"
+            "get a truncated one, and retry over TCP"
         ),
         "",
         "edge.workers",

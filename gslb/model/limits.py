@@ -41,8 +41,10 @@ class RateLimit:
 class Adaptive:
     """A concurrency limit that adapts to the latency. A node's workers share its range."""
 
-    least: Annotated[int, Ge(1), Le(CONCURRENCY_MAX), doc("the lowest limit", name="min")] = 10
-    most: Annotated[int, Ge(1), Le(CONCURRENCY_MAX), doc("the highest limit", name="max")] = 1000
+    limit_min: Annotated[int, Ge(1), Le(CONCURRENCY_MAX), doc("the lowest limit", name="min")] = 10
+    limit_max: Annotated[int, Ge(1), Le(CONCURRENCY_MAX), doc("the highest limit", name="max")] = (
+        1000
+    )
     tolerance: Annotated[
         float,
         Ge(1),
@@ -52,16 +54,16 @@ class Adaptive:
     window_s: Annotated[LongTime, doc("how long the lowest mean latency is remembered")] = 60.0
 
     def __post_init__(self) -> None:
-        if self.least > self.most:
+        if self.limit_min > self.limit_max:
             raise ValueError("min is greater than max: write the smaller one as min")
 
 
 @dataclass(frozen=True, slots=True)
 class ConcurrencyLimit:
-    """A limit on a node's concurrent requests: fixed at ``most``, or ``adaptive``."""
+    """A limit on a node's concurrent requests: fixed at ``limit_max``, or ``adaptive``."""
 
     name: str
-    most: int = 0
+    limit_max: int = 0
     adaptive: Adaptive | None = None
 
 

@@ -52,7 +52,7 @@ def _networks(value: Any) -> tuple[str, ...]:
     )
     if not is_valid:
         remedy = "write true, or the networks of your proxies: [10.0.0.0/8]"
-        raise refusal("this doesn't say who sends PROXY headers", remedy)
+        raise refusal("this doesn't specify who sends PROXY headers", remedy)
     return tuple(network(item) for item in value)
 
 

@@ -394,7 +394,7 @@ def _workers(value: object) -> int | Literal["auto"]:
 def _secret(value: object, info: ValidationInfo) -> str:
     remedy = "write {file: path} or {env: NAME}: secrets themselves don't belong into these files"
     if not isinstance(value, dict) or len(value) != 1:
-        raise refusal("this doesn't say where the secret is", remedy)
+        raise refusal("this doesn't specify the source of the secret", remedy)
     ((kind, source),) = value.items()
     if (
         kind not in {"file", "env"}
@@ -402,7 +402,7 @@ def _secret(value: object, info: ValidationInfo) -> str:
         or not 0 < len(source) <= PATH_MAX
         or "\0" in source
     ):
-        raise refusal("this doesn't say where the secret is", remedy)
+        raise refusal("this doesn't specify the source of the secret", remedy)
     context = context_of(info)
     if kind == "file":
         try:

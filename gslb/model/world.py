@@ -237,12 +237,12 @@ class Status:
         for_service = self.services.get(f"{service}@{region}") if self.services else None
         return for_service or self.regions.get(region)
 
-    def lost(self, region: str, family: int) -> bool:
+    def is_family_down(self, region: str, family: int) -> bool:
         """Return whether the region is down for only this address family."""
         current = self.addresses.get(region)
         return current is not None and current.lost == family != 0
 
-    def place(self, region: Region) -> Region:
+    def with_addresses(self, region: Region) -> Region:
         """Return the region with its current addresses."""
         current = self.addresses.get(region.name)
         if current is None or region.of_service:

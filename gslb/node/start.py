@@ -126,7 +126,7 @@ def _emit_started(context: NodeContext) -> None:
     details = {kind: ", ".join(listen) for kind, listen in addresses.items() if listen}
     count = len(context.scoreboard.workers)
     again = " again, in place," if context.old_workers else ""
-    text = f"{context.node} starts{again} with {count} workers, release {__version__}"
+    text = f"{context.node} starts{again} with {count} workers, version {__version__}"
     emit(log, "node", context.node, "started", text, level=logging.INFO, pid=os.getpid(), **details)
 
 

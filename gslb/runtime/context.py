@@ -21,6 +21,7 @@ from gslb.config.load import load
 from gslb.config.schema.config import Config
 from gslb.errors import UnknownName
 from gslb.model import Listener, Operator
+from gslb.model.identifiers import NodeId
 from gslb.runtime.clock import NodeClock
 from gslb.runtime.sealed_memory import SealedMemory
 from gslb.runtime.shared_memory import CLOCK_WRONG_MS, Scoreboard
@@ -72,7 +73,7 @@ class Sockets:
         for group in (*self.dns_udp, *self.dns_tcp, *self.http, self.admin):
             yield from group
 
-    def release(self, index: int | None) -> None:
+    def close_others(self, index: int | None) -> None:
         """Closes the sockets that this process doesn't serve.
 
         A socket listens until its last copy is closed, and new clients must be refused as soon as
@@ -277,4 +278,4 @@ class NodeContext(NodeOptions):
     @property
     def node(self) -> str:
         """The node's name in the shared store: `edge-1`, or `eu-west/host-a` for a region node."""
-        return self.name if self.role == "edge" else f"{self.name}/{self.node_id}"
+        return str(NodeId(self.name, self.node_id if self.role == "region" else ""))

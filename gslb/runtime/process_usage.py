@@ -40,7 +40,7 @@ async def watch_descriptors() -> None:
         try:
             os.close(os.eventfd(0))
             if missing:
-                log.warning("there are free file descriptors again")
+                log.warning("file descriptors are available again")
             missing = False
         except OSError as error:
             limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)

@@ -42,6 +42,7 @@ from gslb.model import (
     Status,
     WhenAllDown,
 )
+from gslb.model.identifiers import service_key
 from gslb.steering.hashing import unit_share
 from gslb.steering.restrictions import (
     Restriction,
@@ -139,7 +140,7 @@ def decide(
         service, views[len(fences(service.chain)) :], client, family, status, notes
     )
     if not candidates:
-        regions = map(status.place, service.regions)
+        regions = map(status.with_addresses, service.regions)
         unresolved = any(region.names and not (region.ipv4 or region.ipv6) for region in regions)
         outcome = "unresolved" if unresolved else "no_address"
         return Decision(service.name, outcome, (), int(service.ttl_max_s), trace=tuple(notes))
@@ -228,7 +229,8 @@ def decide(
 def _by_leader_checks(service: str, status: Status) -> Status:
     """Return the Status for a `leader` service: its own check replaces the regions' health."""
     checks = {
-        f"{service}@{region}": check for region, check in status.leaders[service].checks.items()
+        service_key(service, region): check
+        for region, check in status.leaders[service].checks.items()
     }
     return replace(status, services=checks, last_resort={})
 
@@ -256,7 +258,7 @@ def _reachable(
             Note("address", region.name, kept=False, reason=reason) for region in service.regions
         )
         return [], views
-    regions = [status.place(region) for region in service.regions]
+    regions = [status.with_addresses(region) for region in service.regions]
     home = next((region for region in regions if region.name == service.home), None)
     if (
         home is not None
@@ -286,7 +288,7 @@ def _reachable(
             family_down = (
                 region.name not in internal_regions
                 and not health.forced
-                and status.lost(region.name, family or client.family)
+                and status.is_family_down(region.name, family or client.family)
             )
             candidates.append(Candidate(region, State.DOWN if family_down else health.state))
             if region.alias and family is not None:

@@ -524,7 +524,7 @@ def test_a_full_disk_refuses_changes_and_stops_no_traffic(small):
                 code, answer = region.register(f"s{number}", region.spare)
                 if code != 201:
                     break
-            assert code == 503 and "make room on its disk" in answer["error"]
+            assert code == 503 and "free some space on its disk" in answer["error"]
             assert region.registry()["ok"] is False
             region.wait_for_spare()
             filler.unlink()

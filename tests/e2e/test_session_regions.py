@@ -139,7 +139,10 @@ def test_nobody_is_logged_out_by_coming_to_another_region_and_once_by_the_loss_o
             assert user.visit() == 1
             for user.region in ("us-east", "eu-west", "us-east"):
                 assert [user.visit() for _ in range(2)] == [1] * 2, "still logged in"
-        assert sandbox.metric('gslb_sessions_away_total{result="forwarded"}', "9472") >= 3 * 4
+        assert (
+            sandbox.metric('gslb_remote_session_requests_total{result="forwarded"}', "9472")
+            >= 3 * 4
+        )
 
         members.kill("eu-west")
         killed_at = time.monotonic()

@@ -46,7 +46,7 @@ class Breaker:
         "_rule",
         "_successes",
         "_window",
-        "gate",
+        "phase",
         "reason",
         "since_s",
     )
@@ -54,7 +54,7 @@ class Breaker:
     def __init__(self, rule: BreakerRule) -> None:
         self._rule = rule
         self._window = FailureWindow(rule)
-        self.gate = BreakerPhase.CLOSED
+        self.phase = BreakerPhase.CLOSED
         self.reason = ""
         self.since_s = 0.0
         self._growth = 1  # multiplies `open_for`
@@ -68,12 +68,12 @@ class Breaker:
         if phase is BreakerPhase.OPEN:
             # It stays open twice as long each time, unless it has been closed for as long as it was
             # open.
-            was_closed = self.gate is BreakerPhase.CLOSED
+            was_closed = self.phase is BreakerPhase.CLOSED
             fresh = was_closed and (not self._open_for_s or now - self.since_s >= self._open_for_s)
             self._growth = 1 if fresh else min(2 * self._growth, OPEN_GROWTH_MAX)
             self._open_for_s = self._rule.open_for_s * self._growth
-            reason += f"; tried again after {format_duration(self._open_for_s)}"
-        self.gate = phase
+            reason += f"; retry after {format_duration(self._open_for_s)}"
+        self.phase = phase
         self.reason = reason
         self.since_s = now
         self._successes = 0
@@ -92,7 +92,7 @@ class Breaker:
             now: The time in seconds.
             tripped: Why a worker's own count has opened the breaker; "" if it hasn't.
         """
-        if self.gate is not BreakerPhase.CLOSED:
+        if self.phase is not BreakerPhase.CLOSED:
             return
         reason = self._window.add(successes, failures, run, now) or tripped
         if reason:
@@ -100,10 +100,10 @@ class Breaker:
 
     def tick(self, now: float) -> None:
         """Advance the time: an open breaker becomes half-open, and leases expire."""
-        if self.gate is BreakerPhase.OPEN and now >= self.since_s + self._open_for_s:
+        if self.phase is BreakerPhase.OPEN and now >= self.since_s + self._open_for_s:
             self._enter(
                 BreakerPhase.HALF_OPEN,
-                f"open for {format_duration(self._open_for_s)}; probes decide",
+                f"open for {format_duration(self._open_for_s)}; waiting for probes",
                 now,
             )
         for number in [number for number, lease in self._leases.items() if now >= lease.until_s]:
@@ -115,7 +115,7 @@ class Breaker:
     @property
     def free(self) -> int:
         """How many probes may be leased now."""
-        if self.gate is not BreakerPhase.HALF_OPEN:
+        if self.phase is not BreakerPhase.HALF_OPEN:
             return 0
         return self._rule.half_open_probes - len(self._leases)
 

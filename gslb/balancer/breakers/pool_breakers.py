@@ -91,7 +91,7 @@ class PoolBreakers:
             if outcome.probe is not None:
                 breaker.result(*outcome.probe, now)
             breaker.count(outcome.successes, failures, outcome.runs[0], now, outcome.tripped)
-        if self._refresh(server, now) or (state and state.gate is not BreakerPhase.CLOSED):
+        if self._refresh(server, now) or (state and state.phase is not BreakerPhase.CLOSED):
             return
         if self._detector is not None:
             gateway = sum(
@@ -107,7 +107,7 @@ class PoolBreakers:
         """Advance the time. Call this several times a second."""
         for server, state in tuple(self.states.items()):
             # A closed breaker doesn't change with time.
-            if state.gate is not BreakerPhase.CLOSED and server in self._breakers:
+            if state.phase is not BreakerPhase.CLOSED and server in self._breakers:
                 self._breakers[server].tick(now)
                 self._refresh(server, now)
         if self._detector is not None and self._detector.is_due(now):
@@ -125,7 +125,7 @@ class PoolBreakers:
         """Lease all probes that may be sent now, to the workers in `owners` in turn."""
         grants = []
         for server, state in self.states.items():
-            while owners and state.gate is BreakerPhase.HALF_OPEN:
+            while owners and state.phase is BreakerPhase.HALF_OPEN:
                 owner = owners[self._turn % len(owners)]
                 number = self._breakers[server].lease(owner, now)
                 if number is None:
@@ -158,24 +158,24 @@ class PoolBreakers:
         breaker = self._breakers.get(server)
         detector = self._detector
         if detector is not None and server in detector.reason:
-            gate = BreakerPhase.EJECTED
+            phase = BreakerPhase.EJECTED
             reason = detector.reason[server]
         elif breaker is not None:
-            gate = breaker.gate
+            phase = breaker.phase
             reason = breaker.reason
         else:
-            gate = BreakerPhase.CLOSED
+            phase = BreakerPhase.CLOSED
             reason = ""
         old = self.states.get(server)
-        if gate is (old.gate if old else BreakerPhase.CLOSED):
+        if phase is (old.phase if old else BreakerPhase.CLOSED):
             return False
-        if gate is BreakerPhase.CLOSED and old is not None and old.gate is BreakerPhase.EJECTED:
-            reason = "its ejection is over"
-        new = BreakerState(gate, (old.epoch if old else self._first_epoch) + 1, reason, now)
+        if phase is BreakerPhase.CLOSED and old is not None and old.phase is BreakerPhase.EJECTED:
+            reason = "its ejection has ended"
+        new = BreakerState(phase, (old.epoch if old else self._first_epoch) + 1, reason, now)
         self.states[server] = new
         self.changes.append((server, new))
-        if gate is BreakerPhase.OPEN:
+        if phase is BreakerPhase.OPEN:
             self.opened[server] = self.opened.get(server, 0) + 1
-        elif gate is BreakerPhase.EJECTED:
+        elif phase is BreakerPhase.EJECTED:
             self.ejected += 1
         return True

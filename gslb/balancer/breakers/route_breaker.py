@@ -85,14 +85,14 @@ class RouteBreaker:
     # ------------------------------------------------------------ requests
     def admit(self, now: float) -> Permit | None:
         """Admit a request. Returns None if it must be refused with a 503."""
-        gate = self._state.gate
-        if gate is BreakerPhase.HALF_OPEN:
+        phase = self._state.phase
+        if phase is BreakerPhase.HALF_OPEN:
             self.sweep(now)
             if not self._probes:
                 return None
             epoch, lease, _ = self._probes.popleft()
             return partial(self._ended, replace(self._server, epoch=epoch, lease=lease))
-        if gate is not BreakerPhase.CLOSED or now < self._tripped_until:
+        if phase is not BreakerPhase.CLOSED or now < self._tripped_until:
             return None
         return partial(self._ended, self._server)
 

@@ -34,16 +34,16 @@ class GradientLimit:
         "_part_until",
         "_peak",
         "_sum_s",
-        "least",
         "limit",
-        "most",
+        "limit_max",
+        "limit_min",
     )
 
     def __init__(self, adaptive: Adaptive, workers: int, now: float) -> None:
         self._adaptive = adaptive
-        self.least = max(1, adaptive.least // workers)
-        self.most = max(self.least, adaptive.most // workers)
-        self.limit = float(self.least)  # starts low and grows within seconds if latency allows
+        self.limit_min = max(1, adaptive.limit_min // workers)
+        self.limit_max = max(self.limit_min, adaptive.limit_max // workers)
+        self.limit = float(self.limit_min)  # starts low and grows within seconds if latency allows
         self._sum_s = 0.0
         self._count = 0
         self._peak = 0
@@ -77,7 +77,7 @@ class GradientLimit:
         if wanted > self.limit and peak < self.limit / 2:
             return
         wanted = self.limit * (1 - SMOOTHING) + wanted * SMOOTHING
-        self.limit = min(max(wanted, float(self.least)), float(self.most))
+        self.limit = min(max(wanted, float(self.limit_min)), float(self.limit_max))
 
 
 class ConcurrencyLimiter:
@@ -85,26 +85,26 @@ class ConcurrencyLimiter:
 
     Args:
         name: The name of the limit.
-        most: How many requests may run on the node. Ignored if there is a `gradient`.
+        limit_max: How many requests may run on the node. Ignored if there is a `gradient`.
         gradient: The adaptive limit of this worker, if any.
         cells: This worker's shared memory.
         cell: The index of the counter, which is the same in every worker.
         others: The shared memory of the other workers.
     """
 
-    __slots__ = ("_cell", "_cells", "_others", "gradient", "most", "name")
+    __slots__ = ("_cell", "_cells", "_others", "gradient", "limit_max", "name")
 
     def __init__(
         self,
         name: str,
-        most: int,
+        limit_max: int,
         gradient: GradientLimit | None,
         cells: Cells,
         cell: int,
         others: Sequence[Cells] = (),
     ) -> None:
         self.name = name
-        self.most = most
+        self.limit_max = limit_max
         self.gradient = gradient
         self._cells = cells
         self._cell = cell
@@ -128,7 +128,7 @@ class ConcurrencyLimiter:
         cells = self._cells
         cell = self._cell
         running = cells[cell]
-        limit = float(self.most)
+        limit = float(self.limit_max)
         if self.gradient is not None:
             limit = self.gradient.limit
         else:

@@ -150,10 +150,10 @@ class QuotaSpender:
         return held.tokens, max(0.0, held.due - now) if held.advance else 0.0
 
     # ------------------------------------------------------------ control
-    def take_requests(self, most: int = REQUESTS_MAX) -> list[QuotaRequest]:
+    def take_requests(self, count_max: int = REQUESTS_MAX) -> list[QuotaRequest]:
         """Turn the keys in `wanted` into quota requests for one message."""
         requests: list[QuotaRequest] = []
-        while self.wanted and len(requests) < most:
+        while self.wanted and len(requests) < count_max:
             key, held = self.wanted.popitem(last=False)
             want = self.quota - held.tokens
             requests.append(

@@ -147,8 +147,10 @@ class Connector:
         else:
             # A server may be far away. A new stream on an open connection takes no time, so it
             # must not lower the estimate.
-            least_s = connections.patience_s if connections.http2 else connections.rule.slow_s
-            connections.patience_s = max(least_s, 2 * dial.silent_s())
+            patience_min_s = (
+                connections.patience_s if connections.http2 else connections.rule.slow_s
+            )
+            connections.patience_s = max(patience_min_s, 2 * dial.silent_s())
             dial.succeeded()
         finally:
             dial.leave_waiting()

@@ -239,7 +239,7 @@ class Limiter:
         """Running requests stay counted in the limit's cell. An adaptive limit keeps its state."""
         concurrency: dict[str, ConcurrencyLimiter] = {}
         for name, limit in new.items():
-            cell = counters.index("gslb_limit_running", limit=name)
+            cell = counters.index("gslb_limit_active_requests", limit=name)
             gradient = None
             if limit.adaptive is not None:
                 previous = self.concurrency.get(name)
@@ -250,7 +250,7 @@ class Limiter:
                 self._cleared.add(cell)
                 counters.cells[cell] = 0  # a worker that died may have left its number
             concurrency[name] = ConcurrencyLimiter(
-                name, limit.most, gradient, counters.cells, cell, self._others
+                name, limit.limit_max, gradient, counters.cells, cell, self._others
             )
         self.concurrency = concurrency
 

@@ -237,7 +237,7 @@ class ProxyPool:
     def take_report(self, server: Server, value: bytes) -> None:
         """Parses and counts the load report that a server has sent in a response."""
         load, is_invalid = parse_report(value)
-        self.cells[self.reported["wrong" if is_invalid else "ok"]] += 1
+        self.cells[self.reported["invalid" if is_invalid else "ok"]] += 1
         if load is not None:
             now = self.runtime.clock()
             self.loads[server.id] = load, now

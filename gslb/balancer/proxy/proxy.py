@@ -154,7 +154,7 @@ class Proxy:
         for name, table in self._stick_tables().items():
             table.drains = self.failover.draining
             if name in failed_over and self._serves(name):
-                table.doubt(self.runtime.wall_s)
+                table.mark_stale(self.runtime.wall_s)
         self._choose_inspection()
         self._world = world
         self._report_region()

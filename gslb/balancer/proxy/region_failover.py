@@ -108,7 +108,7 @@ class RegionFailover:
                 result: counters.index("gslb_region_failover_total", result=result)
                 for result in ("proxied", "redirected", "nowhere", "second_hop")
             } | {
-                result: counters.index("gslb_sessions_away_total", result=result)
+                result: counters.index("gslb_remote_session_requests_total", result=result)
                 for result in FORWARDS
             }
             self._cells = counters.cells

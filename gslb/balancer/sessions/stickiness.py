@@ -457,7 +457,7 @@ class StickTable:
             if len(self._answers) > ANSWERS_MAX:
                 self._answers.popitem(last=False)
 
-    def doubt(self, now: int) -> None:
+    def mark_stale(self, now: int) -> None:
         """Look each session up again before its next use, as other regions have served it."""
         if self.looks_up and self.forwards:
             # Sessions may have been renewed in this very second, before their clients left.
@@ -474,12 +474,12 @@ class StickTable:
             return None
         return entry[0]
 
-    def newest(self, now: int, most: int) -> list[tuple[bytes, str, int]]:
+    def newest(self, now: int, count_max: int) -> list[tuple[bytes, str, int]]:
         """Return the unexpired ones of the `most` sessions that were used last.
 
         Each is the hash of its key, the id of its server, and when it was renewed.
         """
-        last = islice(reversed(self._table.items()), most)
+        last = islice(reversed(self._table.items()), count_max)
         kept_s = self.sticky.kept_s
         return [
             (key, server_id, until - kept_s) for key, (server_id, until) in last if until >= now

@@ -142,7 +142,7 @@ class RequestLog(Generic[Lines]):
                     "%s can't be written, its lines are dropped: %s", self._file, self._reported
                 )
             else:
-                log.info("%s is written again", self._file)
+                log.info("%s is writable again", self._file)
 
     def _count(self) -> None:
         totals = self._written, self._dropped + self._unqueued

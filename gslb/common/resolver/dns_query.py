@@ -94,7 +94,7 @@ def parse_reply(wire: bytes, name: str, kind: str, number: int) -> DnsReply:
             or question != _canonical(name)
             or wire[at : at + 2] != TYPES[kind].to_bytes(2)
         ):
-            raise UnusableReply("it answers another query")
+            raise UnusableReply("the reply is for another query")
         rcode = flags & 0xF
         if rcode not in {NOERROR, NXDOMAIN}:
             raise UnusableReply(f"the resolver answers {dnslib.RCODE.get(rcode, rcode)}")

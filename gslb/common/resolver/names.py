@@ -9,8 +9,8 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any
 
+from gslb.common.json_documents import JsonObject
 from gslb.common.resolver.dns_query import DnsReply
 
 KEEP_S = 86_400.0
@@ -19,7 +19,7 @@ ADDRESSES_MAX = 16  # addresses of one name, or of one region, for each family
 TTL_MIN_S = 5
 _UNSPECIFIED = frozenset(map(ipaddress.ip_address, ("0.0.0.0", "::", "::ffff:0.0.0.0")))
 _NOT_YET = "not resolved yet"
-_RESTORED = "as it was before this start"
+_RESTORED = "restored from the previous run"
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,7 +92,7 @@ def _unless_blocked(reply: DnsReply | str) -> DnsReply | str:
     return reply
 
 
-def restored(saved: Mapping[str, Any]) -> ResolvedName:
+def restored(saved: JsonObject) -> ResolvedName:
     """Restore a saved name, or raise `LookupError`, `TypeError` or `ValueError`."""
     ipv4 = tuple(map(str, saved["ipv4"]))
     ipv6 = tuple(map(str, saved["ipv6"]))

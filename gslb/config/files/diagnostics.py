@@ -64,7 +64,7 @@ def _explain(
     document: Document, model: type[BaseModel], error: ErrorDetails, path: KeyPath
 ) -> tuple[str, str]:
     """Return the message and the remedy for an error."""
-    context: dict[str, Any] = error.get("ctx", {})
+    context = error.get("ctx", {})
     kind = error["type"]
     if kind == ERROR:
         return context["text"], context["remedy"]

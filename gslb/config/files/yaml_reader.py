@@ -208,7 +208,7 @@ def read(file: str, data: bytes) -> Document:
     elif tree is None:
         document.add(1, "the file is empty", "write its keys, or remove the file")
     else:
-        document.add(1, "the file holds no keys", "write `key: value` lines")
+        document.add(1, "the file contains no keys", "write `key: value` lines")
     return document
 
 
@@ -339,7 +339,7 @@ class _Builder:
             value = self._value(next(self._events), depth + 1)
             if key in mapping:
                 remedy = f"it is on line {mapping.lines[key]}, too: remove one"
-                self._document.add(key_line, f"the key {key!r} is there twice", remedy)
+                self._document.add(key_line, f"the key {key!r} is defined twice", remedy)
             elif key == "<<" and not event.style:
                 remedy = "write the keys out, or give a whole value by *alias"
                 self._document.add(key_line, "merge keys (<<) are not YAML 1.2", remedy)

@@ -387,9 +387,7 @@ class ReloadSection(Section):
 class LogSection(Section):
     """The log."""
 
-    format: Literal["text", "json"] = Field(
-        "text", description="`text` for people, `json` for machines"
-    )
+    format: Literal["text", "json"] = Field("text", description="`text` or `json` lines")
     level: Literal["debug", "info", "warning", "error"] = Field(
         "info", description="the lowest level that is logged"
     )

@@ -110,7 +110,7 @@ class LimitSection(Section):
         if kinds != ["rate"]:
             extra = sorted(self.model_fields_set - {"concurrency", "adaptive", "apply"})
             if extra:
-                raise ValueError(f"{extra[0]!r} goes with rate only: leave it out")
+                raise ValueError(f"{extra[0]!r} applies only to a rate: leave it out")
         elif self.algorithm == "sliding_window" and self.burst is not None:
             raise ValueError(
                 "a sliding window has no burst: leave it out, or write algorithm: token_bucket"

@@ -56,7 +56,7 @@ def errors_below(error: ValidationError, prefix: KeyPath) -> list[InitErrorDetai
     """Return the errors of a nested value, with ``prefix`` added to their paths."""
     details: list[InitErrorDetails] = []
     for item in error.errors(include_url=False):
-        context: dict[str, Any] = item.get("ctx", {})
+        context = item.get("ctx", {})
         kind = (
             PydanticCustomError(ERROR, "{text}", context) if item["type"] == ERROR else item["type"]
         )
@@ -125,7 +125,7 @@ def build(
     return plugin
 
 
-def build_check(cls: type[C], value: Mapping[str, Any], context: Any = None) -> C:
+def build_check(cls: type[C], value: Mapping[str, object], context: Any = None) -> C:
     """Build a ``cls`` from a mapping with its own keys, a check's ``type`` and the check's options.
 
     Raises:

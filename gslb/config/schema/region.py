@@ -93,10 +93,10 @@ class CorrectionSection(Section):
                 f"write {self.country}-…",
             )
         if (self.latitude is None) != (self.longitude is None):
-            raise refusal("only one of latitude and longitude is there", "write both, or none")
+            raise refusal("only one of latitude and longitude is set", "write both, or none")
         if self.latitude is None and centroid(self.country) is None:
             raise refusal(
-                f"the middle of {self.country} is not known", "write latitude and longitude, too"
+                f"the centre of {self.country} is not known", "write latitude and longitude, too"
             )
         return self
 

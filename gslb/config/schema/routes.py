@@ -119,12 +119,12 @@ class RedirectSection(Section):
                 "`to` can't be combined with scheme, host, port or path",
                 "write either `to` or these",
             )
-        if self.prefix is not None and "{path}" not in self.place:
+        if self.prefix is not None and "{path}" not in self.location:
             raise refusal("prefix can't be combined with another path", "write one of them")
         return self
 
     @property
-    def place(self) -> str:
+    def location(self) -> str:
         if self.to is not None:
             return self.to
         start = ""
@@ -135,7 +135,7 @@ class RedirectSection(Section):
         return f"{start}{path}{'&' if '?' in path else '?'}{{query}}"
 
     def rule(self) -> Redirect:
-        return Redirect(self.place, self.status, self.prefix)
+        return Redirect(self.location, self.status, self.prefix)
 
 
 class RespondSection(Section):
@@ -373,7 +373,7 @@ class RouteSection(Section):
                 )
         if redirect is None:
             return
-        location = RedirectLocation(redirect.place)
+        location = RedirectLocation(redirect.location)
         if location.names_host and self.match.host is None:
             remedy = "write the host in match, or the new host in the redirect"
             raise refusal_at(
@@ -382,7 +382,7 @@ class RouteSection(Section):
         if (
             not location.absolute
             and redirect.prefix is None
-            and redirect.place in {"{path}", "{path}?{query}"}
+            and redirect.location in {"{path}", "{path}?{query}"}
         ):
             raise refusal_at(
                 ("redirect",), "this redirects to the URL that was requested", "write what changes"

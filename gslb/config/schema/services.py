@@ -114,7 +114,7 @@ _Policy = Annotated[
 Chain = Annotated[tuple[_Policy, ...], MinLen(1), MaxLen(CHAIN_MAX)]
 
 
-class PlacesSection(Section):
+class LocationsSection(Section):
     """Policy chains that replace ``steering`` by client location; the most specific one applies."""
 
     subdivisions: dict[str, Chain] = Field(
@@ -124,7 +124,7 @@ class PlacesSection(Section):
     continents: dict[str, Chain] = Field({}, description="chains by continent, such as `EU`")
 
     @model_validator(mode="after")
-    def _validate_codes(self) -> PlacesSection:
+    def _validate_codes(self) -> LocationsSection:
         check_locations(self.subdivisions, self.countries, self.continents)
         return self
 
@@ -163,8 +163,8 @@ class ServiceSection(Section):
         validate_default=True,
         description="the chain of policies, each a name or `{name: {options}}`",
     )
-    by_location: PlacesSection = Field(
-        PlacesSection(),
+    by_location: LocationsSection = Field(
+        LocationsSection(),
         description=(
             "chains that replace `steering` for clients in certain locations; the most specific "
             "location applies"

@@ -125,7 +125,7 @@ def _check_unique(document: Document, path: KeyPath, values: Sequence[str], kind
     for index, value in enumerate(values):
         if value in seen:
             remedy = f"it is on line {document.line(*path, seen[value])}, too: remove or rename one"
-            document.add_at((*path, index), f"the {kind} {value!r} is there twice", remedy)
+            document.add_at((*path, index), f"the {kind} {value!r} is defined twice", remedy)
         seen.setdefault(value, index)
 
 
@@ -187,7 +187,7 @@ def _check_regions(regions: Sequence[Source[RegionFile]]) -> None:
             remedy = (
                 f"it is in {named.document.file}:{named.document.line('region')}, too: rename one"
             )
-            document.add_at(("region",), f"the region {source.region!r} is there twice", remedy)
+            document.add_at(("region",), f"the region {source.region!r} is defined twice", remedy)
         if source.model is not None and source.model.was and used[source.model.was] > 1:
             message = f"{source.model.was!r} is the name or the former name of another region, too"
             document.add_at(("was",), message, "a name can lead to one region only: remove `was`")

@@ -104,7 +104,7 @@ def _locations(config: Config) -> Iterator[str]:
         if away_km > BORDER_FACTOR * radius_km(location.country) + BORDER_KM:
             yield (
                 f"{name}: latitude {location.latitude:g}, longitude {location.longitude:g} is "
-                f"{away_km:,.0f} km from the middle of {location.country}. South and west have a "
+                f"{away_km:,.0f} km from the centre of {location.country}. South and west have a "
                 "minus sign"
             )
 
@@ -194,12 +194,14 @@ def _wildcard_urls(config: Config) -> Iterator[str]:
     for name, service in config.services.items():
         if name[0] != "*":
             continue
-        lost = [region for region in service.regions if "*" not in service.urls.get(region, "")]
-        if lost:
+        ambiguous = [
+            region for region in service.regions if "*" not in service.urls.get(region, "")
+        ]
+        if ambiguous:
             yield (
-                f"{name}: the front door sends its clients to {', '.join(lost)} by a URL that "
+                f"{name}: the front door sends its clients to {', '.join(ambiguous)} by a URL that "
                 "doesn't say for which name they came. "
-                f'Write `urls: {{{lost[0]}: "https://*.{lost[0]}.{name[2:]}"}}`'
+                f'Write `urls: {{{ambiguous[0]}: "https://*.{ambiguous[0]}.{name[2:]}"}}`'
             )
 
 

@@ -148,7 +148,7 @@ def _node_conflict(listener: Listener) -> Conflict | None:
             "nodes have none: give the region's url a listener without client_ca. Send clients to "
             "this one by the `urls` of their service, with frontdoor: {mode: redirect}"
         )
-        return "which wants a client certificate", remedy
+        return "which requires a client certificate", remedy
     return None
 
 
@@ -280,7 +280,7 @@ def _check_pools(document: Document, balancer: BalancerSection) -> None:
         path: KeyPath = ("balancer", "pools", name, "health")
         if pool.tls is None and name not in passed_through:
             message = (
-                "all servers would be down: the check wants a TLS handshake, but the pool speaks "
+                "all servers would be down: the check requires a TLS handshake, but the pool speaks "
                 "HTTP without it"
             )
             document.add_at(
@@ -288,7 +288,7 @@ def _check_pools(document: Document, balancer: BalancerSection) -> None:
             )
         elif pool.tls is not None and not pool.tls.verify:
             message = (
-                "all servers would be down: the check wants a trusted certificate, but the pool "
+                "all servers would be down: the check requires a trusted certificate, but the pool "
                 "verifies none"
             )
             document.add_at(path, message, "remove verify: false, or choose the type http or tcp")

@@ -117,7 +117,7 @@ def _times(config: Config) -> Iterator[str]:
     for name, service in config.services.items():
         if service.ttl.max > CACHED_MAX_S and len(service.regions) > 1:
             yield (
-                f"{name}: by ttl.max, resolvers send clients to a lost region for up to "
+                f"{name}: by ttl.max, resolvers send clients to a failed region for up to "
                 f"{service.ttl.max:,.0f} s"
             )
 
@@ -187,7 +187,7 @@ def _redirects(balancer: BalancerSection) -> Iterator[str]:
         if route.redirect is None or route.redirect.prefix is not None:
             continue
         host = route.match.host or "{host}"
-        template = route.redirect.place.replace(host, "{host}")
+        template = route.redirect.location.replace(host, "{host}")
         if template.startswith("https://{host}{path}") and not route.match.conditions:
             yield (
                 f"the route that redirects {host} to HTTPS does so for clients that use HTTPS, "

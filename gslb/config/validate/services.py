@@ -61,10 +61,10 @@ def _check_families(
             return
         if region is not None:
             families[name] = by_family(own or (*region.addresses, *region.targets))
-    lost = [name for name, (ipv4, _) in families.items() if not ipv4]
-    if lost and not all(ipv6 for _, ipv6 in families.values()):
+    without_ipv4 = [name for name, (ipv4, _) in families.items() if not ipv4]
+    if without_ipv4 and not all(ipv6 for _, ipv6 in families.values()):
         message = (
-            f"no client would get {', '.join(lost)}: only IPv4 addresses are left, and there are "
+            f"no client would get {', '.join(without_ipv4)}: only IPv4 addresses are left, and there are "
             "none"
         )
         document.add_at(
@@ -99,8 +99,6 @@ def _check_host(
     )
     if nameless and not all("*" not in service.urls.get(region, "*") for region in service.regions):
         option = next(key for key in HOST_OPTIONS if hasattr(rule.check, key))
-        message = "a wildcard has no host that its check could ask for"
-        remedy = (
-            f"name one that is always there: {option}: {host_of(name).replace('any', 'www', 1)}"
-        )
+        message = "a wildcard has no host that its check could request"
+        remedy = f"name one that always exists: {option}: {host_of(name).replace('any', 'www', 1)}"
         document.add_at((*path, "check"), message, remedy)

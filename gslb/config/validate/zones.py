@@ -288,6 +288,6 @@ class ZoneCheck:
             self._document.problems.append(
                 ConfigProblem(name, result.mistakes[-1].line, "", message)
             )
-        for what, (count, lines) in result.merged.items():
+        for description, (count, lines) in result.merged.items():
             more = f" and {count - len(lines):,} more" if count > len(lines) else ""
-            self.notes.append(f"{self._origin}: {what}: {', '.join(lines)}{more}")
+            self.notes.append(f"{self._origin}: {description}: {', '.join(lines)}{more}")

@@ -117,12 +117,12 @@ class BreakerControl(Component):
             for server, breaker in breakers.changes:
                 changed = True
                 level = logging.INFO
-                if breaker.gate in (BreakerPhase.OPEN, BreakerPhase.EJECTED):
+                if breaker.phase in (BreakerPhase.OPEN, BreakerPhase.EJECTED):
                     level = logging.WARNING
-                if breaker.gate is BreakerPhase.EJECTED:
+                if breaker.phase is BreakerPhase.EJECTED:
                     state = "ejected"
                 else:
-                    state = f"breaker {breaker.gate.value}"
+                    state = f"breaker {breaker.phase.value}"
                 text = f"server {name}/{server}: {state}"
                 emit(
                     log,
@@ -174,12 +174,12 @@ class BreakerControl(Component):
         return {
             "breakers": {
                 key: {
-                    "state": breaker.gate.value,
+                    "state": breaker.phase.value,
                     "reason": breaker.reason,
                     "age_s": round(now - breaker.since_s, 3),
                 }
                 for key, breaker in self.standings().items()
-                if breaker.gate is not BreakerPhase.CLOSED
+                if breaker.phase is not BreakerPhase.CLOSED
             },
             "panic": {
                 name: {
@@ -196,7 +196,7 @@ class BreakerControl(Component):
             pool = self._pools[name]
             for server in pool.servers:
                 breaker = breakers.states.get(server.id)
-                current = breaker.gate if breaker is not None else BreakerPhase.CLOSED
+                current = breaker.phase if breaker is not None else BreakerPhase.CLOSED
                 for phase in BreakerPhase:
                     put(
                         "gslb_breaker_state",

@@ -126,7 +126,7 @@ class TrafficMonitor(Component):
         not_closed = {
             server
             for server, breaker in self._publisher.status.breakers.items()
-            if breaker.gate != BreakerPhase.CLOSED
+            if breaker.phase != BreakerPhase.CLOSED
         }
         retained = {key: fault for key, fault in self._faults.items() if fault.server in not_closed}
         self._faults = retained | current

@@ -30,7 +30,7 @@ LOOK_INTERVAL_S = 0.5
 REPORTED_AFTER_S = 3.0
 LIMITED_S = 60.0  # the problem is over if no connection was closed or refused for this time
 OVER_LIMIT = "gslb_frontdoor_over_limit_total"
-# By the label `bound` of gslb_client_connections_limited_total.
+# By the label `scope` of gslb_client_connections_limited_total.
 _LIMIT_TEXTS = {
     "worker": "has as many client connections as fit; the log names the key that raises the limit",
     "client": "has as many connections of one client as it may have; the log names the client",
@@ -72,8 +72,8 @@ class WorkerMonitor(Component):
                 "gslb_client_connections_limited_total",
             )
             for limit in _LIMIT_TEXTS:
-                count = count_limited(bound=limit, result="closed")
-                count += count_limited(bound=limit, result="refused")
+                count = count_limited(scope=limit, result="closed")
+                count += count_limited(scope=limit, result="refused")
                 if count != self._limited.get((slot, limit), (0, 0.0))[0]:
                     self._limited[slot, limit] = count, now
 

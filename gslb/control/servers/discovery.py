@@ -100,7 +100,7 @@ class ServerDiscovery(Component):
             except NoReply as error:
                 problem = f"{rule.name} can't be resolved: {error}"
             else:
-                delay_s = min(max(ttl_s, rule.least_s), rule.most_s)
+                delay_s = min(max(ttl_s, rule.min_interval_s), rule.max_interval_s)
                 if resolved:
                     servers = resolved
                     discovered.ttl_s = ttl_s

@@ -128,7 +128,7 @@ def explain(inputs: ExplainInput, name: str, client_text: str, now: float) -> di
 
     named_location = None
     if location:
-        named_location = {**asdict(location), "name": inputs.locator.place_name(address, family)}
+        named_location = {**asdict(location), "name": inputs.locator.location_name(address, family)}
     by_leader = {}
     if inputs.offline and follows_leader(service.chain):
         by_leader = _by_leader(service, views, client)

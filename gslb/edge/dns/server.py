@@ -365,13 +365,13 @@ class TcpConnections:
             self._sweep_timer = None
         now = self._loop.time()
         for connection, since in self._active.added_before(now - min(ACTIVE_S, IDLE_TIMEOUT_S)):
-            if connection.waits:
+            if connection.is_waiting:
                 self.used(connection)
             else:
                 self._active.discard(connection)
                 self._idle.add(connection, since)
         for connection, _ in self._idle.added_before(now - IDLE_TIMEOUT_S):
-            if connection.waits:
+            if connection.is_waiting:
                 self.used(connection)
             else:
                 connection.abort()
@@ -459,7 +459,7 @@ class _Connection(asyncio.Protocol):
         self._relayed_at = 0.0  # when the last one was relayed, on the event loop's clock
 
     @property
-    def waits(self) -> bool:
+    def is_waiting(self) -> bool:
         """Whether the client waits for us: for its turn, its zone transfer or its update."""
         if self._blocked:
             return False

@@ -97,10 +97,8 @@ class ZoneBuilder:
         rdatas = sets.get(kind)
         if rdatas is not None and rdata in rdatas:
             rdatas[rdata] = min(ttl_s, rdatas[rdata])
-            message = f"this {type_name(kind)} record of {name_text(owner)} is there twice"
-            raise RecordConflict(
-                message, "remove one", "records that are there twice are served once"
-            )
+            message = f"this {type_name(kind)} record of {name_text(owner)} is defined twice"
+            raise RecordConflict(message, "remove one", "duplicate records are served once")
         if sets and (kind in _EXCLUSIVE_TYPES or not _EXCLUSIVE_TYPES.isdisjoint(sets)):
             _check_exclusive(owner, kind, sets.keys())
         if rdatas is None:
@@ -189,7 +187,7 @@ class ZoneBuilder:
                 ):
                     message = (
                         f"{name_text(name)} is a service below a delegation: "
-                        "resolvers would not ask this server"
+                        "resolvers would not query this server"
                     )
                     raise RecordConflict(message, "change or remove the record, or the service")
         for owner in tuple(self._names):

@@ -31,6 +31,7 @@ from gslb.model import (
     Status,
     World,
 )
+from gslb.model.identifiers import OverrideTarget
 from gslb.steering.decision_cache import DecisionCache
 from gslb.steering.geo.locate import Locator
 
@@ -289,7 +290,7 @@ def _with_regions_down(status: Status, down: frozenset[str]) -> Status:
     services = {
         key: service_status
         for key, service_status in status.services.items()
-        if key.partition("@")[2] not in down
+        if OverrideTarget.parse(key).region not in down
     }
     leaders = {}
     for service, leader in status.leaders.items():

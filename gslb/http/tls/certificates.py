@@ -45,7 +45,7 @@ def facts(certificate: bytes, key: bytes, passphrase: bytes | None) -> Certifica
     chain = _certificates(certificate, CHAIN_MAX)
     if not chain:
         raise TlsError(
-            "holds no certificate",
+            "contains no certificate",
             "write it in PEM, -----BEGIN CERTIFICATE-----, the server's own first",
         )
     leaf = chain[0]
@@ -81,7 +81,9 @@ def kind_of(certificate: bytes, key: bytes) -> Hashable:
 def check_authorities(pem: bytes) -> None:
     """Raise TlsError unless `pem` contains certificates."""
     if not _certificates(pem, AUTHORITIES_MAX):
-        raise TlsError("holds no certificate", "write the authorities' certificates in PEM", "ca")
+        raise TlsError(
+            "contains no certificate", "write the authorities' certificates in PEM", "ca"
+        )
 
 
 def expired(info: CertificateInfo, now: float) -> TlsError | None:
@@ -107,7 +109,7 @@ def _certificates(pem: bytes, count_max: int) -> list[x509.Certificate]:
         certificates = x509.load_pem_x509_certificates(pem)
     except ValueError as error:
         raise TlsError(
-            f"holds a certificate that can't be read: {_first_line(error)}", "write it in PEM"
+            f"contains a certificate that can't be read: {_first_line(error)}", "write it in PEM"
         ) from None
     if len(certificates) > count_max:
         raise TlsError(f"holds {len(certificates)} certificates", f"{count_max} at most")
@@ -129,7 +131,7 @@ def _public_of(key: bytes, passphrase: bytes | None) -> bytes:
     """Return the public key for a private key, in DER. Raises TlsError."""
     if b"PRIVATE KEY-----" not in key:
         raise TlsError(
-            "holds no private key", "write the key in PEM, -----BEGIN PRIVATE KEY-----", "key"
+            "contains no private key", "write the key in PEM, -----BEGIN PRIVATE KEY-----", "key"
         )
     try:
         # Proving that an RSA key's factors are prime would take 50 ms per certificate and start.
@@ -145,13 +147,13 @@ def _public_of(key: bytes, passphrase: bytes | None) -> bytes:
     except ValueError as error:
         if passphrase is not None:
             remedy = "write its passphrase there, as the only line"
-            raise TlsError("does not open the key", remedy, "passphrase_file") from error
+            raise TlsError("does not decrypt the key", remedy, "passphrase_file") from error
         raise TlsError(
-            f"holds a key that can't be read: {_first_line(error)}", "write it in PEM", "key"
+            f"contains a key that can't be read: {_first_line(error)}", "write it in PEM", "key"
         ) from error
     except UnsupportedAlgorithm as error:
         raise TlsError(
-            f"holds a key of an unknown kind: {_first_line(error)}", "use RSA or ECDSA", "key"
+            f"contains a key of an unknown kind: {_first_line(error)}", "use RSA or ECDSA", "key"
         ) from error
     return private.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
 
@@ -166,7 +168,7 @@ def _check_numbers(key: RSAPrivateKey) -> None:
     exponents = (numbers.dmp1, numbers.dmq1) == (d % (p - 1), d % (q - 1))
     inverse = d * public.e % (p - 1) == d * public.e % (q - 1) == 1 == numbers.iqmp * q % p
     if p * q != public.n or not exponents or not inverse:
-        raise ValueError("its numbers don't belong together")
+        raise ValueError("its parameters are inconsistent")
 
 
 def _first_line(error: Exception) -> str:

@@ -75,4 +75,4 @@ class AddressWatcher:
                         host,
                         error,
                     )
-        log.info("DNS is answered on %s, which this machine has got now", host)
+        log.info("DNS is answered on %s, a new address of this machine", host)

@@ -207,7 +207,7 @@ class Supervisor:
         signal.signal(signal.SIGUSR2, signal.SIG_IGN)
         signal.pthread_sigmask(signal.SIG_UNBLOCK, _SIGNALS)
         child.row.enter()
-        self.context.sockets.release(child.slot - 1 if child.slot else None)
+        self.context.sockets.close_others(child.slot - 1 if child.slot else None)
         try:
             if child.slot == 0:
                 return self.run_control(self.context, channel, child.restarts)
@@ -311,16 +311,16 @@ class Supervisor:
 
     def _catch_up(self, worker: Child, now: float) -> None:
         """Gives a lagging worker a new link, and replaces one that never begins to serve."""
-        lacks = behind(self.children[0].row, worker.row)
+        lag = behind(self.children[0].row, worker.row)
         # `now` is always new: nothing is awaited
-        spent_s = worker.catching_up.look(worker.pid, lacks or now, now)
-        if lacks is None:
+        spent_s = worker.catching_up.look(worker.pid, lag or now, now)
+        if lag is None:
             worker.new_links = 0
         elif spent_s > BEHIND_S * 2 ** min(worker.new_links, DOUBLINGS_MAX):
             if worker.new_links >= NEW_LINKS_MAX and not worker.row.header[READY]:
-                self._kill(worker, "does not begin to serve", now)
+                self._kill(worker, "has not started serving", now)
                 return
-            log.warning("%s does not follow control; it gets a new link", worker.row.title)
+            log.warning("%s lags behind control; it gets a new link", worker.row.title)
             worker.new_links += 1
             worker.catching_up = StallTimer(now)
             self._connect(worker)

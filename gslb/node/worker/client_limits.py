@@ -100,7 +100,7 @@ class ClientLimits:
         result = "refused" if is_refused else "closed"
         self._counters.add(
             self._counters.index(
-                "gslb_client_connections_limited_total", bound=scope, result=result
+                "gslb_client_connections_limited_total", scope=scope, result=result
             )
         )
         if scope == "client":

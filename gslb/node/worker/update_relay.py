@@ -35,7 +35,7 @@ REPLIES_MAX = 8
 LOG_LINES = TokenBucket(0.1, 20)  # about refused packets
 
 _NO_TRANSFER = {
-    REFUSED: "AXFR over UDP, or too many transfers wait",
+    REFUSED: "AXFR over UDP, or too many transfers are pending",
     SERVFAIL: "the first lookup of a host name in the zone has not ended",
 }
 
@@ -167,7 +167,7 @@ class UpdateRelay:
             self._known[update_id] = _Update(source, now, [(request, reply)])
             if len(self._known) > KNOWN_MAX:
                 oldest = next(iter(self._known))
-                self.answered(DnsUpdateAnswer(*oldest, SERVFAIL, "too many updates wait"))
+                self.answered(DnsUpdateAnswer(*oldest, SERVFAIL, "too many updates are pending"))
                 del self._known[oldest]
         else:
             self._answer(request, SERVFAIL, reply)

@@ -116,7 +116,7 @@ class Worker:
         published.clear()
         self._tasks = [
             keep_running("the heartbeat", self._beat),
-            keep_running("messages of control", self._work),
+            keep_running("messages from control", self._work),
         ]
 
     def connect(self, sock: socket.socket) -> None:
@@ -146,7 +146,7 @@ class Worker:
             self._is_draining = True
             run_once("the drain", self._drain(handover))
 
-    def relieve(self, row: memoryview | None) -> None:
+    def hand_over(self, row: memoryview | None) -> None:
         """Drain, since a new program has taken over. `row` is ours in the OldWorkerTable."""
         self._old_worker_row = row
         self.stop(HANDOVER_GRACE_S if row is None else math.inf, handover=True)
@@ -295,7 +295,7 @@ async def _main(context: NodeContext, index: int, channel: socket.socket) -> int
     watch(loop)
     loop.add_signal_handler(signal.SIGTERM, worker.stop)
     old_workers = context.scoreboard.old_workers
-    loop.add_signal_handler(signal.SIGUSR2, lambda: worker.relieve(old_workers.row(os.getpid())))
+    loop.add_signal_handler(signal.SIGUSR2, lambda: worker.hand_over(old_workers.row(os.getpid())))
     await worker.stopped()
     return 0
 

@@ -201,7 +201,7 @@ class Database(GeoFile[Location]):
     def value_of(self, record: object) -> Location | None:
         return location_of(record)
 
-    def place_name(self, address: int, family: int) -> str:
+    def location_name(self, address: int, family: int) -> str:
         """Return the name of an address's location, such as "London, England, United Kingdom".
 
         Returns "" if the file has none. This is for looking up single addresses: it is too slow for
@@ -268,7 +268,7 @@ def location_of(record: object) -> Location | None:
     return Location(float(latitude), float(longitude), country, continent, subdivision)
 
 
-def first_subdivision(record: object) -> Mapping[str, Any]:
+def first_subdivision(record: object) -> Mapping[str, object]:
     """Return the largest subdivision that a record names, or {}."""
     subdivisions = record.get("subdivisions") if isinstance(record, Mapping) else None
     first = subdivisions[0] if isinstance(subdivisions, list) and subdivisions else None

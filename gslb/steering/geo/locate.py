@@ -162,11 +162,11 @@ class Locator:
             class_id = chain.class_of(network)
         return class_id, chain.views(class_id), scope
 
-    def place_name(self, address: int, family: int) -> str:
-        """Return the name of a client's location, for `explain`. See Database.place_name."""
+    def location_name(self, address: int, family: int) -> str:
+        """Return the name of a client's location, for `explain`. See Database.location_name."""
         if self.locate(address, family)[0].location != _look_up(self._database, address, family)[0]:
-            return "as geo.corrections says"
-        return self._database.place_name(address, family) if self._database is not None else ""
+            return "set in geo.corrections"
+        return self._database.location_name(address, family) if self._database is not None else ""
 
     def locate(self, address: int, family: int) -> tuple[ClientNetwork, int]:
         """Return a client's network, and the length of the prefix for which it is the same."""

@@ -105,7 +105,7 @@ class Tree:
                 depth += 1
                 stack.append((right[value], first | 1 << bits - depth, depth))
                 stack.append((left[value], first, depth))
-        raise DamagedTree(f"the search tree holds more than {NETWORKS_MAX:,} networks")
+        raise DamagedTree(f"the search tree contains more than {NETWORKS_MAX:,} networks")
 
     def _child(self, node: int, side: int) -> int:
         """Return the left (0) or right (1) child of `node`."""

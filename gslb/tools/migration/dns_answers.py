@@ -230,7 +230,7 @@ class OwnAnswers:
         service = self._plan.services.get(question.name)
         sources: Iterable[Region | RegionAddresses]
         if service is not None:
-            sources = map(self._status.place, service.regions)
+            sources = map(self._status.with_addresses, service.regions)
         else:
             sources = filter(None, [self._aliases.get(question.name)])
         return frozenset(address for source in sources for address in (*source.ipv4, *source.ipv6))

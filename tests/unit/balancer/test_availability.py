@@ -16,9 +16,11 @@ def ids(found) -> str:
     return "".join(server.id for server in found.servers)
 
 
-@pytest.mark.parametrize("gate", list(BreakerPhase))
-def test_only_a_closed_breaker_lets_requests_through(gate):
-    assert is_in_use(SERVERS[0], {}, {"a": BreakerState(gate, 1)}) is (gate is BreakerPhase.CLOSED)
+@pytest.mark.parametrize("phase", list(BreakerPhase))
+def test_only_a_closed_breaker_lets_requests_through(phase):
+    assert is_in_use(SERVERS[0], {}, {"a": BreakerState(phase, 1)}) is (
+        phase is BreakerPhase.CLOSED
+    )
 
 
 @pytest.mark.parametrize(
@@ -78,8 +80,8 @@ def test_at_the_threshold_there_is_no_panic():
     st.dictionaries(st.sampled_from("abcd"), st.sampled_from(list(BreakerPhase))),
     st.floats(0, 1),
 )
-def test_without_panic_exactly_those_in_use_are_eligible(states, gates, threshold):
-    breakers = {server: BreakerState(gate, 1) for server, gate in gates.items()}
+def test_without_panic_exactly_those_in_use_are_eligible(states, phases, threshold):
+    breakers = {server: BreakerState(phase, 1) for server, phase in phases.items()}
     found = eligible(replace(POOL, panic_threshold=threshold), states, breakers)
     in_use = [server for server in SERVERS if is_in_use(server, states, breakers)]
     passed = [server for server in in_use if states.get(server.id) is not State.UNKNOWN]

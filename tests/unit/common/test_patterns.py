@@ -68,7 +68,7 @@ def test_globs_as_a_slow_matcher_reads_them(glob, path):
         ("x" * (PATTERN_CHARACTERS_MAX + 1), "longer than"),
         ("caf\xe9", "printable ASCII"),
         ("a\nb", "printable ASCII"),
-        ("(((a{1,50}){1,50}){1,50})", "does not take"),
+        ("(((a{1,50}){1,50}){1,50})", "RE2 rejects"),
     ],
 )
 def test_what_is_no_pattern(text, says):

@@ -52,7 +52,7 @@ async def test_a_task_that_fails_is_logged_and_started_again_with_growing_pauses
     assert pauses[:3] == [0.002, 0.004, 0.008]
     assert max(pauses) == pauses[-1] == tasks.PAUSE_MAX_S
     assert known()["probes"] == (len(starts), "RecursionError: too deep")
-    assert [line.getMessage() for line in caplog.records] == ["probes failed, and goes on"], (
+    assert [line.getMessage() for line in caplog.records] == ["probes failed"], (
         "once, not each time"
     )
     assert "Traceback" in caplog.text

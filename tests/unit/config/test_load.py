@@ -352,7 +352,7 @@ def test_the_soa_of_a_master_file_counts_where_nothing_is_configured(tmp_path):
         "example.com: addresses and CNAMEs of services in the file are not used"
     )
     assert steered.endswith("zone.txt:2")
-    assert twice.startswith("example.com: records that are there twice are served once")
+    assert twice.startswith("example.com: duplicate records are served once")
 
 
 def test_a_change_of_an_included_file_changes_the_zone(tmp_path):
@@ -436,7 +436,7 @@ def test_a_region_that_can_not_be_read_is_no_unknown_region(tmp_path):
         ({"west.yaml": WEST}, "", 0, "there is no gslb.yaml here"),
         ({"gslb.yaml": ""}, "gslb.yaml", 1, "the file is empty"),
         ({"gslb.yaml": "# nothing\n"}, "gslb.yaml", 1, "the file is empty"),
-        ({"gslb.yaml": "- a\n"}, "gslb.yaml", 1, "holds no keys"),
+        ({"gslb.yaml": "- a\n"}, "gslb.yaml", 1, "contains no keys"),
         ({"gslb.yaml": "cluster: x\n\nedge: {\n"}, "gslb.yaml", 4, "not YAML"),
         ({"gslb.yaml": b"cluster: x\n# \xe9\n"}, "gslb.yaml", 2, "not UTF-8"),
         ({"gslb.yaml": b"cluster: x\n# \x07\n"}, "gslb.yaml", 2, "a control character"),

@@ -77,4 +77,4 @@ def test_other_mistakes_are_still_found(tmp_path, capsys):
     )
     write(tmp_path, broken)
     assert check.callback(tmp_path, node=None, as_json=False, without_secrets=True) == 2
-    assert "this doesn't say where the secret is" in capsys.readouterr().err
+    assert "this doesn't specify the source of the secret" in capsys.readouterr().err

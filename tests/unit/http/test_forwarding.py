@@ -258,7 +258,7 @@ def test_the_server_may_switch_to_what_was_offered_only():
         out == b"HTTP/1.1 101 X\r\nX-Keep: 2\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n"
     )
     for offered in (b"", b"chat/2", b"web"):
-        with pytest.raises(HttpError, match="didn't ask for"):
+        with pytest.raises(HttpError, match="didn't request"):
             switch_head(data, head, offered)
 
 

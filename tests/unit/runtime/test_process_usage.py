@@ -53,9 +53,7 @@ async def test_a_process_without_free_descriptors_says_so_once_and_when_there_ar
         == f"NodeError: all of this process's {free} file descriptors are in use: raise the limit"
     )
     async with asyncio.timeout(60):
-        while "there are free file descriptors again" not in caplog.text:
+        while "file descriptors are available again" not in caplog.text:
             await asyncio.sleep(0.01)
     task.cancel()
-    assert [line.getMessage() for line in caplog.records].count(
-        "opening connections failed, and goes on"
-    ) == 1
+    assert [line.getMessage() for line in caplog.records].count("opening connections failed") == 1

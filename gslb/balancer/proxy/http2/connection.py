@@ -355,7 +355,7 @@ async def open_stream(
             if existing is None and connection.is_retired:
                 if is_optional:
                     connections.http2_missing_until = runtime.now + DRAINING_RETRY_S
-                raise ConnectionRefusedError(errno.ECONNREFUSED, "the server takes no requests")
+                raise ConnectionRefusedError(errno.ECONNREFUSED, "the server accepts no requests")
         finally:
             connection.close_if_unused()
 

@@ -216,7 +216,7 @@ class SessionSender:
         """Takes what control knew when this worker started. Some sessions may have moved since."""
         self.take(pool, entries)
         if (table := self._tables().get(pool)) is not None:
-            table.doubt(int(self._wall_clock()))
+            table.mark_stale(int(self._wall_clock()))
 
 
 class UsedSessionSender:

@@ -132,14 +132,14 @@ async def test_concurrency_limits_are_released_however_a_request_ends(start, bac
     )
     for path in (b"/ok/", b"/refused/", b"/x", b"/ok/"):
         await talk(running.port, GET.replace(b"GET /", b"GET " + path) % b"")
-        assert running.count("gslb_limit_running", limit="c") == 0
+        assert running.count("gslb_limit_active_requests", limit="c") == 0
     _, writer = await asyncio.open_connection("127.0.0.1", running.port)
     writer.write(b"GET /hang HTTP/1.1\r\nHost: a\r\n\r\n")
-    await until(lambda: running.count("gslb_limit_running", limit="c") == 1)
+    await until(lambda: running.count("gslb_limit_active_requests", limit="c") == 1)
     sock = writer.get_extra_info("socket")
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
     writer.transport.abort()
-    await until(lambda: running.count("gslb_limit_running", limit="c") == 0)
+    await until(lambda: running.count("gslb_limit_active_requests", limit="c") == 0)
 
 
 async def test_too_many_at_once_is_503(start, backend):
@@ -151,7 +151,7 @@ async def test_too_many_at_once_is_503(start, backend):
         _, writer = await asyncio.open_connection("127.0.0.1", running.port)
         writer.write(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n")
         writers.append(writer)
-    await until(lambda: running.count("gslb_limit_running", limit="c") == 2)
+    await until(lambda: running.count("gslb_limit_active_requests", limit="c") == 2)
     refused = parsed(await talk(running.port, GET % b""))
     assert (refused.status, refused.getheader("X-Gslb-Error")) == (503, "concurrency_limited")
     assert refused.getheader("Retry-After") == "1"
@@ -166,7 +166,7 @@ async def test_an_adaptive_limit_has_a_metric(start, backend):
     running = await start(plan_of(pool_of([await backend()]), limits=limits))
     assert await statuses(running.port, *[b""] * 10) == [200] * 10
     await until(lambda: running.count("gslb_limit_concurrency", limit="a") >= 3)
-    assert running.count("gslb_limit_running", limit="a") == 0
+    assert running.count("gslb_limit_active_requests", limit="a") == 0
 
 
 async def test_batch_is_refused_first_when_the_loop_lags(start, backend, monkeypatch):

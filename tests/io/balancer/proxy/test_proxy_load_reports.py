@@ -137,7 +137,7 @@ async def test_resource_uses_load_reports(start, backend):
     for server in servers:
         server.reply = saying(b"TEXT cpu_utilization=high")
     await ask(running.port, 5)
-    assert running.count("gslb_http_load_reports_total", pool="web", result="wrong") == 5
+    assert running.count("gslb_http_load_reports_total", pool="web", result="invalid") == 5
 
 
 CHUNKED = (

@@ -49,7 +49,7 @@ class Cluster:
         return sorted(heard(self.servers[name]))
 
     def away(self, name, result="forwarded"):
-        return self.nodes[name].count("gslb_sessions_away_total", result=result)
+        return self.nodes[name].count("gslb_remote_session_requests_total", result=result)
 
 
 @pytest.fixture

@@ -177,7 +177,7 @@ async def test_a_message_that_fails_does_not_end_the_worker_and_control_hears_of
     await seen(lambda: isinstance(told[-1], FailedTasks))
     reports.cancel()
     assert [(one.task, one.error) for one in told[-1].tasks] == [
-        ("messages of control", "RuntimeError: a bug")
+        ("messages from control", "RuntimeError: a bug")
     ]
 
 

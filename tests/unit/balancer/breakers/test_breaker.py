@@ -12,34 +12,34 @@ RULE = BreakerRule(failures=2, open_for_s=30.0, half_open_probes=2, half_open_su
 def opened(rule=RULE, now=0.0) -> Breaker:
     one = Breaker(rule)
     one.count(0, rule.failures, rule.failures, now)
-    assert one.gate is BreakerPhase.OPEN
+    assert one.phase is BreakerPhase.OPEN
     return one
 
 
 def half_open(rule=RULE) -> tuple[Breaker, float]:
     one = opened(rule)
     one.tick(rule.open_for_s)
-    assert one.gate is BreakerPhase.HALF_OPEN
+    assert one.phase is BreakerPhase.HALF_OPEN
     return one, rule.open_for_s
 
 
 def test_it_opens_by_its_rule_with_a_reason():
     one = opened()
-    assert one.reason == "2 failures in a row; tried again after 30s"
+    assert one.reason == "2 failures in a row; retry after 30s"
 
 
 def test_a_workers_own_count_opens_it_too():
     one = Breaker(RULE)
     one.count(5, 1, 1, 0.0, "7 failures in a row")
-    assert (one.gate, one.reason.partition(";")[0]) == (BreakerPhase.OPEN, "7 failures in a row")
+    assert (one.phase, one.reason.partition(";")[0]) == (BreakerPhase.OPEN, "7 failures in a row")
 
 
 def test_it_rests_then_takes_probes_one_lease_each():
     one = opened()
     one.tick(29.9)
-    assert (one.gate, one.free, one.lease(1, 29.9)) == (BreakerPhase.OPEN, 0, None)
+    assert (one.phase, one.free, one.lease(1, 29.9)) == (BreakerPhase.OPEN, 0, None)
     one.tick(30.0)
-    assert (one.gate, one.free) == (BreakerPhase.HALF_OPEN, 2)
+    assert (one.phase, one.free) == (BreakerPhase.HALF_OPEN, 2)
     assert [one.lease(1, 30.0), one.lease(2, 30.0), one.lease(1, 30.0)] == [1, 2, None]
     assert one.free == 0
 
@@ -48,9 +48,9 @@ def test_enough_good_probes_close_it():
     one, now = half_open()
     for _ in range(3):
         number = one.lease(1, now)
-        assert one.gate is BreakerPhase.HALF_OPEN
+        assert one.phase is BreakerPhase.HALF_OPEN
         one.result(number, ok=True, now=now)
-    assert (one.gate, one.reason) == (BreakerPhase.CLOSED, "3 probes succeeded")
+    assert (one.phase, one.reason) == (BreakerPhase.CLOSED, "3 probes succeeded")
 
 
 def test_a_bad_probe_opens_it_for_twice_as_long_up_to_a_bound():
@@ -58,9 +58,9 @@ def test_a_bad_probe_opens_it_for_twice_as_long_up_to_a_bound():
     rests = []
     for _ in range(6):
         one.result(one.lease(1, now), ok=False, now=now)
-        assert one.gate is BreakerPhase.OPEN
+        assert one.phase is BreakerPhase.OPEN
         before = now
-        while one.gate is BreakerPhase.OPEN:
+        while one.phase is BreakerPhase.OPEN:
             now += 1.0
             one.tick(now)
         rests.append(now - before)
@@ -82,7 +82,7 @@ def test_one_that_stayed_closed_as_long_as_it_rested_starts_over():
 def test_a_lease_that_came_to_nothing_makes_room():
     one, now = half_open()
     one.result(one.lease(1, now), ok=None, now=now)
-    assert (one.gate, one.free) == (BreakerPhase.HALF_OPEN, 2)
+    assert (one.phase, one.free) == (BreakerPhase.HALF_OPEN, 2)
 
 
 def test_a_lost_worker_or_a_lost_result_keeps_nothing_half_open():
@@ -100,7 +100,7 @@ def test_the_result_of_an_expired_lease_still_counts():
     number = one.lease(1, now)
     one.tick(now + LEASE_S)
     one.result(number, ok=False, now=now + LEASE_S + 1)
-    assert one.gate is BreakerPhase.OPEN
+    assert one.phase is BreakerPhase.OPEN
 
 
 def test_what_began_before_a_change_counts_for_nothing():
@@ -108,16 +108,16 @@ def test_what_began_before_a_change_counts_for_nothing():
     first, second = one.lease(1, now), one.lease(2, now)
     one.result(first, ok=False, now=now)
     one.tick(now + 60.0)
-    assert one.gate is BreakerPhase.HALF_OPEN
+    assert one.phase is BreakerPhase.HALF_OPEN
     one.result(second, ok=True, now=now + 60.0)
     one.result(999, ok=False, now=now + 60.0)
-    assert (one.gate, one.free) == (BreakerPhase.HALF_OPEN, 2)
+    assert (one.phase, one.free) == (BreakerPhase.HALF_OPEN, 2)
 
 
 def test_results_of_requests_do_not_count_unless_closed():
     one, now = half_open()
     one.count(0, 99, 99, now)
-    assert one.gate is BreakerPhase.HALF_OPEN
+    assert one.phase is BreakerPhase.HALF_OPEN
 
 
 class Machine(RuleBasedStateMachine):
@@ -155,7 +155,7 @@ class Machine(RuleBasedStateMachine):
     @invariant()
     def probes_are_bounded(self):
         assert 0 <= self.one.free <= RULE.half_open_probes
-        assert self.one.free == 0 or self.one.gate is BreakerPhase.HALF_OPEN
+        assert self.one.free == 0 or self.one.phase is BreakerPhase.HALF_OPEN
 
 
 TestAnyOrder = Machine.TestCase

@@ -23,16 +23,16 @@ def failures(one: PoolBreakers, server="a", count=3, now=0.0, states=None) -> No
     one.add(Outcome("web", server, epoch, 0, {SERVER_ERROR: count}, (count, 0)), states or {}, now)
 
 
-def gates(one: PoolBreakers) -> dict[str, BreakerPhase]:
-    return {server: standing.gate for server, standing in one.states.items()}
+def phases(one: PoolBreakers) -> dict[str, BreakerPhase]:
+    return {server: standing.phase for server, standing in one.states.items()}
 
 
 def test_two_workers_failures_add_up():
     one = guards()
     failures(one, count=2)
-    assert gates(one) == {}
+    assert phases(one) == {}
     failures(one, count=1)
-    assert gates(one) == {"a": BreakerPhase.OPEN}
+    assert phases(one) == {"a": BreakerPhase.OPEN}
     assert one.states["a"].epoch == 101
     assert [server for server, _ in one.changes] == ["a"]
     assert one.opened == {"a": 1}
@@ -42,7 +42,7 @@ def test_what_is_of_another_epoch_or_server_is_no_evidence():
     one = guards()
     one.add(Outcome("web", "a", 5, 0, {CONNECT: 9}, (9, 9)), {}, 0.0)
     one.add(Outcome("web", "zz", 0, 0, {CONNECT: 9}, (9, 9)), {}, 0.0)
-    assert gates(one) == {}
+    assert phases(one) == {}
 
 
 def test_the_whole_way_round():
@@ -51,15 +51,15 @@ def test_the_whole_way_round():
     one.tick({}, 9.9)
     assert one.lease([1, 2], 9.9) == []
     one.tick({}, 10.0)
-    assert gates(one) == {"a": BreakerPhase.HALF_OPEN}
+    assert phases(one) == {"a": BreakerPhase.HALF_OPEN}
     first, second = one.lease([1, 2], 10.0)
     assert {first.owner, second.owner} == {1, 2}  # workers take turns
     assert one.lease([1, 2], 10.0) == []
     one.add(Outcome("web", "a", first.epoch, probe=(first.lease, True)), {}, 10.1)
-    assert gates(one) == {"a": BreakerPhase.CLOSED}
+    assert phases(one) == {"a": BreakerPhase.CLOSED}
     assert one.states["a"].epoch == 103  # each move begins a new epoch
     one.add(Outcome("web", "a", second.epoch, probe=(second.lease, False)), {}, 10.2)
-    assert gates(one) == {"a": BreakerPhase.CLOSED}
+    assert phases(one) == {"a": BreakerPhase.CLOSED}
 
 
 def test_a_lease_that_could_not_be_sent_makes_room():
@@ -91,29 +91,29 @@ def test_nobody_to_lease_to():
 def test_an_outlier_is_ejected_and_comes_back():
     one = guards(replace(POOL, breaker=None, outliers=OUTLIERS))
     failures(one)
-    assert gates(one) == {"a": BreakerPhase.EJECTED}
+    assert phases(one) == {"a": BreakerPhase.EJECTED}
     assert (one.states["a"].reason, one.ejected) == ("3 failures in a row", 1)
     failures(one, "b")
-    assert gates(one) == {"a": BreakerPhase.EJECTED}  # one of three at a time
+    assert phases(one) == {"a": BreakerPhase.EJECTED}  # one of three at a time
     one.tick({}, 20.0)
-    assert gates(one) == {"a": BreakerPhase.CLOSED}
-    assert one.states["a"].reason == "its ejection is over"
+    assert phases(one) == {"a": BreakerPhase.CLOSED}
+    assert one.states["a"].reason == "its ejection has ended"
 
 
 def test_the_last_that_health_left_is_not_ejected():
     one = guards(replace(POOL, breaker=None, outliers=OUTLIERS))
     failures(one, states={"b": State.DOWN, "c": State.DRAINING})
-    assert gates(one) == {}
+    assert phases(one) == {}
 
 
 def test_a_server_that_left_the_plan_is_forgotten_and_another_rule_starts_anew():
     one = guards()
     failures(one)
     one.configure(replace(POOL, servers=SERVERS[1:]), 1.0)
-    assert (gates(one), one.opened) == ({}, {})
+    assert (phases(one), one.opened) == ({}, {})
     failures(one, "b")
     one.configure(replace(POOL, breaker=replace(RULE, failures=9)), 2.0)
-    assert gates(one) == {"b": BreakerPhase.CLOSED}
+    assert phases(one) == {"b": BreakerPhase.CLOSED}
     assert one.states["b"].epoch > 101
 
 

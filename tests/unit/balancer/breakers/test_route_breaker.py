@@ -54,7 +54,7 @@ def test_it_shuts_by_its_own_count_and_opens_by_controls():
     assert [world.ask(GATEWAY, 1.0) for _ in range(5)] == [True] * 3 + [False] * 2
     assert world.woken == 3
     world.tell(1.1)
-    assert world.guards.states[ALL].gate is BreakerPhase.OPEN
+    assert world.guards.states[ALL].phase is BreakerPhase.OPEN
     assert not world.ask("", 5.0)
 
 
@@ -75,10 +75,10 @@ def test_without_control_it_admits_requests_again_after_its_time():
 
 
 @pytest.mark.parametrize(
-    ("result", "gate"),
+    ("result", "phase"),
     [("", BreakerPhase.CLOSED), (GATEWAY, BreakerPhase.OPEN), (None, BreakerPhase.HALF_OPEN)],
 )
-def test_a_leased_probe_decides(result, gate):
+def test_a_leased_probe_decides(result, phase):
     world = World()
     for _ in range(3):
         world.ask(GATEWAY, 1.0)
@@ -89,9 +89,9 @@ def test_a_leased_probe_decides(result, gate):
     assert world.breaker.admit(11.6) is None  # one at a time
     probe(result, 11.7)
     world.tell(11.8)
-    assert world.guards.states[ALL].gate is gate
+    assert world.guards.states[ALL].phase is phase
     # half-open: by a fresh lease
-    assert (world.breaker.admit(11.9) is not None) is (gate is not BreakerPhase.OPEN)
+    assert (world.breaker.admit(11.9) is not None) is (phase is not BreakerPhase.OPEN)
 
 
 def test_a_lease_that_nobody_uses_goes_back():

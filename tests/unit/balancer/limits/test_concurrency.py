@@ -6,16 +6,16 @@ from gslb.balancer.limits.concurrency import ConcurrencyLimiter, GradientLimit
 from gslb.model import Adaptive
 
 
-def gates(workers: int, most: int) -> list[ConcurrencyLimiter]:
+def limiters(workers: int, limit_max: int) -> list[ConcurrencyLimiter]:
     rows = [[0] * 4 for _ in range(workers)]
     return [
-        ConcurrencyLimiter("g", most, None, row, 2, [one for one in rows if one is not row])
+        ConcurrencyLimiter("g", limit_max, None, row, 2, [one for one in rows if one is not row])
         for row in rows
     ]
 
 
 def test_a_fixed_limit_holds_for_all_workers():
-    one, other = gates(2, 3)
+    one, other = limiters(2, 3)
     assert [one.enter(1.0), other.enter(1.0), one.enter(1.0), other.enter(1.0)] == [0, 0, 0, 2]
     one.leave(0.1)
     assert other.enter(1.0) == 0
@@ -23,10 +23,10 @@ def test_a_fixed_limit_holds_for_all_workers():
 
 
 def test_less_important_requests_fill_a_part():
-    [gate] = gates(1, 10)
-    assert [gate.enter(0.7) for _ in range(8)] == [0] * 7 + [1]
-    assert [gate.enter(0.9) for _ in range(3)] == [0, 0, 1]
-    assert [gate.enter(1.0) for _ in range(2)] == [0, 2]
+    [limiter] = limiters(1, 10)
+    assert [limiter.enter(0.7) for _ in range(8)] == [0] * 7 + [1]
+    assert [limiter.enter(0.9) for _ in range(3)] == [0, 0, 1]
+    assert [limiter.enter(1.0) for _ in range(2)] == [0, 2]
 
 
 @given(
@@ -34,25 +34,25 @@ def test_less_important_requests_fill_a_part():
     st.integers(1, 8),
     st.lists(st.tuples(st.integers(0, 3), st.booleans()), max_size=80),
 )
-def test_never_more_than_the_limit_and_nothing_is_lost(workers, most, moves):
-    all_gates = gates(workers, most)
+def test_never_more_than_the_limit_and_nothing_is_lost(workers, limit_max, moves):
+    all_limiters = limiters(workers, limit_max)
     inside = [0] * workers
     for number, enters in moves:
         which = number % workers
         if enters:
-            if all_gates[which].enter(1.0) == 0:
+            if all_limiters[which].enter(1.0) == 0:
                 inside[which] += 1
         elif inside[which]:
-            all_gates[which].leave(None)
+            all_limiters[which].leave(None)
             inside[which] -= 1
-        assert sum(inside) <= most + workers - 1
-        assert [gate.running for gate in all_gates] == inside
+        assert sum(inside) <= limit_max + workers - 1
+        assert [limiter.running for limiter in all_limiters] == inside
 
 
 def test_who_leaves_once_too_often_counts_nothing_below_zero():
-    [gate] = gates(1, 1)
-    gate.leave(None)
-    assert gate.running == 0
+    [limiter] = limiters(1, 1)
+    limiter.leave(None)
+    assert limiter.running == 0
 
 
 def run(
@@ -101,12 +101,12 @@ def test_what_was_fast_long_ago_is_forgotten():
 
 def test_bounds_are_divided_among_workers():
     gradient = GradientLimit(Adaptive(10, 100), 4, 0.0)
-    assert (gradient.least, gradient.most) == (2, 25)
+    assert (gradient.limit_min, gradient.limit_max) == (2, 25)
 
 
 def test_a_gate_goes_by_what_its_gradient_found():
     cells = [0] * 3
-    gate = ConcurrencyLimiter("g", 0, GradientLimit(Adaptive(2, 2), 1, 0.0), cells, 0)
-    assert [gate.enter(1.0) for _ in range(3)] == [0, 0, 2]
-    gate.leave(0.5)
-    assert gate.gradient._sum_s == pytest.approx(0.5)
+    limiter = ConcurrencyLimiter("g", 0, GradientLimit(Adaptive(2, 2), 1, 0.0), cells, 0)
+    assert [limiter.enter(1.0) for _ in range(3)] == [0, 0, 2]
+    limiter.leave(0.5)
+    assert limiter.gradient._sum_s == pytest.approx(0.5)

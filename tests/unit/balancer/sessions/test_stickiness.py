@@ -482,17 +482,17 @@ def test_sessions_are_looked_up_again_after_their_region_has_lost_its_clients():
     )
     by.take_answer(key, "", "b", NOW)
     by.take_unsent()
-    by.doubt(NOW + 9)
+    by.mark_stale(NOW + 9)
     assert by.find(asked, state_of(), NOW + 10).unknown == key
     assert by.find(asked, state_of(), NOW + 10, MOVES).server == B  # no answer came in time
     assert by.find(asked, state_of(), NOW + 11).server == B
     assert by.take_unsent() == ((key, "b"),)
-    by.doubt(NOW + 20)
+    by.mark_stale(NOW + 20)
     by.take_answer(key, "us-east", "", NOW + 21)
     assert by.find(asked, state_of(), NOW + 21).away.region == "us-east"
     alone = StickTable(Sticky(by="header:X-User"))  # without a Redis
     alone.remember(key, "b", NOW)
-    alone.doubt(NOW + 9)
+    alone.mark_stale(NOW + 9)
     assert alone.session_here(asked, state_of(), NOW + 10) == key
 
 

@@ -103,7 +103,7 @@ def test_routes_are_what_the_file_says(tmp_path, words, route):
         ("{match: {path: /a***b}, pool: api}", "is not a path to match", "** for anything"),
         (
             "{match: {path: {regex: '(a'}}, pool: api}",
-            "RE2 does not take the pattern",
+            "RE2 rejects the pattern",
             "no look-around",
         ),
         ("{match: {path: {rgex: a}}, pool: api}", "not a path to match", "regex"),

@@ -45,7 +45,7 @@ def test_own_addresses_take_the_place_of_the_regions(tmp_path):
 def test_they_stay_whatever_the_addresses_of_the_region_are_now(tmp_path, east):
     (region,) = plan(tmp_path, api=OWN, **{"east.yaml": east}).services["api.example.com"].regions
     status = Status(addresses={"east": RegionAddresses(("203.0.113.7",), ttl_s=3, lost=6)})
-    assert status.place(region).ipv4 == ("198.51.100.20",)
+    assert status.with_addresses(region).ipv4 == ("198.51.100.20",)
 
 
 def test_regions_reach_each_other_at_their_own_addresses(tmp_path):
@@ -72,7 +72,7 @@ def test_the_name_of_a_services_own_url_has_its_addresses(tmp_path):
         ("    addresses: {east: [lb.example.net]}\n", "'lb.example.net' is not an IP address"),
         (
             "    addresses: {east: [192.0.2.20, 192.0.2.20]}\n",
-            "the address '192.0.2.20' is there twice",
+            "the address '192.0.2.20' is defined twice",
         ),
     ],
 )
@@ -170,7 +170,7 @@ def test_its_check_names_a_host(tmp_path, check, problem):
     text = CLUSTER.replace("log:", f"{APPS}    check: {check}\nlog:")
     found = problems(tmp_path, {"gslb.yaml": text})
     assert [one.message for one in found] == [
-        "a wildcard has no host that its check could ask for"
+        "a wildcard has no host that its check could request"
     ] * problem
 
 

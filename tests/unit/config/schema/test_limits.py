@@ -70,7 +70,7 @@ def test_shedding_and_who_names_limits(tmp_path):
         ("{a: {rate: 1/s, key: colour}}", "is not a key", "client_ip"),
         ("{a: {}}", "one of rate, concurrency and adaptive, not none", "one limit for each"),
         ("{a: {rate: 1/s, concurrency: 2}}", "not rate and concurrency", "one limit for each"),
-        ("{a: {concurrency: 2, burst: 3}}", "'burst' goes with rate only", "leave it out"),
+        ("{a: {concurrency: 2, burst: 3}}", "'burst' applies only to a rate", "leave it out"),
         (
             "{a: {rate: 9/s, algorithm: sliding_window, burst: 3}}",
             "a sliding window has no burst",

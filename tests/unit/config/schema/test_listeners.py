@@ -123,7 +123,7 @@ def test_what_a_reload_can_change(tmp_path):
             "not an HTTPS URL",
             "write true",
         ),
-        ('{address: "127.0.0.1:1", proxy_protocol: []}', "doesn't say who", "write true"),
+        ('{address: "127.0.0.1:1", proxy_protocol: []}', "doesn't specify who", "write true"),
         (
             '{address: "127.0.0.1:1", proxy_protocol: [10.0.0.1/8]}',
             "is not a network",

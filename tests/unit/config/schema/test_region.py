@@ -54,7 +54,13 @@ def test_it_is_steered_like_any_other(tmp_path):
             "answer: addresses",
             5,
         ),
-        ("198.51.100.10", '"2001:db8::1"', "the target '2001:db8::1' is there twice", "remove", 3),
+        (
+            "198.51.100.10",
+            '"2001:db8::1"',
+            "the target '2001:db8::1' is defined twice",
+            "remove",
+            3,
+        ),
     ],
 )
 def test_mistakes(tmp_path, old, new, message, remedy, line):

@@ -71,7 +71,7 @@ def test_good_pairs_are_no_problem(tmp_path, authority):
         (
             lambda i, a: i.certificate.write_text("nothing"),
             "certificate",
-            "holds no certificate",
+            "contains no certificate",
             "PEM",
         ),
     ],
@@ -93,13 +93,15 @@ def test_a_wrong_passphrase(tmp_path, authority):
         with_tls(issued.listen.replace("}", f', passphrase_file: "{tmp_path / "pass"}"}}')),
         ALL,
     )
-    assert "does not open the key" in problem.message and str(tmp_path / "pass") in problem.message
+    assert (
+        "does not decrypt the key" in problem.message and str(tmp_path / "pass") in problem.message
+    )
 
 
 def test_authorities_and_ciphers(tmp_path, authority):
     issued = authority.issue("*.example.com")
     [problem] = told(tmp_path, with_tls(issued.listen, f', client_ca: "{issued.key}"'), ALL)
-    assert problem.path.endswith("tls.client_ca") and "holds no certificate" in problem.message
+    assert problem.path.endswith("tls.client_ca") and "contains no certificate" in problem.message
     [problem] = told(tmp_path, with_tls(issued.listen, ", ciphers: NOSUCH"), ALL)
     assert problem.path.endswith("tls.ciphers") and "knows no cipher" in problem.message
 

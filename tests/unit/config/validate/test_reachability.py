@@ -18,7 +18,7 @@ REFUSED = [
     ({"listener": "redirect_to_https"}, "url", "which redirects to HTTPS"),
     ({"listener": "tls", "url scheme": "wrong"}, "url", "which has tls"),
     ({"url scheme": "wrong"}, "url", "which has no tls"),
-    ({"listener": "client_ca"}, "url", "wants a client certificate"),
+    ({"listener": "client_ca"}, "url", "requires a client certificate"),
     ({"listener": "proxy_protocol"}, "url", "expects a PROXY header"),
     ({"listener": "tcp"}, "url", "forwards TCP connections"),
     ({"listener": "tls", "probe.ca": "no"}, "url", "nodes can't verify"),
@@ -27,7 +27,7 @@ REFUSED = [
         "url",
         "is not for 127.0.0.",
     ),
-    ({"listener": "client_ca", **OF_SERVICE}, "urls", "wants a client certificate"),
+    ({"listener": "client_ca", **OF_SERVICE}, "urls", "requires a client certificate"),
     ({"listener": "redirect_to_https", **ONLY_REDIRECTED}, "urls", "which redirects to HTTPS"),
     (
         {
@@ -43,7 +43,7 @@ REFUSED = [
     (
         {"listener": "client_ca", "service check": "http", **ONLY_REDIRECTED},
         "check",
-        "wants a client certificate",
+        "requires a client certificate",
     ),
     (
         {"listener": "tls", "probe.ca": "no", "service check": "tls", **ONLY_REDIRECTED},

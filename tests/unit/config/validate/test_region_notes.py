@@ -112,7 +112,7 @@ def own(address, check="    check: {type: http, path: /}\n"):
             {"gslb": CLUSTER.replace("probe: {interval: 1s", "probe: {interval: 1h")},
             "loss of a region after 3,60",
         ),
-        ({"gslb": CLUSTER.replace("max: 10s", "max: 1h")}, "to a lost region for up to 3,600 s"),
+        ({"gslb": CLUSTER.replace("max: 10s", "max: 1h")}, "to a failed region for up to 3,600 s"),
         (own("198.51.100.20", ""), "api.example.com: nothing checks its own addresses in east"),
         (own("192.0.2.10"), "west and east have the address 192.0.2.10"),
         (own("10.0.0.10"), "east: only hosts in the same network can reach 10.0.0.10"),

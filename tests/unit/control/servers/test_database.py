@@ -184,7 +184,7 @@ def test_a_full_disk_keeps_what_was_there(table):
     table.put([ROW])
     pages = table._connection.execute("PRAGMA page_count").fetchone()[0]
     table._connection.execute(f"PRAGMA max_page_count = {pages}")
-    with pytest.raises(DatabaseUnavailable, match="make room on its disk") as refused:
+    with pytest.raises(DatabaseUnavailable, match="free some space on its disk") as refused:
         table.put([replace(ROW, server_id=f"s{number}") for number in range(2000)])
     assert not refused.value.corrupt
     assert again(table) == (ROW,)

@@ -112,7 +112,7 @@ def test_a_rule_for_the_clients_network_is_shown_with_its_scope():
     assert told["networks"] == ["203.0.113.0/28", "203.0.0.0/16"]
     assert (told["location"]["latitude"], told["location"]["name"]) == (
         53.3,
-        "as geo.corrections says",
+        "set in geo.corrections",
     )
     assert (told["answers"]["A"]["regions"], told["answers"]["A"]["scope"]) == (["us"], 28)
     assert {"stage": "cidr", "kept": True, "reason": "network 203.0.113.0/28 names it"} in told[

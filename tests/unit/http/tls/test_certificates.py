@@ -56,7 +56,7 @@ def test_a_key_with_a_passphrase(authority):
     with pytest.raises(TlsError, match="is encrypted") as missing:
         facts(certificate, key, None)
     assert missing.value.part == "key" and "passphrase_file" in missing.value.remedy
-    with pytest.raises(TlsError, match="does not open the key") as wrong:
+    with pytest.raises(TlsError, match="does not decrypt the key") as wrong:
         facts(certificate, key, b"wrong")
     assert wrong.value.part == "passphrase_file"
 
@@ -68,15 +68,15 @@ def test_a_passphrase_for_a_key_that_has_none_does_no_harm(authority):
 @pytest.mark.parametrize(
     ("spoil", "part", "words"),
     [
-        (lambda c, k, o: (b"", k), "certificate", "holds no certificate"),
-        (lambda c, k, o: (k, k), "certificate", "holds no certificate"),
+        (lambda c, k, o: (b"", k), "certificate", "contains no certificate"),
+        (lambda c, k, o: (k, k), "certificate", "contains no certificate"),
         (lambda c, k, o: (c[:100] + b"!!!" + c[103:], k), "certificate", "can't be read"),
         (
             lambda c, k, o: (c * (certificates.CHAIN_MAX + 1), k),
             "certificate",
             "holds 17 certificates",
         ),
-        (lambda c, k, o: (c, c), "key", "holds no private key"),
+        (lambda c, k, o: (c, c), "key", "contains no private key"),
         (lambda c, k, o: (c, k[:60] + b"!!!" + k[63:]), "key", "can't be read"),
         (lambda c, k, o: (c, o), "key", "is not the key of its certificate"),
     ],
@@ -100,6 +100,6 @@ def test_an_expired_certificate_is_read_but_reported(authority):
 
 def test_authorities(authority):
     check_authorities(authority.file.read_bytes() * 2)
-    with pytest.raises(TlsError, match="holds no certificate") as refused:
+    with pytest.raises(TlsError, match="contains no certificate") as refused:
         check_authorities(b"-----BEGIN PRIVATE KEY-----")
     assert refused.value.part == "ca"

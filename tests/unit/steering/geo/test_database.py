@@ -145,7 +145,7 @@ def test_a_record_that_makes_no_sense_tells_no_place(tmp_path: Path, odd: Value)
     database = Database(write(tmp_path / "odd.mmdb", four, {}, [odd, record(BERLIN)]))
     assert database.lookup(81 << 24, 4) == (None, 8)
     assert database.lookup(82 << 24, 4) == (BERLIN, 8)
-    assert database.place_name(81 << 24, 4) == ""
+    assert database.location_name(81 << 24, 4) == ""
 
 
 def test_a_place_has_a_name_where_the_file_gives_one(tmp_path: Path) -> None:
@@ -159,9 +159,9 @@ def test_a_place_has_a_name_where_the_file_gives_one(tmp_path: Path) -> None:
     }
     four = {"81.0.0.0/8": 0, "82.0.0.0/8": 1}
     database = Database(write(tmp_path / "named.mmdb", four, {}, [england, record(TOKYO)]))
-    assert database.place_name(81 << 24, 4) == "Boxford, England, United Kingdom"
-    assert database.place_name(82 << 24, 4) == ""
-    assert database.place_name(83 << 24, 4) == ""
+    assert database.location_name(81 << 24, 4) == "Boxford, England, United Kingdom"
+    assert database.location_name(82 << 24, 4) == ""
+    assert database.location_name(83 << 24, 4) == ""
 
 
 # ---------------------------------------------------------------- what can't be used

@@ -221,5 +221,7 @@ def test_what_is_known_of_a_network() -> None:
     locator = Locator(None, {}, {"10.0.0.0/8": GERMANY, "10.1.0.0/16": FRANCE})
     found = locator.locate(int(ipaddress.ip_address("10.1.2.3")), 4)
     assert found == (ClientNetwork(FRANCE, ("10.1.0.0/16", "10.0.0.0/8")), 16)
-    assert locator.place_name(int(ipaddress.ip_address("10.1.2.3")), 4) == "as geo.corrections says"
+    assert (
+        locator.location_name(int(ipaddress.ip_address("10.1.2.3")), 4) == "set in geo.corrections"
+    )
     assert locator.locate(int(ipaddress.ip_address("11.0.0.0")), 4) == (ClientNetwork(), 8)
