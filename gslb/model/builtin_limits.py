@@ -128,7 +128,7 @@ class BuiltinLimit(Enum):
     DNS_UDP_QUEUE = (
         (
             "more DNS queries come over UDP than can be answered: those without a cached answer "
-            "get a truncated one, and retry over TCP"
+            "get a truncated response, and retry over TCP"
         ),
         "",
         "edge.workers",

@@ -107,7 +107,7 @@ async def test_a_full_disk_is_reported_and_recovered_from(opened, tmp_path, capl
     file.unlink()
     log.add((b"kept",))
     await until(lambda: file.is_file() and file.read_bytes() == b"kept\n")
-    await until(lambda: "is written again" in caplog.text)
+    await until(lambda: "is writable again" in caplog.text)
 
 
 async def test_a_line_that_was_cut_by_a_full_disk_is_ended(tmp_path):

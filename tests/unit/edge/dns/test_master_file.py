@@ -302,7 +302,7 @@ a RRSIG A 8 2 300 20300101000000 20200101000000 1 example.com. AAAA
     assert found.mistakes == []
     assert {" ".join(what.split()[:4]): lines for what, (_, lines) in found.merged.items()} == {
         "name servers in the": ["zone:4"],
-        "duplicate records": ["zone:7", "zone:13"],
+        "duplicate records are served": ["zone:7", "zone:13"],
         "records of one set": ["zone:8"],
         "addresses and CNAMEs of": ["zone:9", "zone:10"],
         "records outside the zone": ["zone:11"],
