@@ -225,7 +225,9 @@ class Connector:
         if connections.proxy_protocol and not connections.addresses:
             addresses = request.addresses() if request is not None else ConnectionAddresses()
             header = encode(connections.proxy_protocol, addresses)
-        return upstream, partial(self._open, connections, self._contexts, upstream, header)
+        return upstream, partial(
+            self._open, connections, self._contexts, upstream, header, dial.is_surplus
+        )
 
     async def _open(
         self,
@@ -233,8 +235,9 @@ class Connector:
         contexts: dict[ServerTls, ssl.SSLContext],
         protocol: asyncio.Protocol,
         header: bytes = b"",
+        is_surplus: Callable[[], bool] = lambda: False,
     ) -> None:
-        """Connects `protocol` to the server. The PROXY `header` is sent before TLS starts."""
+        """Connects `protocol` to the server. See _ServerHandshake for the last two arguments."""
         loop = self._runtime.loop
         handshake = None
         if connections.tls is not None:
@@ -242,7 +245,11 @@ class Connector:
             if context is None:  # never fall back to plaintext
                 raise ssl.SSLError("a reload has changed the TLS settings of this server")
             handshake = _ServerHandshake(
-                context, connections.tls.server_name or connections.host, protocol, header
+                context,
+                connections.tls.server_name or connections.host,
+                protocol,
+                header,
+                is_surplus,
             )
         first: asyncio.BaseProtocol = handshake or protocol
         if connections.addresses:
@@ -352,6 +359,10 @@ class _Dial:
     def is_abandoned(self) -> bool:
         return self.request is not None and not self.is_wanted
 
+    def is_surplus(self) -> bool:
+        """Whether its request has moved on, and the next one would find an idle connection."""
+        return self.is_abandoned and bool(self.connections.idle)
+
     def cancel(self) -> None:
         """Ends an attempt that has not begun."""
         self.connections.open -= 1
@@ -440,16 +451,31 @@ class _ClosedInHandshake(ConnectionResetError):
 class _ServerHandshake(TlsHandshake):
     """The TLS handshake with a server.
 
+    Args:
+        context: The TLS context.
+        name: The name that the server's certificate must have.
+        protocol: Gets the connection afterwards.
+        header: The PROXY header, which is sent before TLS starts.
+        is_surplus: Whether the connection is no longer needed. After a burst, a thousand such
+            handshakes would occupy this worker and the server for seconds.
+
     Attributes:
-        outcome: Gets the error, or None once `protocol` has the connection.
+        outcome: Gets the error, or None once `protocol` has the connection. It is cancelled if the
+            connection is surplus.
     """
 
     def __init__(
-        self, context: ssl.SSLContext, name: str, protocol: asyncio.Protocol, header: bytes
+        self,
+        context: ssl.SSLContext,
+        name: str,
+        protocol: asyncio.Protocol,
+        header: bytes,
+        is_surplus: Callable[[], bool],
     ) -> None:
         super().__init__(context, name)
         self._protocol = protocol
         self._header = header
+        self._is_surplus = is_surplus
         self.outcome: asyncio.Future[OSError | None] = asyncio.get_running_loop().create_future()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -459,7 +485,14 @@ class _ServerHandshake(TlsHandshake):
 
     def _enqueue(self, step: Task, data: bytes) -> None:
         scheduler = get_scheduler()
-        (scheduler.server_handshakes if data else scheduler.connects).submit(step)
+        queue = scheduler.server_handshakes if data else scheduler.connects
+        queue.submit(partial(self._run_unless_surplus, step))
+
+    def _run_unless_surplus(self, step: Task) -> None:
+        if self._is_surplus():
+            self.outcome.cancel()
+        else:
+            step()
 
     def _succeeded(self, encrypted: asyncio.Transport) -> None:
         if self.outcome.cancelled():
