@@ -31,4 +31,7 @@ def probe_tokens(cluster: str, secrets: Iterable[str]) -> tuple[bytes, ...]:
 
 def has_token(data: bytes, tokens: Iterable[bytes]) -> bool:
     """Whether the first bytes of a connection or of a request are those of a probe."""
-    return any(data.find(token, 0, SEARCHED_BYTES) >= 0 for token in tokens)
+    for token in tokens:  # noqa: SIM110 - runs for each request under load; `any` is twice as slow
+        if data.find(token, 0, SEARCHED_BYTES) >= 0:
+            return True
+    return False

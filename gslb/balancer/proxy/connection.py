@@ -205,7 +205,7 @@ class Connection(HttpConnection):
             self._shed("too_many_connections", data)
             return
         self.phase = DEFERRED
-        self._deferred_at = runtime.clock()
+        self._deferred_at = runtime.now
         self._buffer = data
         queue = runtime.scheduler.probes if is_probe else runtime.scheduler.requests
         queue.submit(self._start_deferred)
@@ -217,8 +217,9 @@ class Connection(HttpConnection):
         data = self._buffer
         self._buffer = b""
         self.phase = IDLE
-        self.socket.resume(PIPELINED)
-        if runtime.clock() - self._deferred_at > OVERLOADED_S:
+        if self.socket.paused:
+            self.socket.resume(PIPELINED)
+        if runtime.now - self._deferred_at > OVERLOADED_S:
             runtime.limit_log.reached(BuiltinLimit.WORKER_CPU)
             self._shed("overloaded", data)
             return

@@ -39,15 +39,18 @@ from gslb.balancer.sessions.stickiness import StickTable
 from gslb.common.telemetry import Cells, Counters
 from gslb.http.listeners.client_socket import DRAIN_IDLE_S
 from gslb.http.listeners.http_server import BUSY, IDLE, TUNNEL
-from gslb.http.scheduler import TASKS_PER_TURN_MAX, TurnWatch
+from gslb.http.scheduler import TurnWatch
 from gslb.http.socket_reader import closed_by_peer
 from gslb.http.tls.material import TlsSecrets
 from gslb.model import Balancer, Connections, Plan, Pool, ServerTls, Status, World
 
 SWEEP_INTERVAL_S = 0.25  # timeouts are late by at most this
 # If the sweep is this late twice in a row, the turns of the event loop are too long.
-CONGESTED_LAG_S = 0.03
-CONGESTED_S = 2.0  # the worker stays congested for this long after the last sign of it
+CONGESTED_LAG_S = 0.04
+# The run queues cost up to 15 % of the CPU time, so they stay in use only while work waits this
+# long in them. Without them, a turn would take half as long, and a health probe needs six turns.
+BACKLOG_S = 0.12
+CONGESTED_S = 1.0  # the worker stays congested for this long after the last sign of it
 # Replaces DRAIN_IDLE_S for the connections of another balancer, unless the node stops. If that
 # balancer is just sending a request when its connection closes, it counts this node as failed.
 BALANCER_IDLE_S = 10.0
@@ -307,7 +310,7 @@ class Proxy:
         """Decides whether new requests wait in a run queue. `late_s` is how late the sweep is."""
         runtime = self.runtime
         scheduler = self.runtime.scheduler
-        has_backlog = len(scheduler.requests) + len(scheduler.transfers) > TASKS_PER_TURN_MAX
+        has_backlog = scheduler.requests.delay_s + scheduler.transfers.delay_s > BACKLOG_S
         was_late = self._is_late
         self._is_late = late_s > CONGESTED_LAG_S
         if (self._is_late and (was_late or runtime.is_congested)) or has_backlog:

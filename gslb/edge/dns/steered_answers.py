@@ -32,12 +32,15 @@ STEERED_MAX = 16_384  # services × families × CNAME chains that lead to them, 
 PACKED_CACHED = 16_384
 SAMPLED_MAX = 100  # clients of each kind of cache in a sample, which takes less than a millisecond
 SAMPLED_NAMES_MAX = 50
-SUBNETS_MAX = 1000  # the latest client subnets that are in no cache, kept for the sample
+# Client subnets that are in no cache are kept for the sample. At most this many are recorded
+# between two samples, since recording all of them would cost a busy worker 2 % of its time.
+SUBNETS_MAX = 1000
 _BLOCK_BITS = 16
 _ANY_NAME = b"\1*\0"  # stands for each name below a wildcard
 _FIXED_BYTES = 12  # fixed part of a record: a pointer to its owner, type, class, TTL, length
 T = TypeVar("T")
 _BYTE = tuple(bytes((number,)) for number in range(256))
+_from_bytes = int.from_bytes  # looking up a class method creates an object each time
 
 
 @lru_cache(maxsize=PACKED_CACHED)
@@ -194,6 +197,7 @@ class SteeredAnswers:
         self._steered: dict[Hashable, SteeredName] = {}
         # Recent uncached client subnets, as (steered name, address, family).
         self._subnets = deque[tuple[SteeredName, int, int]](maxlen=SUBNETS_MAX)
+        self._subnets_wanted = SUBNETS_MAX
 
     @property
     def is_full(self) -> bool:
@@ -251,8 +255,8 @@ class SteeredAnswers:
         answer, _, scope = self._answer(
             steered, subnet.address, subnet.family, subnet.source_length, now
         )
-        if scope > _BLOCK_BITS:
-            self._subnets.append((steered, subnet.address, subnet.family))
+        if self._subnets_wanted and scope > _BLOCK_BITS:
+            self._record_subnet(steered, subnet.address, subnet.family)
         return answer, scope
 
     def by_source(self, steered: SteeredName, source: str, now: float) -> CachedAnswer:
@@ -274,7 +278,8 @@ class SteeredAnswers:
 
         The enclosing /16 is cached if all of it belongs to one class.
         """
-        address, table = int.from_bytes(net, "big") << 8, steered.table
+        address = _from_bytes(net) << 8
+        table = steered.table
         if table is None:
             # A Locator's table never changes: a new database comes with a new Locator.
             table = steered.table = self.locator.table(steered.service.name)
@@ -285,12 +290,12 @@ class SteeredAnswers:
                 if scope <= _BLOCK_BITS:
                     self._count_client()
                     steered.blocks[net[:2]] = class_id, _BYTE[scope]
-                else:
-                    self._subnets.append((steered, address, 4))
+                elif self._subnets_wanted:
+                    self._record_subnet(steered, address, 4)
                 return answer, _BYTE[scope]
         answer, _, scope = self._answer(steered, address, 4, 24, now)
-        if scope > _BLOCK_BITS:
-            self._subnets.append((steered, address, 4))
+        if self._subnets_wanted and scope > _BLOCK_BITS:
+            self._record_subnet(steered, address, 4)
         return answer, _BYTE[scope]
 
     def _answer(
@@ -378,7 +383,12 @@ class SteeredAnswers:
             )
         for steered, subnet, family in _sample(dict.fromkeys(self._subnets), where, SAMPLED_MAX):
             networks.setdefault(steered.service.name, set()).add(client_unit(subnet, family))
+        self._subnets_wanted = SUBNETS_MAX
         return networks
+
+    def _record_subnet(self, steered: SteeredName, address: int, family: int) -> None:
+        self._subnets_wanted -= 1
+        self._subnets.append((steered, address, family))
 
     def _count_client(self) -> None:
         """Count one more cached client. At the limit, the caches of all clients are emptied."""

@@ -12,6 +12,7 @@ from dataclasses import replace
 
 import pytest
 
+from gslb.balancer.proxy.proxy import BACKLOG_S
 from gslb.balancer.proxy.upstream_request import CONNECTING, WAITING
 from gslb.health.probing.prober import Prober
 from gslb.health.probing.probes import ProbeTarget
@@ -416,10 +417,23 @@ async def test_responses_that_all_come_at_once_are_read_in_several_turns(start, 
 async def test_two_late_sweeps_make_the_worker_congested_for_a_while(start, backend):
     proxy = (await start(plan_of(pool_of([await backend()])))).proxy
     proxy._congested_until, states = 0.0, []
-    for late_s, now in ((0.0, 10.0), (0.5, 11.0), (0.5, 12.0), (0.0, 13.0), (0.0, 20.0)):
+    for late_s, now in ((0.0, 10.0), (0.5, 11.0), (0.5, 12.0), (0.0, 12.5), (0.0, 20.0)):
         proxy._measure_load(late_s, now)
         states.append(proxy.runtime.is_congested)
     assert states == [False, False, True, True, False]
+
+
+@pytest.mark.parametrize(("delay_s", "stays"), [(BACKLOG_S / 2, False), (2 * BACKLOG_S, True)])
+async def test_congestion_ends_unless_requests_wait_for_long(
+    start, backend, monkeypatch, delay_s, stays
+):
+    proxy = (await start(plan_of(pool_of([await backend()])))).proxy
+    requests = get_scheduler().requests
+    monkeypatch.setattr(RunQueue, "delay_s", property(lambda queue: delay_s * (queue is requests)))
+    proxy.runtime.is_congested = True
+    proxy._congested_until = 10.0
+    proxy._measure_load(0.0, 11.0)
+    assert proxy.runtime.is_congested == stays
 
 
 @pytest.mark.quick_clock
@@ -469,6 +483,36 @@ async def test_a_request_takes_a_connection_that_is_free_before_its_own_is_open(
     await until(lambda: not get_scheduler().connects)
     connections = running.proxy.pools["web"].connections["web-1"]
     assert (server.connections, connections.open, len(connections.waiting)) == (1, 1, 0)
+
+
+async def test_handshakes_that_a_burst_no_longer_needs_are_given_up(
+    start, backend, context, caplog
+):
+    """They would take the CPU time of the next requests, here and at the server."""
+    count = 20
+    handshakes = get_scheduler().server_handshakes
+    release = asyncio.Event()
+
+    async def answers_when_released(backend, reader, writer):
+        while head := await read_head(reader):
+            backend.heads.append(head)
+            await release.wait()
+            writer.write(OK)
+
+    server = await backend(answers_when_released, tls=context)
+    pool = replace(pool_of([server]), tls=UNVERIFIED, connections=Connections(slow_s=60.0))
+    running = await start(plan_of(pool))
+    connections = running.proxy.pools["web"].connections["web-1"]
+    first = asyncio.create_task(talk(running.port, GET))
+    await until(lambda: server.heads and not handshakes._is_scheduled)
+    with stopped(handshakes):
+        burst = asyncio.gather(*(talk(running.port, GET) for _ in range(count)))
+        await until(lambda: len(handshakes) == count)
+        release.set()
+        assert {parsed(reply).status for reply in (await first, *await burst)} == {200}
+    await until(lambda: not running.proxy.connector._tasks)
+    assert (connections.open, len(connections.idle)) == (1, 1)
+    assert "no TLS connection" not in caplog.text
 
 
 @pytest.mark.quick_clock
