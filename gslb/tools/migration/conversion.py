@@ -51,8 +51,7 @@ def convert(
     zone = next((record_set.name for record_set in sets if record_set.type == "SOA"), None)
     if not zone:
         raise GslbError(
-            "the export has no SOA record, so nobody can tell the zone's name: "
-            "export the whole zone"
+            "the export has no SOA record, so the zone's name is unknown: export the whole zone"
         )
     policies = RoutingPolicies(sets, checks, notes)
     regions = Regions(existing)
@@ -79,7 +78,7 @@ def _note_checks(
             check = service.check or regions[name].check
             if check == ALWAYS_UP:
                 notes.add(
-                    "it has no health check, so it always counts as up. Write a `check` for it",
+                    "it has no health check, so it always counts as up. Add a `check` to it",
                     name,
                 )
             elif check["type"] == "exec":
@@ -136,7 +135,7 @@ def _address_alias(alias: RecordSet, groups: Groups, notes: ImportNotes) -> list
     other_family = groups.get((alias.name, "AAAA" if alias.type == "A" else "A"))
     if not other_family:
         notes.add(
-            f"its alias was for {alias.type} alone; an ALIAS record answers A and AAAA", alias.name
+            f"its alias was only for {alias.type}; an ALIAS record answers A and AAAA", alias.name
         )
     elif other_family[0].alias != alias.alias and (
         alias.type == "AAAA" or not other_family[0].alias
@@ -171,7 +170,7 @@ def _resolve_records(
         if (chosen.alias, kind) not in groups:
             break
         notes.add(
-            f"its {kind} records are copies of those of {chosen.alias} now: change both", name
+            f"its {kind} records were copied from {chosen.alias}: keep the copies in sync", name
         )
         chosen = preferred[chosen.alias, kind]
     notes.add_difference(
@@ -182,7 +181,4 @@ def _resolve_records(
 
 def _preference(record_set: RecordSet) -> tuple[bool, int]:
     """Rank a record set in its group: the primary or default is highest, then the weight counts."""
-    option = record_set.option
-    is_default = option == "PRIMARY" or (isinstance(option, Mapping) and "*" in option.values())
-    weight = option if isinstance(option, int) else 0
-    return is_default, weight
+    return record_set.is_default, record_set.weight

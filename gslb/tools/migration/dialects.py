@@ -74,7 +74,7 @@ def zone_name(text: str) -> str:
             if name:
                 return name
             break
-    raise GslbError("the file doesn't say which zone it is: name it with --zone example.com")
+    raise GslbError("the file doesn't contain the zone's name: add --zone example.com")
 
 
 def _soa_owner(soa: _Line, origin: str) -> str:
@@ -240,7 +240,7 @@ def _rewrite_cloudflare(records: list[_Line], notes: ImportNotes) -> None:
             notes.add_difference(record.name, problem, consequence)
         elif has_automatic_ttl and "cf-proxied:false" not in record.comment:
             problem = (
-                "the export doesn't say whether Cloudflare proxies it and hides its origin: "
+                "the export doesn't show whether Cloudflare proxies it and hides its origin: "
                 "export the zone again"
             )
             notes.add_difference(record.name, problem, consequence)
@@ -249,7 +249,7 @@ def _rewrite_cloudflare(records: list[_Line], notes: ImportNotes) -> None:
         ):
             record.type = "ALIAS"
             notes.add(
-                "Cloudflare answers its CNAME with addresses: it is an ALIAS record now",
+                "Cloudflare answers its CNAME with addresses: it was converted to ALIAS",
                 record.name,
             )
 
@@ -267,7 +267,7 @@ def _rewrite_alias(record: _Line, zone: str, notes: ImportNotes) -> None:
         record.type = "ALIAS"
     elif record.type == "CNAME" and record.name == zone:
         record.type = "ALIAS"
-        notes.add("a zone's own name can't have a CNAME: it is an ALIAS record now", zone)
+        notes.add("the zone apex can't have a CNAME: it was converted to ALIAS", zone)
     elif "AWS" in record.before_type and len(record.data) > 1 and record.data[0] in {"A", "AAAA"}:
         record.before_type.remove("AWS")
         # Drop the type, the ID of the target's zone and EvaluateTargetHealth.

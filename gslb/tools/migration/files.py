@@ -8,7 +8,6 @@ import re
 import textwrap
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Any
 
 from gslb.errors import GslbError
 from gslb.model import Location, Record
@@ -74,8 +73,8 @@ def config_files(
     """
     if zone.name in folder.zones:
         raise GslbError(
-            f"the folder has the zone {zone.name} already: remove it there, "
-            "or name another with --into"
+            f"the zone {zone.name} is already configured: remove it, "
+            "or choose another directory with --into"
         )
     files = {}
     urls = set(folder.urls)
@@ -87,7 +86,7 @@ def config_files(
     zone_file = f"{zone.name.replace('/', '-')}.zone"
     files[zone_file] = master_file(zone.name, _with_own_soa(zone, next(iter(nameservers))))
     heading = [
-        f"{zone.name} was made by `gslb import` from {source}.",
+        f"{zone.name} was created by `gslb import` from {source}.",
         *(f"- {note}" for note in notes),
     ]
     zone_lines = [
@@ -185,17 +184,22 @@ def _chain_lines(key: str, chain: Chain) -> list[str]:
 
 def _location_keys(
     name: str, region: ImportedRegion, locate: Callable[[str], Location | None], notes: ImportNotes
-) -> dict[str, Any]:
+) -> dict[str, object]:
     location = region.location or next(filter(None, map(locate, region.targets)), None)
     if location is None:
-        notes.add("nobody knows where it is: write its `location` into its file", name)
+        notes.add("its location is unknown: set `location` in its file", name)
         location = NOWHERE
-    point = {"latitude": round(location.latitude, 2), "longitude": round(location.longitude, 2)}
+    point: dict[str, object] = {
+        "latitude": round(location.latitude, 2),
+        "longitude": round(location.longitude, 2),
+    }
     return {**point, "country": location.country} if location.country else point
 
 
-def _region_file(name: str, region: ImportedRegion, url: str, location: Mapping[str, Any]) -> str:
-    keys: dict[str, Any] = {
+def _region_file(
+    name: str, region: ImportedRegion, url: str, location: Mapping[str, object]
+) -> str:
+    keys: dict[str, object] = {
         "region": name,
         "location": location,
         "targets": region.targets,
@@ -212,7 +216,7 @@ def _unused_url(host: str, used: set[str]) -> str:
     return next(url for url in urls if url not in used)
 
 
-def flow(value: Any) -> str:
+def flow(value: object) -> str:
     """Render a value in YAML's flow style, on one line and with quotes only where necessary."""
     if isinstance(value, Mapping):
         return f"{{{', '.join(f'{flow(key)}: {flow(item)}' for key, item in value.items())}}}"

@@ -42,7 +42,7 @@ def read_folder(directory: Path) -> ExistingFolder:
         return ExistingFolder()
     if not (directory / MAIN_FILE).exists():
         raise GslbError(
-            f"{directory} has other files, and no {MAIN_FILE}: name another folder with --into"
+            f"{directory} is not empty and has no {MAIN_FILE}: choose another with --into"
         )
     config = load(directory, environment=None, geo_files=False)
     regions: dict[str, ImportedRegion | None] = dict.fromkeys(
@@ -78,7 +78,7 @@ def add_to_folder(directory: Path, files: Mapping[str, str]) -> Config:
     """
     for name in files.keys() - {MAIN_FILE}:
         if (directory / name).exists():
-            raise GslbError(f"nothing is written, since {directory / name} is there already")
+            raise GslbError(f"nothing was written, since {directory / name} already exists")
     directory = directory.absolute()
     try:
         config = load(
@@ -89,8 +89,8 @@ def add_to_folder(directory: Path, files: Mapping[str, str]) -> Config:
             str(directory),
             0,
             "",
-            "nothing is written",
-            "import into a new folder to see these files",
+            "nothing was written",
+            "import into a new directory to see these files",
         )
         raise ConfigError([*error.problems, summary]) from None
     write_files(directory, files)

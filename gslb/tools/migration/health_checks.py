@@ -9,16 +9,32 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
-from typing import Any
+from typing import Literal, TypedDict
 from urllib.parse import urlsplit
 
 from gslb.common.patterns import wildcard_matcher
 from gslb.errors import GslbError
 from gslb.http.client_address import parse_address
-from gslb.tools.migration.route53 import RecordSet
+from gslb.tools.migration.route53 import AwsHealthCheckConfig, RecordSet
+
+
+class CheckKeys(TypedDict, total=False):
+    """The keys of a `check` section in YAML that the import writes."""
+
+    type: str
+    url: str
+    address: str
+    path: str
+    expect: str
+    body: str
+    command: list[str]
+    timeout: str
+    verify: bool
+    invert: bool
+
 
 # Route 53 always returns a record without a check. A real check could fail and move its clients.
-ALWAYS_UP = {"type": "exec", "command": ["/bin/true"]}
+ALWAYS_UP: CheckKeys = {"type": "exec", "command": ["/bin/true"]}
 PORTS = {"http": 80, "https": 443}
 # By check type. Route 53 allows 4 s for the connection, 2 s for the status and 2 s for the body.
 TIMEOUTS_S = {"HTTP": 6, "HTTPS": 6, "HTTP_STR_MATCH": 8, "HTTPS_STR_MATCH": 8, "TCP": 10}
@@ -50,7 +66,7 @@ class ImportedCheck:
     target of the record if that is "".
     """
 
-    type: str
+    type: Literal["http", "tcp", "exec"]
     url: str = ""
     address: str = ""
     path: str = "/"
@@ -63,11 +79,11 @@ class ImportedCheck:
         """Return whether this equals a check of each of `targets`, and so needs no `address`."""
         return not self.address or (targets == (self.address,) and not self.invert)
 
-    def options(self, targets: tuple[str, ...]) -> dict[str, Any]:
+    def options(self, targets: tuple[str, ...]) -> CheckKeys:
         """Return the `check` section for a region with these targets."""
         if self.type == "exec":
             return {**ALWAYS_UP, "invert": self.invert}
-        options: dict[str, Any] = {"type": self.type, "url": self.url}
+        options: CheckKeys = {"type": self.type, "url": self.url}
         if not self.checks_only(targets):
             options["address"] = self.address
         if self.type == "http":
@@ -104,7 +120,7 @@ class HealthChecks:
     """
 
     def __init__(
-        self, configs: Mapping[str, Mapping[str, Any]] | None, replacements: Iterable[str] = ()
+        self, configs: Mapping[str, AwsHealthCheckConfig] | None, replacements: Iterable[str] = ()
     ) -> None:
         self._configs = configs
         self._replacements = [_parse_replacement(text) for text in replacements]
@@ -131,7 +147,7 @@ class HealthChecks:
             return None
         subject = f"the health check of {record.title}"
         if self._configs is None:
-            remedy = "add --health-checks FILE, with what `aws route53 list-health-checks` prints"
+            remedy = "add --health-checks FILE, with the output of `aws route53 list-health-checks`"
             return UnknownCheck(f"{subject} isn't in the export: {remedy}")
         config = self._configs.get(record.check)
         if config is None:
@@ -139,39 +155,41 @@ class HealthChecks:
                 record.check, f"{subject} isn't in the list of health checks"
             )
         # A disabled check counts as healthy. If it is inverted, the record is out of service.
-        if config.get("Disabled"):
-            return ImportedCheck("exec", invert=True) if config.get("Inverted") else None
-        kind = str(config.get("Type"))[:40]
-        host = str(config.get("FullyQualifiedDomainName") or "").lower().removesuffix(".")
-        address = config.get("IPAddress") or resolve(host)
+        if config.disabled:
+            return ImportedCheck("exec", invert=True) if config.inverted else None
+        kind = str(config.type)[:40]
+        host = (config.fully_qualified_domain_name or "").lower().removesuffix(".")
+        address = config.ip_address or resolve(host)
         if kind not in TIMEOUTS_S:
             return self._replacement_for(
-                record.check, f"{subject} has the type {kind}, which gslb doesn't have"
+                record.check, f"{subject} has the type {kind}, which gslb doesn't support"
             )
         if not address:
             return self._replacement_for(
-                record.check, f"{subject} asks {host!r}, which is no single server"
+                record.check, f"{subject} connects to {host!r}, which is not a single server"
             )
-        return _endpoint_check(config, kind, host, str(address))
+        return _endpoint_check(config, kind, host, address)
 
     def _replacement_for(self, key: str, problem: str) -> Condition:
         """Return the user's replacement for `key`, or else an unknown check with this problem."""
         for matches, check in self._replacements:
             if matches(key.lower()):
                 return check
-        return UnknownCheck(f"{problem}. Name a check for it: --check {key}=https://HOST/PATH")
+        return UnknownCheck(f"{problem}. Specify a check for it: --check {key}=https://HOST/PATH")
 
 
-def _endpoint_check(config: Mapping[str, Any], kind: str, host: str, address: str) -> ImportedCheck:
+def _endpoint_check(
+    config: AwsHealthCheckConfig, kind: str, host: str, address: str
+) -> ImportedCheck:
     scheme = "https" if kind.startswith("HTTPS") else "http"
     return ImportedCheck(
         "tcp" if kind == "TCP" else "http",
-        url_of(scheme, host or address, config.get("Port")),
+        url_of(scheme, host or address, config.port),
         address,
-        path="/" + str(config.get("ResourcePath") or "").removeprefix("/"),
-        body=str(config.get("SearchString") or "") if kind.endswith("_STR_MATCH") else "",
+        path="/" + (config.resource_path or "").removeprefix("/"),
+        body=(config.search_string or "") if kind.endswith("_STR_MATCH") else "",
         timeout_s=TIMEOUTS_S[kind],
-        invert=bool(config.get("Inverted")),
+        invert=bool(config.inverted),
     )
 
 
@@ -183,7 +201,7 @@ def is_local(host: str) -> bool:
     return any(address in network for network in _LOCAL_NETWORKS)
 
 
-def url_of(scheme: str, host: str, port: object) -> str:
+def url_of(scheme: str, host: str, port: int | None) -> str:
     """Build a URL without a path. The port is omitted if it is the scheme's default."""
     authority = f"[{host}]" if ":" in host else host
     if port in (None, PORTS[scheme]):

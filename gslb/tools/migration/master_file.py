@@ -94,7 +94,7 @@ def _without_text(problem: ConfigProblem) -> ConfigProblem:
         "its text isn't shown: if this file belongs to the zone, "
         "copy the line into the export to see why"
     )
-    return replace(problem, message="this line of an included file is wrong", remedy=remedy)
+    return replace(problem, message="this line of an included file is invalid", remedy=remedy)
 
 
 def _records(image: ZoneImage) -> Iterator[Record]:

@@ -6,13 +6,12 @@ import itertools
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Any
 
 from gslb.errors import GslbError
 from gslb.model import Location
 from gslb.model.regions import REGIONS_MAX
 from gslb.tools.migration.aws_regions import AWS_REGIONS, region_in
-from gslb.tools.migration.health_checks import ALWAYS_UP, ImportedCheck
+from gslb.tools.migration.health_checks import ALWAYS_UP, CheckKeys, ImportedCheck
 from gslb.tools.migration.routing_policies import Endpoint
 
 NAME_MAX = 50
@@ -27,7 +26,7 @@ class ImportedRegion:
     """
 
     targets: tuple[str, ...]
-    check: Mapping[str, Any]
+    check: CheckKeys
     is_cname: bool = False
     location: Location | None = None
 
@@ -41,7 +40,7 @@ class Placement:
 
     regions: Mapping[Endpoint, str]
     addresses: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
-    check: Mapping[str, Any] | None = None
+    check: CheckKeys | None = None
 
 
 class Regions:
@@ -63,7 +62,7 @@ class Regions:
             if region is not None:
                 self._by_targets.setdefault(region.targets, {})[name] = region
 
-    def place(self, services: Mapping[str, Sequence[Endpoint]]) -> dict[str, Placement]:
+    def assign(self, services: Mapping[str, Sequence[Endpoint]]) -> dict[str, Placement]:
         """Assign regions to the endpoints of each service.
 
         Args:
@@ -120,7 +119,7 @@ class Regions:
         """Add a region under an unused name that is derived from `label`, and return the name."""
         if len(self.new) >= REGIONS_MAX:
             raise GslbError(
-                f"the records have more than {REGIONS_MAX} different targets, and so many regions"
+                f"the records have more than {REGIONS_MAX} different targets, each of which needs a region"
             )
         base = (
             _NOT_ALPHANUMERIC.sub("-", label.lower()).strip("-")[:NAME_MAX].rstrip("-") or "region"
@@ -135,7 +134,7 @@ class Regions:
         return name
 
 
-def _check_options(endpoint: Endpoint) -> Mapping[str, Any]:
+def _check_options(endpoint: Endpoint) -> CheckKeys:
     checks = [
         condition for condition in endpoint.conditions if isinstance(condition, ImportedCheck)
     ]

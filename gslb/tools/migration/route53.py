@@ -7,28 +7,33 @@ types").
 
 from __future__ import annotations
 
-import json
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any
+from typing import Annotated, Literal
 
 import dns.exception
 import dns.name
 import dns.rdata
 import dns.rdatatype
+from pydantic import AfterValidator, BaseModel, ConfigDict, Field, StrictInt, ValidationError
+from pydantic.alias_generators import to_pascal
+from pydantic_core import PydanticCustomError, from_json
 
 from gslb.errors import ConfigError, ConfigProblem
 from gslb.model import TTL_MAX_S
 from gslb.tools.migration.notes import printable
 
-FILE_BYTES_MAX = 64 << 20
 SETS_MAX = 100_000
 VALUE_MAX = 65_535
 PROBLEMS_MAX = 100  # errors that are listed; further ones are only counted
 ALIAS_TTL_S = 60  # the TTL that Route 53 uses for aliases to AWS services
-# The keys of a record set that select a routing policy
-POLICIES = (
+WEIGHT_MAX = 255
+_ESCAPE = re.compile(r"\\([0-3][0-7]{2}|.)", re.DOTALL)
+
+# The key of a record set that selects its routing policy; "" for simple routing.
+Route53Policy = Literal[
+    "",
     "Weight",
     "Region",
     "GeoLocation",
@@ -36,11 +41,121 @@ POLICIES = (
     "Failover",
     "MultiValueAnswer",
     "CidrRoutingConfig",
-)
-_ESCAPE = re.compile(r"\\([0-3][0-7]{2}|.)", re.DOTALL)
-WEIGHT_MAX = 255
+]
 
 
+# ---------------------------------------------------------------- the format of the export
+def _require_printable(text: str) -> str:
+    if not text.isprintable():
+        raise PydanticCustomError("printable", "Input should be one line of printable characters")
+    return text
+
+
+_Text = Annotated[str, Field(max_length=VALUE_MAX), AfterValidator(_require_printable)]
+
+
+class _AwsObject(BaseModel):
+    """An object of the Route 53 API, whose keys are in PascalCase. Unknown keys are ignored."""
+
+    model_config = ConfigDict(alias_generator=to_pascal, frozen=True, defer_build=True)
+
+
+class AwsGeoLocation(_AwsObject):
+    """The clients of a geolocation record. The country "*" marks the default record."""
+
+    continent_code: _Text | None = None
+    country_code: _Text | None = None
+    subdivision_code: _Text | None = None
+
+
+class _Coordinates(_AwsObject):
+    latitude: Annotated[float, Field(ge=-90, le=90)]  # the API writes numbers as strings
+    longitude: Annotated[float, Field(ge=-180, le=180)]
+
+
+class _GeoProximityLocation(_AwsObject):
+    aws_region: Annotated[_Text | None, Field(alias="AWSRegion")] = None
+    coordinates: _Coordinates | None = None
+    bias: StrictInt | None = None
+
+
+class _CidrRoutingConfig(_AwsObject):
+    location_name: _Text | None = None
+
+
+class _AliasTarget(_AwsObject):
+    dns_name: Annotated[_Text, Field(alias="DNSName")]
+    evaluate_target_health: bool | None = None
+
+
+class _ResourceRecord(_AwsObject):
+    value: _Text
+
+
+class _ResourceRecordSet(_AwsObject):
+    name: _Text
+    type: _Text
+    ttl_s: Annotated[StrictInt, Field(alias="TTL", ge=0, le=TTL_MAX_S)] = ALIAS_TTL_S
+    resource_records: Annotated[tuple[_ResourceRecord, ...], Field(fail_fast=True)] = ()
+    alias_target: _AliasTarget | None = None
+    set_identifier: _Text = ""
+    health_check_id: _Text = ""
+    weight: Annotated[StrictInt, Field(ge=0, le=WEIGHT_MAX)] | None = None
+    region: _Text | None = None
+    geo_location: AwsGeoLocation | None = None
+    geo_proximity_location: _GeoProximityLocation | None = None
+    failover: _Text | None = None
+    multi_value_answer: bool | None = None
+    cidr_routing_config: _CidrRoutingConfig | None = None
+
+    def policy(self) -> Route53Policy:
+        """Return the routing policy. Raise ValueError if there are several."""
+        options: dict[Route53Policy, object] = {
+            "Weight": self.weight,
+            "Region": self.region,
+            "GeoLocation": self.geo_location,
+            "GeoProximityLocation": self.geo_proximity_location,
+            "Failover": self.failover,
+            "MultiValueAnswer": self.multi_value_answer or None,
+            "CidrRoutingConfig": self.cidr_routing_config,
+        }
+        policies = [policy for policy, option in options.items() if option is not None]
+        if len(policies) > 1:
+            raise ValueError(f"only one routing policy is allowed, not {' and '.join(policies)}")
+        return policies[0] if policies else ""
+
+    def is_default(self) -> bool:
+        """Return whether this is a primary record, or the one for all other locations."""
+        if self.geo_location is not None:
+            return self.geo_location.country_code == "*"
+        if self.cidr_routing_config is not None:
+            return self.cidr_routing_config.location_name == "*"
+        return self.failover == "PRIMARY"
+
+
+class AwsHealthCheckConfig(_AwsObject):
+    """The settings of a health check that the import uses."""
+
+    type: str | None = None
+    ip_address: Annotated[str | None, Field(alias="IPAddress")] = None
+    fully_qualified_domain_name: str | None = None
+    port: int | None = None
+    resource_path: str | None = None
+    search_string: str | None = None
+    inverted: bool | None = None
+    disabled: bool | None = None
+
+
+class _HealthCheck(_AwsObject):
+    id: str
+    health_check_config: AwsHealthCheckConfig
+
+
+class _HealthCheckList(_AwsObject):
+    health_checks: Annotated[list[_HealthCheck], Field(fail_fast=True)]
+
+
+# ---------------------------------------------------------------- reading an export
 @dataclass(frozen=True, slots=True)
 class RecordSet:
     """A resource record set. Names are absolute, in lower case and without the trailing dot.
@@ -52,8 +167,13 @@ class RecordSet:
         values: The data of the records, as in a zone file. An alias has none.
         alias: The target of an alias; otherwise "".
         identifier: The SetIdentifier.
-        policy: One of POLICIES; "" for simple routing.
-        option: The value of the key `policy` in the export.
+        policy: The routing policy.
+        weight: The weight of a weighted record.
+        is_default: Whether it is a primary record, or the one for all other locations.
+        geolocation: The clients of a geolocation record.
+        aws_region: The AWS region of a latency or geoproximity record.
+        coordinates: The latitude and longitude of a geoproximity record without an AWS region.
+        bias: The bias of a geoproximity record.
         check: The ID of the health check.
         evaluates_target: Whether an alias is unhealthy while its target is (EvaluateTargetHealth).
     """
@@ -64,8 +184,13 @@ class RecordSet:
     values: tuple[str, ...] = ()
     alias: str = ""
     identifier: str = ""
-    policy: str = ""
-    option: Any = None
+    policy: Route53Policy = ""
+    weight: int = 0
+    is_default: bool = False
+    geolocation: AwsGeoLocation | None = None
+    aws_region: str = ""
+    coordinates: tuple[float, float] | None = None
+    bias: int = 0
     check: str = ""
     evaluates_target: bool = False
 
@@ -85,14 +210,14 @@ def read_record_sets(text: str, file: str) -> list[RecordSet]:
         file: The file name for error messages.
 
     Raises:
-        ConfigError: With all errors in the export.
+        ConfigError: With the first error of each invalid record set.
     """
     document = _parse_json(text, file)
     entries = document.get("ResourceRecordSets") if isinstance(document, Mapping) else document
     if not isinstance(entries, list):
-        remedy = "write it by: aws route53 list-resource-record-sets --hosted-zone-id ID"
+        remedy = "create the file with: aws route53 list-resource-record-sets --hosted-zone-id ID"
         raise ConfigError(
-            [ConfigProblem(file, 0, "", "there is no list ResourceRecordSets", remedy)]
+            [ConfigProblem(file, 0, "", "the list ResourceRecordSets is missing", remedy)]
         )
     if isinstance(document, Mapping) and document.get("NextToken"):
         remedy = "export without --max-items"
@@ -104,90 +229,81 @@ def read_record_sets(text: str, file: str) -> list[RecordSet]:
     problems = []
     for index, entry in enumerate(entries):
         try:
-            record_sets.append(_parse_record_set(entry))
+            record_sets.append(_record_set(_ResourceRecordSet.model_validate(entry)))
         except ValueError as error:
             name = entry.get("Name") if isinstance(entry, Mapping) else None
             prefix = f"{name[:100]!r}: " if isinstance(name, str) else ""
-            message = printable(f"{prefix}{error}")
+            message = printable(f"{prefix}{_describe(error)}")
             problems.append(ConfigProblem(file, 0, f"ResourceRecordSets[{index}]", message))
     if problems:
         omitted = len(problems) - PROBLEMS_MAX
         if omitted > 0:
-            problems[PROBLEMS_MAX:] = [ConfigProblem(file, 0, "", f"{omitted} more mistakes")]
+            problems[PROBLEMS_MAX:] = [ConfigProblem(file, 0, "", f"{omitted} more errors")]
         raise ConfigError(problems)
     return record_sets
 
 
-def read_health_checks(text: str, file: str) -> dict[str, Mapping[str, Any]]:
+def read_health_checks(text: str, file: str) -> dict[str, AwsHealthCheckConfig]:
     """Parse the output of `aws route53 list-health-checks` into the configurations by ID.
 
     Raises:
         ConfigError: If the text isn't a list of health checks.
     """
-    document = _parse_json(text, file)
-    entries = document.get("HealthChecks") if isinstance(document, Mapping) else None
     try:
-        configs = {entry["Id"]: entry["HealthCheckConfig"] for entry in entries or ()}
-        if entries is not None and all(isinstance(config, Mapping) for config in configs.values()):
-            return configs
-    except (TypeError, KeyError):
-        pass
-    remedy = "write it by: aws route53 list-health-checks"
-    raise ConfigError([ConfigProblem(file, 0, "", "this is no list of health checks", remedy)])
+        export = _HealthCheckList.model_validate(_parse_json(text, file))
+    except ValidationError as error:
+        message = f"invalid list of health checks: {_describe(error)}"
+        remedy = "create the file with: aws route53 list-health-checks"
+        raise ConfigError([ConfigProblem(file, 0, "", message, remedy)]) from None
+    return {check.id: check.health_check_config for check in export.health_checks}
 
 
-def _parse_json(text: str, file: str) -> Any:
+def _parse_json(text: str, file: str) -> object:
+    # Unlike json.loads, this limits nesting, and rejects strings that can't be written as UTF-8.
     try:
-        document = json.loads(text)
-        # JSON allows strings that can't be encoded as UTF-8, and so can't be written to a file.
-        json.dumps(document, ensure_ascii=False).encode()
-    except UnicodeEncodeError:
-        raise ConfigError(
-            [ConfigProblem(file, 0, "", r"a text has half of a surrogate pair, such as \ud800")]
-        ) from None
-    except json.JSONDecodeError as error:
-        raise ConfigError(
-            [ConfigProblem(file, error.lineno, "", f"this is not JSON: {error.msg}")]
-        ) from None
-    except (RecursionError, ValueError):  # ValueError: a number of 5,000 digits, for example
-        raise ConfigError(
-            [ConfigProblem(file, 0, "", "its JSON is too deep, or has a number that is too long")]
-        ) from None
-    return document
+        return from_json(text)
+    except ValueError as error:
+        raise ConfigError([ConfigProblem(file, 0, "", f"invalid JSON: {error}")]) from None
 
 
-# ---------------------------------------------------------------- one record set
-def _parse_record_set(entry: Any) -> RecordSet:
-    """Parse one entry of the export. Raise ValueError if it is invalid."""
-    kind = _text_field(entry, "Type").upper()
+def _describe(error: ValueError) -> str:
+    """Describe an error in one line. Of a `ValidationError`, only the first key is reported."""
+    if not isinstance(error, ValidationError):
+        return str(error)
+    first = error.errors()[0]
+    key = ".".join(map(str, first["loc"]))
+    # pydantic's own messages for these would name Python classes.
+    messages = {"model_type": "Input should be an object", "tuple_type": "Input should be a list"}
+    message = messages.get(first["type"], first["msg"])
+    return f"{key}: {message}" if key else message
+
+
+def _record_set(entry: _ResourceRecordSet) -> RecordSet:
+    """Normalize the names and data of an entry. Raise ValueError if they are invalid."""
+    kind = entry.type.upper()
     _validate_type(kind)
-    # A Weight of 0 selects a policy, too.
-    policies = [key for key in POLICIES if entry.get(key) is not None and entry[key] is not False]
-    if len(policies) > 1:
-        raise ValueError(f"it has {' and '.join(policies)}: a record set has one routing policy")
-    policy = policies[0] if policies else ""
-    option = entry.get(policy)
-    if policy and not _is_option(policy, option):
-        raise ValueError(f"its {policy} can't be {str(option)[:100]!r}")
-    target = entry.get("AliasTarget")
-    alias = absolute_name(_text_field(target, "DNSName")) if isinstance(target, Mapping) else ""
-    ttl_s = entry.get("TTL", ALIAS_TTL_S)
-    if type(ttl_s) is not int or not 0 <= ttl_s <= TTL_MAX_S:
-        raise ValueError(f"its TTL is {str(ttl_s)[:100]!r}")
-    records = entry.get("ResourceRecords", [])
-    if not isinstance(records, list) or not (records or alias):
-        raise ValueError("it has neither ResourceRecords nor an AliasTarget")
+    target = entry.alias_target
+    alias = absolute_name(target.dns_name) if target else ""
+    if not entry.resource_records and not alias:
+        raise ValueError("either ResourceRecords or AliasTarget is required")
+    proximity = entry.geo_proximity_location or _GeoProximityLocation()
+    point = proximity.coordinates
     return RecordSet(
-        absolute_name(_text_field(entry, "Name")),
-        kind,
-        ttl_s,
-        tuple(_normalize_data(kind, _text_field(record, "Value")) for record in records),
-        alias,
-        _text_field(entry, "SetIdentifier", ""),
-        policy,
-        option,
-        _text_field(entry, "HealthCheckId", ""),
-        evaluates_target=bool(alias and target.get("EvaluateTargetHealth")),
+        name=absolute_name(entry.name),
+        type=kind,
+        ttl_s=entry.ttl_s,
+        values=tuple(_normalize_data(kind, record.value) for record in entry.resource_records),
+        alias=alias,
+        identifier=entry.set_identifier,
+        policy=entry.policy(),
+        weight=entry.weight or 0,
+        is_default=entry.is_default(),
+        geolocation=entry.geo_location,
+        aws_region=entry.region or proximity.aws_region or "",
+        coordinates=(point.latitude, point.longitude) if point else None,
+        bias=proximity.bias or 0,
+        check=entry.health_check_id,
+        evaluates_target=bool(target and target.evaluate_target_health),
     )
 
 
@@ -196,29 +312,7 @@ def _validate_type(kind: str) -> None:
     try:
         dns.rdatatype.from_text(kind)
     except (dns.exception.DNSException, ValueError):
-        raise ValueError(f"{kind[:20]!r} is no type of records") from None
-
-
-def _is_option(policy: str, option: Any) -> bool:
-    """Return whether `option` is a valid value for the key `policy`."""
-    if policy == "Weight":
-        return isinstance(option, int) and 0 <= option <= WEIGHT_MAX
-    if policy in {"Region", "Failover"}:
-        return isinstance(option, str)
-    if policy == "MultiValueAnswer":
-        return option is True
-    return isinstance(option, Mapping) and all(
-        isinstance(value, str | int | Mapping) for value in option.values()
-    )
-
-
-def _text_field(entry: Any, key: str, default: str | None = None) -> str:
-    value = entry.get(key, default) if isinstance(entry, Mapping) else None
-    if isinstance(value, str) and len(value) <= VALUE_MAX and value.isprintable():
-        return value
-    raise ValueError(
-        f"its {key} is missing, or is no text on one line of at most {VALUE_MAX} characters"
-    )
+        raise ValueError(f"unknown record type {kind[:20]!r}") from None
 
 
 def absolute_name(text: str) -> str:
@@ -230,7 +324,7 @@ def absolute_name(text: str) -> str:
     try:
         return dns.name.from_text(_with_decimal_escapes(text)).to_text(omit_final_dot=True).lower()
     except (dns.exception.DNSException, UnicodeError) as error:
-        raise ValueError(f"{text[:100]!r} is not a name: {error}") from None
+        raise ValueError(f"{text[:100]!r} is not a domain name: {error}") from None
 
 
 def _normalize_data(kind: str, text: str) -> str:
@@ -240,7 +334,7 @@ def _normalize_data(kind: str, text: str) -> str:
             "IN", kind, _with_decimal_escapes(text), dns.name.root, relativize=False
         ).to_text()
     except (dns.exception.DNSException, UnicodeError) as error:
-        raise ValueError(f"{text[:100]!r} is not the data of {kind[:20]}: {error}") from None
+        raise ValueError(f"{text[:100]!r} is not valid {kind[:20]} data: {error}") from None
 
 
 def _with_decimal_escapes(text: str) -> str:

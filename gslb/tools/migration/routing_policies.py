@@ -23,7 +23,7 @@ from gslb.steering.geo.centroids import continent
 from gslb.tools.migration.aws_regions import AWS_REGIONS
 from gslb.tools.migration.health_checks import Condition, HealthChecks
 from gslb.tools.migration.notes import ImportNotes
-from gslb.tools.migration.route53 import RecordSet
+from gslb.tools.migration.route53 import AwsGeoLocation, RecordSet
 
 ADDRESS_TYPES = frozenset({"A", "AAAA", "CNAME"})
 DEPTH_MAX = 32  # the length of a chain of aliases
@@ -33,7 +33,7 @@ VISITS_MAX = 500_000
 TierPolicy = Literal["weighted", "nearest", "multivalue"]
 
 
-class GeoPlace(NamedTuple):
+class GeoScope(NamedTuple):
     """The location of a geolocation record.
 
     `kind` is the matching option of the policy `geo`, such as "countries".
@@ -42,16 +42,16 @@ class GeoPlace(NamedTuple):
     kind: str
     code: str = ""
 
-    def and_larger(self) -> list[GeoPlace]:
+    def with_parents(self) -> list[GeoScope]:
         """Return this location and those that contain it, the smallest first."""
         if self.kind == "subdivisions":
-            return [self, *GeoPlace("countries", self.code.partition("-")[0]).and_larger()]
+            return [self, *GeoScope("countries", self.code.partition("-")[0]).with_parents()]
         if self.kind == "countries":
-            return [self, GeoPlace("continents", continent(self.code)), EVERYWHERE]
+            return [self, GeoScope("continents", continent(self.code)), EVERYWHERE]
         return [self, EVERYWHERE] if self.kind == "continents" else [self]
 
 
-EVERYWHERE = GeoPlace("default")
+EVERYWHERE = GeoScope("default")
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,7 +129,7 @@ class _Query(NamedTuple):
 
     service: str
     type: str
-    place: GeoPlace
+    scope: GeoScope
     path: tuple[str, ...] = ()
 
 
@@ -142,46 +142,47 @@ class RoutingPolicies:
 
     def __init__(self, sets: Iterable[RecordSet], checks: HealthChecks, notes: ImportNotes) -> None:
         self._sets: dict[str, dict[str, list[RecordSet]]] = {}  # by name and type
-        self._by_location: dict[tuple[str, str, GeoPlace], RecordSet] = {}
+        self._by_location: dict[tuple[str, str, GeoScope], RecordSet] = {}
         steered: dict[str, None] = {}
         for record in sets:
             if record.type in ADDRESS_TYPES:
                 self._sets.setdefault(record.name, {}).setdefault(record.type, []).append(record)
                 if record.policy:
                     steered[record.name] = None
-                if record.policy == "GeoLocation":
-                    self._by_location[record.name, record.type, _location_of(record)] = record
+                if record.geolocation is not None:
+                    scope = _location_of(record.geolocation)
+                    self._by_location[record.name, record.type, scope] = record
         self.names = list(steered)
         self._checks = checks
         self._notes = notes
         self._visits_left = VISITS_MAX
 
-    def places(self, name: str) -> list[GeoPlace]:
+    def scopes(self, name: str) -> list[GeoScope]:
         """List the locations that a name's records and their targets distinguish.
 
         The first one is always EVERYWHERE.
         """
-        places = {EVERYWHERE: None}
+        scopes = {EVERYWHERE: None}
         seen = {name}
         pending = [name]
         while pending:
             for record in chain.from_iterable(self._sets[pending.pop()].values()):
                 self._count_visit(name)
-                if record.policy == "GeoLocation":
-                    places[_location_of(record)] = None
+                if record.geolocation is not None:
+                    scopes[_location_of(record.geolocation)] = None
                 target = _target_name(record)
                 if target in self._sets and target not in seen:
                     seen.add(target)
                     pending.append(target)
-        return list(places)
+        return list(scopes)
 
-    def route(self, name: str, kind: str, place: GeoPlace) -> TierList:
+    def route(self, name: str, kind: str, scope: GeoScope) -> TierList:
         """Compute the route for a name, the type A or AAAA, and the clients in one location.
 
         Raises:
             GslbError: If the tree of records is too large or is invalid.
         """
-        return self._group_route(name, _Query(name, kind, place))
+        return self._group_route(name, _Query(name, kind, scope))
 
     def _count_visit(self, service: str, count: int = 1) -> None:
         self._visits_left -= count
@@ -197,7 +198,8 @@ class RoutingPolicies:
         conditions = [self._checks.of_record(record, self._server_of)]
         if target in self._sets:
             self._notes.add(
-                "other names lead to it, and have copies of its records now: change both", target
+                "its records were copied to the names that point to it: keep the copies in sync",
+                target,
             )
             route = self._group_route(target, query)
             if not record.evaluates_target:
@@ -245,7 +247,9 @@ class RoutingPolicies:
     def _group_route(self, name: str, query: _Query) -> TierList:
         if name in query.path or len(query.path) >= DEPTH_MAX:
             self._add_difference(
-                query, "its aliases lead in a circle, or too far", "these aliases are left out"
+                query,
+                "its aliases form a loop, or the chain is too long",
+                "these aliases are left out",
             )
             return TierList(())
         query = query._replace(path=(*query.path, name))
@@ -273,14 +277,11 @@ class RoutingPolicies:
             self._add_difference(
                 query, problem, "all clients get the default record until you add the policy `cidr`"
             )
-            return self._in_order(
-                sorted(group, key=lambda record: record.option.get("LocationName") != "*"), query
-            )
-        return self._in_order(sorted(group, key=lambda record: record.option != "PRIMARY"), query)
+        return self._in_order(sorted(group, key=lambda record: not record.is_default), query)
 
     def _for_location(self, group: Sequence[RecordSet], query: _Query) -> Sequence[RecordSet]:
         """Return the geolocation records that apply to the client, the most specific first."""
-        keys = ((group[0].name, group[0].type, place) for place in query.place.and_larger())
+        keys = ((group[0].name, group[0].type, scope) for scope in query.scope.with_parents())
         records = [self._by_location[key] for key in keys if key in self._by_location]
         if not records:
             problem = (
@@ -316,8 +317,8 @@ class RoutingPolicies:
 
     def _by_weight(self, group: Sequence[RecordSet], query: _Query) -> TierList:
         """Route by weight. Records with the weight 0 share clients evenly if all others fail."""
-        weighted = [record for record in group if record.option]
-        standbys = [record for record in group if not record.option]
+        weighted = [record for record in group if record.weight]
+        standbys = [record for record in group if not record.weight]
         routes = (
             self._merge_weighted(records, query) for records in (weighted, standbys) if records
         )
@@ -333,7 +334,7 @@ class RoutingPolicies:
         tiers = []
         for same_rank in zip_longest(*(route.tiers for route in routes)):
             weights = [
-                (endpoint, share * (record.option or 1))
+                (endpoint, share * (record.weight or 1))
                 for record, tier in zip(records, same_rank, strict=True)
                 if tier is not None
                 for endpoint, share in _shares(tier)
@@ -370,24 +371,19 @@ class RoutingPolicies:
 
     def _located(self, route: TierList, record: RecordSet, query: _Query) -> TierList:
         """Give all endpoints of a route the location and the bias of `record`."""
-        if record.policy == "GeoProximityLocation":
-            options = record.option
+        if record.coordinates is None:
+            location = AWS_REGIONS.get(record.aws_region)
         else:
-            options = {"AWSRegion": record.option}
-        code = str(options.get("AWSRegion", ""))
-        bias = options.get("Bias") or 0
-        location = _coordinates(record) if "Coordinates" in options else AWS_REGIONS.get(code)
+            location = Location(*record.coordinates)
         if location is None:
             problem = f"the location of {record.title} is unknown"
             self._add_difference(
                 query, problem, "its region is located by its address, if that is possible"
             )
-        if not isinstance(bias, int):
-            raise GslbError(f"{record.name}: the Bias of its GeoProximityLocation is no number")
-        label = code if len(route.endpoints) == 1 else ""
+        label = record.aws_region if len(route.endpoints) == 1 else ""
         return route.map(
             lambda endpoint: replace(
-                endpoint, location=location, bias=bias, label=label or endpoint.label
+                endpoint, location=location, bias=record.bias, label=label or endpoint.label
             )
         )
 
@@ -441,23 +437,12 @@ def _target_name(record: RecordSet) -> str:
     return ""
 
 
-def _location_of(record: RecordSet) -> GeoPlace:
-    country = record.option.get("CountryCode")
-    subdivision = record.option.get("SubdivisionCode")
+def _location_of(geolocation: AwsGeoLocation) -> GeoScope:
+    country = geolocation.country_code
     if country == "*":
         return EVERYWHERE
-    if subdivision:
-        return GeoPlace("subdivisions", f"{country}-{subdivision}")
+    if geolocation.subdivision_code:
+        return GeoScope("subdivisions", f"{country}-{geolocation.subdivision_code}")
     if country:
-        return GeoPlace("countries", str(country))
-    return GeoPlace("continents", str(record.option.get("ContinentCode")))
-
-
-def _coordinates(record: RecordSet) -> Location:
-    try:
-        point = record.option["Coordinates"]
-        return Location(float(point["Latitude"]), float(point["Longitude"]))
-    except (KeyError, TypeError, ValueError):
-        raise GslbError(
-            f"{record.name}: the Coordinates of its GeoProximityLocation are no place"
-        ) from None
+        return GeoScope("countries", country)
+    return GeoScope("continents", geolocation.continent_code or "")

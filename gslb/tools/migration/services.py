@@ -7,17 +7,16 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from fractions import Fraction
 from itertools import zip_longest
-from typing import Any
 
 from gslb.steering.engine import ADDRESSES_MAX
 from gslb.steering.region_rules import CONTINENTS
-from gslb.tools.migration.health_checks import UnknownCheck
+from gslb.tools.migration.health_checks import CheckKeys, UnknownCheck
 from gslb.tools.migration.notes import ImportNotes
 from gslb.tools.migration.regions import Placement, Regions, is_address
 from gslb.tools.migration.routing_policies import (
     EVERYWHERE,
     Endpoint,
-    GeoPlace,
+    GeoScope,
     RoutingPolicies,
     Tier,
     TierList,
@@ -26,9 +25,9 @@ from gslb.tools.migration.routing_policies import (
 
 WEIGHT_MAX = 1_000_000
 
-Chain = list[str | dict[str, Any]]  # policies, as in gslb.yaml
+Chain = list[str | dict[str, object]]  # policies, as they are written to gslb.yaml
 # By location: one route for both address families, or one for each.
-Routes = dict[GeoPlace, list[TierList]]
+Routes = dict[GeoScope, list[TierList]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,7 +39,7 @@ class ImportedService:
     steering: Chain = field(default_factory=list)
     by_location: Mapping[str, Mapping[str, Chain]] = field(default_factory=dict)
     addresses: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
-    check: Mapping[str, Any] | None = None
+    check: CheckKeys | None = None
     families: str = ""
 
 
@@ -66,7 +65,7 @@ def imported_services(
             families[name] = "ipv4" if not ipv6 and _has_host_names(ipv4.values()) else ""
         else:
             notes.add_difference(name, "its records lead to no addresses", "it is left out")
-    placements = regions.place(
+    placements = regions.assign(
         {name: _endpoints(by_location) for name, by_location in routes.items()}
     )
     return {
@@ -85,9 +84,9 @@ def _endpoints(routes: Routes) -> list[Endpoint]:
 # ---------------------------------------------------------------- IPv4 and IPv6
 def _family_routes(
     name: str, kind: str, policies: RoutingPolicies, notes: ImportNotes
-) -> dict[GeoPlace, TierList]:
+) -> dict[GeoScope, TierList]:
     """Compute the routes for the type A or AAAA. There are none if no client gets that type."""
-    routes = {place: policies.route(name, kind, place) for place in policies.places(name)}
+    routes = {scope: policies.route(name, kind, scope) for scope in policies.scopes(name)}
     sizes = {len(endpoint.targets) for route in routes.values() for endpoint in route.endpoints}
     if sizes <= {0}:
         return {}
@@ -99,7 +98,7 @@ def _family_routes(
     if max(sizes) > ADDRESSES_MAX:
         problem = f"one of its records has more than {ADDRESSES_MAX} addresses"
         notes.add_difference(name, problem, f"only the first {ADDRESSES_MAX} are answered")
-    return {place: _answerable(route) for place, route in routes.items()}
+    return {scope: _answerable(route) for scope, route in routes.items()}
 
 
 def _answerable(route: TierList) -> TierList:
@@ -117,8 +116,8 @@ def _answerable(route: TierList) -> TierList:
 
 def _both_families(
     name: str,
-    ipv4: Mapping[GeoPlace, TierList],
-    ipv6: Mapping[GeoPlace, TierList],
+    ipv4: Mapping[GeoScope, TierList],
+    ipv6: Mapping[GeoScope, TierList],
     notes: ImportNotes,
 ) -> Routes:
     """Combine the routes for A and AAAA records, which Route 53 steers separately.
@@ -131,13 +130,13 @@ def _both_families(
             notes.add_difference(
                 name, "it has aliases for AAAA, and none for A", "their IPv4 addresses are answered"
             )
-        return {place: [route] for place, route in (ipv4 or ipv6).items()}
-    merged = {place: _dual_stack(ipv4[place], ipv6[place]) for place in ipv4}
+        return {scope: [route] for scope, route in (ipv4 or ipv6).items()}
+    merged = {scope: _dual_stack(ipv4[scope], ipv6[scope]) for scope in ipv4}
     unmerged = [
         route
-        for place, both in merged.items()
+        for scope, both in merged.items()
         if both is None
-        for route in (ipv4[place], ipv6[place])
+        for route in (ipv4[scope], ipv6[scope])
     ]
     if _has_host_names(unmerged):
         problem = (
@@ -146,7 +145,7 @@ def _both_families(
         notes.add_difference(
             name, problem, "these names are answered with the addresses of both families"
         )
-    return {place: [both] if both else [ipv4[place], ipv6[place]] for place, both in merged.items()}
+    return {scope: [both] if both else [ipv4[scope], ipv6[scope]] for scope, both in merged.items()}
 
 
 def _dual_stack(ipv4: TierList, ipv6: TierList) -> TierList | None:
@@ -193,19 +192,21 @@ def _with_one_check(name: str, routes: Routes, notes: ImportNotes) -> Routes:
             notes.add_difference(
                 name,
                 condition.problem,
-                "it always counts as healthy, and is answered if it is dead",
+                "it always counts as healthy, and stays in the answers while it is down",
             )
         if len(checks) > 1 and has_choice:
             problem = (
                 f"{', '.join(endpoint.targets)} must pass {len(checks)} health checks, "
                 "but a region has one"
             )
-            notes.add_difference(name, problem, "only the last check on the way to it is made")
+            notes.add_difference(
+                name, problem, "only the check that is closest to the target is used"
+            )
         return replace(endpoint, conditions=tuple(checks[-1:]))
 
     return {
-        place: [route.map(with_one_check) for route in local_routes]
-        for place, local_routes in routes.items()
+        scope: [route.map(with_one_check) for route in local_routes]
+        for scope, local_routes in routes.items()
     }
 
 
@@ -228,25 +229,25 @@ def _service(
     name: str, routes: Routes, placement: Placement, notes: ImportNotes
 ) -> ImportedService:
     by_location = {
-        place: _steering(name, local_routes, placement, notes)
-        for place, local_routes in routes.items()
+        scope: _steering(name, local_routes, placement, notes)
+        for scope, local_routes in routes.items()
     }
     regions = tuple(
         dict.fromkeys(region for steering in by_location.values() for region in steering.regions)
     )
     everywhere = by_location[EVERYWHERE]
-    places = {place: steering for place, steering in by_location.items() if place != EVERYWHERE}
+    scopes = {scope: steering for scope, steering in by_location.items() if scope != EVERYWHERE}
     chains: dict[str, dict[str, Chain]] = {}
-    if all(steering == everywhere for steering in places.values()):
+    if all(steering == everywhere for steering in scopes.values()):
         chain = _chain(everywhere, regions)
     elif all(steering.policy is None for steering in by_location.values()):
-        chain = [{"geo": _regions_by_location(by_location)}]
+        chain = [{"geo": {**_regions_by_location(by_location), "default": everywhere.regions}}]
     else:
         chain = _chain(everywhere, regions)
-        for place, steering in places.items():
-            chains.setdefault(place.kind, {})[place.code] = _chain(steering, regions)
+        for scope, steering in scopes.items():
+            chains.setdefault(scope.kind, {})[scope.code] = _chain(steering, regions)
     if any(
-        _needs_fence(routes[place], steering, regions) for place, steering in by_location.items()
+        _needs_fence(routes[scope], steering, regions) for scope, steering in by_location.items()
     ):
         effect = (
             "clients get only the records of their state, their country, "
@@ -263,22 +264,23 @@ def _needs_fence(routes: Sequence[TierList], steering: _Steering, regions: Seque
     return len(steering.regions) < len(regions) and any(route.can_fail for route in routes)
 
 
-def _fence(by_location: Mapping[GeoPlace, _Steering]) -> dict[str, Any]:
+def _fence(by_location: Mapping[GeoScope, _Steering]) -> dict[str, object]:
     """Build the options of a `fence`. A fence has no default, so it lists all continents."""
     rules = _regions_by_location(by_location)
-    default = rules.pop("default")
-    return rules | {
-        "continents": dict.fromkeys(CONTINENTS, default) | rules.get("continents", {}),
-        "unknown": default,
-    }
+    default = by_location[EVERYWHERE].regions
+    rules["continents"] = dict.fromkeys(CONTINENTS, default) | rules.get("continents", {})
+    return {**rules, "unknown": default}
 
 
-def _regions_by_location(by_location: Mapping[GeoPlace, _Steering]) -> dict[str, Any]:
-    rules: dict[str, Any] = {}
-    for place, steering in by_location.items():
-        if place != EVERYWHERE:
-            rules.setdefault(place.kind, {})[place.code] = steering.regions
-    return rules | {"default": by_location[EVERYWHERE].regions}
+def _regions_by_location(
+    by_location: Mapping[GeoScope, _Steering],
+) -> dict[str, dict[str, list[str]]]:
+    """Return the regions of all locations but the default, by kind of location and code."""
+    rules: dict[str, dict[str, list[str]]] = {}
+    for scope, steering in by_location.items():
+        if scope != EVERYWHERE:
+            rules.setdefault(scope.kind, {})[scope.code] = steering.regions
+    return rules
 
 
 def _steering(
@@ -325,7 +327,7 @@ def _chain(steering: _Steering, regions: Sequence[str]) -> Chain:
         return [*chain, {"weighted": {"by": "answer"}}, {"limit": {"regions": ADDRESSES_MAX}}]
     if steering.policy == "weighted":
         return [*chain, {"weighted": {"weights": _whole_numbers(steering.weights)}}]
-    options: dict[str, Any] = {"tie": 1}  # only regions at the same location share clients
+    options: dict[str, object] = {"tie": 1}  # only regions at the same location share clients
     if steering.bias:
         options["bias"] = steering.bias
     if any(weight != 1 for weight in steering.weights.values()):

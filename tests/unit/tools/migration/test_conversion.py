@@ -37,7 +37,7 @@ def test_the_aliases_of_both_families_are_one_record():
     )
     assert found.records == [Record(ZONE, "ALIAS", 60, "d1.cloudfront.net.")]
     assert notes == []
-    assert "for A alone" in converted(RecordSet(ZONE, "A", alias="d1.cloudfront.net"))[1][0]
+    assert "only for A" in converted(RecordSet(ZONE, "A", alias="d1.cloudfront.net"))[1][0]
 
 
 def test_an_alias_stands_alone():
@@ -83,9 +83,9 @@ def test_an_alias_of_steered_cnames_is_steered_too():
 def test_only_addresses_are_steered():
     name = "www.example.com"
     found, notes = converted(
-        RecordSet(name, "A", 60, ("192.0.2.1",), identifier="a", policy="Weight", option=1),
-        RecordSet(name, "TXT", 60, ('"few"',), identifier="a", policy="Weight", option=1),
-        RecordSet(name, "TXT", 60, ('"most"',), identifier="b", policy="Weight", option=9),
+        RecordSet(name, "A", 60, ("192.0.2.1",), identifier="a", policy="Weight", weight=1),
+        RecordSet(name, "TXT", 60, ('"few"',), identifier="a", policy="Weight", weight=1),
+        RecordSet(name, "TXT", 60, ('"most"',), identifier="b", policy="Weight", weight=9),
     )
     assert list(found.services) == [name]
     assert found.records == [Record(name, "TXT", 60, '"most"')]

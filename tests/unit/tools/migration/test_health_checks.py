@@ -7,7 +7,7 @@ import pytest
 
 from gslb.errors import GslbError
 from gslb.tools.migration.health_checks import HealthChecks, ImportedCheck, UnknownCheck
-from gslb.tools.migration.route53 import RecordSet
+from gslb.tools.migration.route53 import AwsHealthCheckConfig, RecordSet
 
 ADDRESS = "192.0.2.1"
 RECORD = RecordSet("www.example.com", "A", 60, (ADDRESS,), identifier="blue", check="id-1")
@@ -15,7 +15,8 @@ HTTP = {"type": "http", "path": "/", "expect": "200-399", "timeout": "6s"}
 
 
 def translated(*replacements, **config):
-    return HealthChecks({"id-1": config}, replacements).of_record(RECORD, lambda host: host)
+    configs = {"id-1": AwsHealthCheckConfig.model_validate(config)}
+    return HealthChecks(configs, replacements).of_record(RECORD, lambda host: host)
 
 
 @pytest.mark.parametrize(

@@ -15,7 +15,7 @@ IRELAND, VIRGINIA = AWS_REGIONS["eu-west-1"], AWS_REGIONS["us-east-1"]
 
 def names(regions, *endpoints):
     """The region of each endpoint, if each is that of another service."""
-    placements = regions.place({str(at): [endpoint] for at, endpoint in enumerate(endpoints)})
+    placements = regions.assign({str(at): [endpoint] for at, endpoint in enumerate(endpoints)})
     return [placements[str(at)].regions[endpoint] for at, endpoint in enumerate(endpoints)]
 
 

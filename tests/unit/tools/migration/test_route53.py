@@ -19,7 +19,7 @@ def read(*sets, **more):
     return read_record_sets(json.dumps({"ResourceRecordSets": list(sets), **more}), "export.json")
 
 
-def mistakes(text):
+def errors(text):
     with pytest.raises(ConfigError) as error:
         read_record_sets(text if isinstance(text, str) else json.dumps(text), "export.json")
     assert all(
@@ -47,7 +47,7 @@ def test_an_alias_with_a_policy():
         "AliasTarget": target,
     }
     [found] = read(said)
-    assert (found.alias, found.policy, found.option) == (
+    assert (found.alias, found.policy, found.weight) == (
         "lb-1.eu-west-1.elb.amazonaws.com",
         "Weight",
         0,
@@ -77,7 +77,7 @@ def test_a_wildcard_has_an_octal_escape():
     assert read({**A, "Name": "\\052.Example.com."})[0].name == "*.example.com"
 
 
-def test_all_mistakes_are_named_with_their_record():
+def test_all_errors_are_named_with_their_record():
     wrong = [
         {**A, "ResourceRecords": [{"Value": "192.0.2.256"}]},
         {**A, "TTL": -1},
@@ -93,17 +93,42 @@ def test_all_mistakes_are_named_with_their_record():
         {**A, "AliasTarget": {}},
         {**A, "ResourceRecords": [{"Value": "192.0.2.1\n$INCLUDE /etc/passwd"}]},
     ]
-    found = mistakes({"ResourceRecordSets": [A, *wrong]})
+    found = errors({"ResourceRecordSets": [A, *wrong]})
     assert len(found) == len(wrong)
     assert (
-        "ResourceRecordSets[1]: 'www.example.com.': '192.0.2.256' is not the data of A" in found[0]
+        "ResourceRecordSets[1]: 'www.example.com.': '192.0.2.256' is not valid A data" in found[0]
     )
 
 
-def test_ten_thousand_mistakes_are_counted():
-    found = mistakes({"ResourceRecordSets": [{}] * 10_000})
+@pytest.mark.parametrize(
+    ("keys", "message"),
+    [
+        ({"TTL": "60"}, "TTL: Input should be a valid integer"),
+        ({"ResourceRecords": [{}]}, "ResourceRecords.0.Value: Field required"),
+        ({"ResourceRecords": "192.0.2.1"}, "ResourceRecords: Input should be a list"),
+        ({"AliasTarget": "lb.example.net"}, "AliasTarget: Input should be an object"),
+        ({"SetIdentifier": "a\nb"}, "SetIdentifier: Input should be one line"),
+        ({"GeoProximityLocation": {"Bias": "high"}}, "GeoProximityLocation.Bias: "),
+        (
+            {"GeoProximityLocation": {"Coordinates": {"Latitude": "nan", "Longitude": "0"}}},
+            "GeoProximityLocation.Coordinates.Latitude: ",
+        ),
+    ],
+)
+def test_an_error_names_the_key(keys, message):
+    [error] = errors({"ResourceRecordSets": [A | keys]})
+    assert f"ResourceRecordSets[0]: 'www.example.com.': {message}" in error
+
+
+def test_unknown_keys_and_unset_policies_are_ignored():
+    extra = {"TrafficPolicyInstanceId": "1", "MultiValueAnswer": False, "Weight": None}
+    assert read(A | extra) == read(A)
+
+
+def test_ten_thousand_errors_are_counted():
+    found = errors({"ResourceRecordSets": [{}] * 10_000})
     assert len(found) == 101
-    assert "9900 more mistakes" in found[-1]
+    assert "9900 more errors" in found[-1]
 
 
 @pytest.mark.parametrize(
@@ -119,22 +144,22 @@ def test_ten_thousand_mistakes_are_counted():
     ],
 )
 def test_what_is_no_export(text):
-    assert len(mistakes(text)) == 1
+    assert len(errors(text)) == 1
 
 
 def test_health_checks():
     config = {"Type": "TCP", "Port": 25, "IPAddress": "192.0.2.1"}
     text = json.dumps({"HealthChecks": [{"Id": "a", "HealthCheckConfig": config}]})
-    assert read_health_checks(text, "checks.json") == {"a": config}
+    check = read_health_checks(text, "checks.json")["a"]
+    assert (check.type, check.port, check.ip_address) == ("TCP", 25, "192.0.2.1")
     for wrong in ("{}", "[]", '{"HealthChecks": [{"Id": []}]}', '{"HealthChecks": 5}'):
         with pytest.raises(ConfigError):
             read_health_checks(wrong, "checks.json")
 
 
-def test_half_of_a_surrogate_pair_is_a_mistake():
+def test_half_of_a_surrogate_pair_is_an_error():
     text = '{"HealthChecks": [{"Id": "a", "HealthCheckConfig": {"SearchString": "TEXT"}}]}'
-    assert read_health_checks(text.replace("TEXT", r"\ud83d\ude00"), "f") == {
-        "a": {"SearchString": "\U0001f600"}
-    }
-    with pytest.raises(ConfigError, match="surrogate"):
+    check = read_health_checks(text.replace("TEXT", r"\ud83d\ude00"), "f")["a"]
+    assert check.search_string == "\U0001f600"
+    with pytest.raises(ConfigError, match="invalid JSON: .* at line 1 column"):
         read_health_checks(text.replace("TEXT", r"\ud800"), "f")

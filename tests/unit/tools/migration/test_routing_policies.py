@@ -361,7 +361,7 @@ def test_health_checks_that_are_not_given_are_an_error(tmp_path):
 def test_coordinates_that_are_no_numbers_are_refused(tmp_path):
     point = {"Coordinates": {"Latitude": "north"}}
     records = [record(WWW, address, GeoProximityLocation=point) for address in (ONE, TWO)]
-    assert "are no place" in run_import(tmp_path, records).stderr
+    assert "GeoProximityLocation.Coordinates.Latitude" in run_import(tmp_path, records).stderr
 
 
 def test_a_tree_that_explodes_is_refused(tmp_path, monkeypatch):
