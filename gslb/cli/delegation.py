@@ -4,18 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import ipaddress
-import json
 import os
 from collections.abc import Iterable
-from dataclasses import asdict
 from pathlib import Path
 from urllib.parse import urlsplit
 
 import click
 
-from gslb.cli.answers import EXIT_FAILURE, EXIT_OK
+from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, show
 from gslb.cli.options import DIRECTORY, FILE, OWN_DIRECTORY, json_option, own_config_option
 from gslb.common import packaged_data
+from gslb.common.json_documents import dumps
 from gslb.config.files.zone_names import by_zone, nameservers
 from gslb.config.load import load, read_text
 from gslb.config.schema.config import Config
@@ -25,16 +24,17 @@ from gslb.model import Location, service_of
 from gslb.steering.geo.database import Database
 from gslb.steering.policies.weighted import Weighted
 from gslb.tools.audit.queries import look_up, use_resolver
-from gslb.tools.audit.report import audit_of, screen
-from gslb.tools.delegation.findings import Delegation, Finding, find_problems
+from gslb.tools.audit.report import build_audit, format_audit
+from gslb.tools.delegation.findings import Delegation, find_problems
 from gslb.tools.delegation.formats import FORMATS, zone_file
+from gslb.tools.delegation.models import DelegationRecords, DelegationReport, QueriedServers
 from gslb.tools.delegation.parent_records import (
     alias_records,
     aliased,
     delegation_records,
     parent_zone,
 )
-from gslb.tools.delegation.queries import Observed, observe
+from gslb.tools.delegation.queries import observe
 from gslb.tools.migration import route53
 from gslb.tools.migration.conversion import ImportedZone, convert
 from gslb.tools.migration.files import ExistingFolder, config_files
@@ -140,8 +140,7 @@ def _print_records(
     records = delegation_records(zone, expected.nameservers, expected.ttl_s)
     aliases = list(alias_records(zone, services))
     if as_json:
-        result = {"zone": zone, "parent": parent, "records": records, "cnames": aliases}
-        click.echo(json.dumps(result, indent=2, default=asdict))
+        click.echo(dumps(DelegationRecords(zone, parent, records, aliases), indent=2))
         return
     if not parent and (cname or output_format != "zone"):
         raise GslbError(
@@ -197,25 +196,14 @@ def _verify(expected: Delegation, parent: str | None, *, as_json: bool) -> int:
     """Check the delegation in DNS, print the findings, and return the exit code."""
     observed = asyncio.run(observe(expected, server_address(parent) if parent else None))
     problems = find_problems(expected, observed.parents, observed.ours, observed.unresolved)
-    if as_json:
-        queried = {
-            "parent": [str(server) for server in observed.parents if server.udp],
-            "ours": [str(server) for server in observed.ours if server.udp],
-            "no_route": [
-                str(server) for server in (*observed.parents, *observed.ours) if not server.udp
-            ],
-        }
-        result = {
-            "ok": not problems,
-            "zone": expected.zone,
-            "parent": observed.parent,
-            "asked": queried,
-            "problems": problems,
-        }
-        click.echo(json.dumps(result, indent=2, default=asdict))
-    else:
-        _print_findings(expected.zone, observed, problems)
-    return EXIT_FAILURE if problems else EXIT_OK
+    queried = QueriedServers(
+        parent=[str(server) for server in observed.parents if server.udp],
+        ours=[str(server) for server in observed.ours if server.udp],
+        no_route=[str(server) for server in (*observed.parents, *observed.ours) if not server.udp],
+    )
+    report = DelegationReport(not problems, expected.zone, observed.parent, queried, problems)
+    show(report, _print_findings, as_json=as_json)
+    return EXIT_OK if report.ok else EXIT_FAILURE
 
 
 def server_address(text: str) -> tuple[str, int]:
@@ -236,19 +224,20 @@ def server_address(text: str) -> tuple[str, int]:
         raise GslbError(f"{text!r} is not an address: write 192.0.2.1 or 192.0.2.1:5300") from None
 
 
-def _print_findings(zone: str, observed: Observed, problems: Iterable[Finding]) -> None:
+def _print_findings(report: DelegationReport) -> None:
     label = click.style("problem:", fg="red")
-    for problem in problems:
+    for problem in report.problems:
         servers = f" [{', '.join(problem.servers)}]" if problem.servers else ""
         click.echo(f"{label} {problem.message}{servers}\n  remedy: {problem.remedy}")
-    skipped = [str(server) for server in (*observed.parents, *observed.ours) if not server.udp]
-    if skipped:
-        click.echo(f"not queried, since this machine has no route to them: {', '.join(skipped)}")
-    parent_count = sum(server.udp is not None for server in observed.parents)
-    own_count = sum(server.udp is not None for server in observed.ours)
-    parents = f"{parent_count} of the parent zone {observed.parent}".rstrip()
-    outcome = "see above" if problems else click.style("no problems", fg="green")
-    click.echo(f"{zone}: {outcome} (servers queried: {parents}, {own_count} of ours)")
+    queried = report.queried
+    if queried.no_route:
+        skipped = ", ".join(queried.no_route)
+        click.echo(f"not queried, since this machine has no route to them: {skipped}")
+    parents = f"{len(queried.parent)} of the parent zone {report.parent}".rstrip()
+    outcome = click.style("no problems", fg="green") if report.ok else "see above"
+    click.echo(
+        f"{report.zone}: {outcome} (servers queried: {parents}, {len(queried.ours)} of ours)"
+    )
 
 
 # ---------------------------------------------------------------- gslb audit
@@ -274,11 +263,11 @@ def audit(name: str, resolver: str | None, show_all: bool, as_json: bool) -> int
     """
     if resolver:
         use_resolver(*server_address(resolver))
-    report = audit_of(asyncio.run(look_up(name)), _location)
+    report = build_audit(asyncio.run(look_up(name)), _location)
     if as_json:
-        click.echo(json.dumps(asdict(report), indent=2))
+        click.echo(dumps(report, indent=2))
     else:
-        click.echo("\n".join(screen(report, whole=show_all)))
+        click.echo("\n".join(format_audit(report, show_all=show_all)))
     return EXIT_FAILURE if report.risks else EXIT_OK
 
 
@@ -416,7 +405,7 @@ def _nameservers(
     candidates = (f"ns{number}" for number in range(1, len(taken) + 3))
     unused = (name for name in candidates if f"{name}.{zone.name}" not in taken)
     notes.add(
-        f"write the addresses of your edges into `nameservers`: {' and '.join(PLACEHOLDERS)} are "
+        f"set `nameservers` to the addresses of your edges: {' and '.join(PLACEHOLDERS)} are "
         "placeholders"
     )
     return {name: (address,) for name, address in zip(unused, PLACEHOLDERS, strict=False)}

@@ -16,6 +16,7 @@ from gslb.cli import render
 from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, show
 from gslb.cli.options import FILE, config_option, json_option
 from gslb.cli.terminal import new_console
+from gslb.common.json_documents import to_json
 from gslb.config.compile.plan import geo_source
 from gslb.config.load import load
 from gslb.errors import GeoError, GslbError
@@ -27,7 +28,7 @@ def _configured_database(directory: Path) -> Path:
     source = geo_source(load(directory, environment=dict(os.environ)))
     if source is None:
         raise GeoError(
-            f"{directory / 'gslb.yaml'} names no geo database: name a file with --database"
+            f"{directory / 'gslb.yaml'} configures no GeoIP database: add --database FILE"
         )
     return Path(source.path)
 
@@ -61,7 +62,7 @@ def lookup(text: str, database: Path | None, directory: Path, as_json: bool) -> 
         description = f"{render.format_location(details)} (network {network})"
     else:
         details = None
-        description = f"not known (as is all of {network})"
+        description = f"location unknown (network {network})"
     answer = {"address": str(address), "network": str(network), "location": details}
     show(answer, lambda _: click.echo(f"{address}: {description}"), as_json=as_json)
     return EXIT_OK if location else EXIT_FAILURE
@@ -115,6 +116,6 @@ def measure(
     show(report, _print_report, as_json=as_json)
 
 
-def _print_report(report: dict[str, object]) -> None:
-    for key, value in report.items():
+def _print_report(report: pipeline.GeoBuildReport | agreement.GeoAccuracyReport) -> None:
+    for key, value in to_json(report).items():
         click.echo(f"{key}: {value}")

@@ -7,12 +7,31 @@ import json
 import os
 import secrets
 from collections.abc import Iterable, Mapping
+from dataclasses import asdict, dataclass
 from pathlib import Path
 
 import click
 
 from gslb.cli.options import json_option, own_config_option
 from gslb.errors import ConfigError, UnknownName
+
+
+@dataclass(frozen=True, slots=True)
+class NodeKeyPair:
+    """An Ed25519 key pair: the private key in hexadecimal, and the public key in Base64."""
+
+    private: str
+    public: str
+
+
+@dataclass(frozen=True, slots=True)
+class GeneratedToken:
+    """A new token: `secret` is for the operator, and its hash `token` for the configuration."""
+
+    name: str
+    secret: str
+    token: str
+    scope: str
 
 
 @click.command()
@@ -31,12 +50,9 @@ def keys(names: tuple[str, ...], directory: Path, as_json: bool) -> None:
     one host can do with and without these keys.
     """
     listed = _listed_keys(directory, names)
-    generated = {name: _make_pair() for name in dict.fromkeys(names or listed)}
+    generated = {name: generate_key_pair() for name in dict.fromkeys(names or listed)}
     if as_json:
-        pairs = {
-            name: {"private": private, "public": public}
-            for name, (private, public) in generated.items()
-        }
+        pairs = {name: asdict(pair) for name, pair in generated.items()}
         click.echo(json.dumps(pairs, indent=2))
     else:
         click.echo("\n".join(_steps(generated, listed)))
@@ -74,14 +90,14 @@ def token(name: str, scope: str, as_json: bool) -> None:
     except ValidationError as error:
         raise click.UsageError(error.errors()[0]["msg"]) from None
     secret = new_token()
-    entry = {"token": fingerprint(secret), "scope": scope}
+    generated = GeneratedToken(name, secret, fingerprint(secret), scope)
     if as_json:
-        click.echo(json.dumps({"name": name, "secret": secret, **entry}, indent=2))
+        click.echo(json.dumps(asdict(generated), indent=2))
         return
     click.echo(
         f"1. Give this token to {name}. It is shown only now:\n  {secret}\n"
         "2. Add this to gslb.yaml on all hosts, and run `gslb reload` on each:\n"
-        f'  admin:\n    operators:\n      {name}: {{token: "{entry["token"]}", scope: {scope}}}'
+        f'  admin:\n    operators:\n      {name}: {{token: "{generated.token}", scope: {scope}}}'
     )
 
 
@@ -108,21 +124,21 @@ def _listed_keys(directory: Path, names: Iterable[str]) -> Mapping[str, tuple[st
     return {name: config.node_keys.get(name, ()) for name in nodes}
 
 
-def _make_pair() -> tuple[str, str]:
-    """Generate an Ed25519 key pair: the private key in hexadecimal, the public key in Base64."""
+def generate_key_pair() -> NodeKeyPair:
+    """Generate the signing key of a node."""
     from cryptography.hazmat.primitives.asymmetric import ed25519  # noqa: PLC0415 - slow import
 
     private = secrets.token_bytes(32)
     public = ed25519.Ed25519PrivateKey.from_private_bytes(private).public_key().public_bytes_raw()
-    return private.hex(), base64.b64encode(public).decode()
+    return NodeKeyPair(private.hex(), base64.b64encode(public).decode())
 
 
 def _steps(
-    generated: Mapping[str, tuple[str, str]], listed: Mapping[str, tuple[str, ...]]
+    generated: Mapping[str, NodeKeyPair], listed: Mapping[str, tuple[str, ...]]
 ) -> list[str]:
     """Return installation steps, ordered so that nodes accept each other's reports throughout."""
-    public_keys = {name: [*listed.get(name, ()), public] for name, (_, public) in generated.items()}
-    private_lines = [f"  {name}: {private}" for name, (private, _) in generated.items()]
+    public_keys = {name: [*listed.get(name, ()), pair.public] for name, pair in generated.items()}
+    private_lines = [f"  {name}: {pair.private}" for name, pair in generated.items()]
     write_key = (
         "On each host, write its private key to node.key beside gslb.yaml, readable only by gslb "
         "(0600)"

@@ -41,8 +41,9 @@ from gslb.health.region_check import RegionCheck
 from gslb.model import GeoSource, Plan, ServerTls, host_of
 from gslb.steering.geo.database import AsnDatabase, Database
 from gslb.steering.geo.locate import Locator
+from gslb.tools.delegation.queries import ServerAddress
 from gslb.tools.migration.health_checks import ALWAYS_UP
-from gslb.tools.migration.zone_comparison import ZoneComparison, compare_zones, place_of
+from gslb.tools.migration.zone_comparison import ZoneComparison, compare_zones, resolve_server
 
 ANSWER_MAX_S = 60.0
 ADDRESSES_MAX = 32  # the most addresses to probe, over all regions
@@ -354,9 +355,9 @@ async def _query_server(
 ) -> dict[str, ZoneComparison]:
     host, _, port = server.partition(":")
     try:
-        address = (server, *server_address(server))
+        address = ServerAddress(server, *server_address(server))
     except GslbError:
-        address = await place_of(host, int(port) if port.isdigit() else 53)
+        address = await resolve_server(host, int(port) if port.isdigit() else 53)
     return await compare_zones(plan, locator, address, parent, partial(click.echo, err=True))
 
 
@@ -376,21 +377,23 @@ def _print_zone(zone: str, result: ZoneComparison, server: str) -> None:
                 _cell(difference.ours),
             )
         console.print(rows)
-    for name, kind, theirs, ours in result.ttls[:TTLS_SHOWN]:
-        click.echo(f"{name} {kind}: the TTL is {theirs} s there, {ours} s here")
+    for ttl in result.ttls[:TTLS_SHOWN]:
+        click.echo(
+            f"{ttl.name} {ttl.type}: the TTL is {ttl.their_ttl_s} s there, {ttl.our_ttl_s} s here"
+        )
     if len(result.ttls) > TTLS_SHOWN:
         click.echo(f"{len(result.ttls) - TTLS_SHOWN:,} more TTLs differ: see --json")
     outcome = f"{len(result.differences)} differences" if result.differences else "no difference"
-    click.echo(f"{zone}: {outcome} in {result.asked:,} answers, without its NS and SOA records")
-    if not result.listed:
+    click.echo(f"{zone}: {outcome} in {result.compared:,} answers, without its NS and SOA records")
+    if not result.transfer_allowed:
         click.echo(
             f"{server} allows no zone transfer: names that exist only there were not compared, "
             "except for common ones"
         )
     if result.signed is None:
         click.echo(
-            f"could not determine whether the parent zone has a DS record: {result.unseen}. See "
-            "--parent"
+            f"could not determine whether the parent zone has a DS record: {result.ds_error}. "
+            "See --parent"
         )
 
 

@@ -221,7 +221,7 @@ def test_the_resolver_is_silent(delegated, monkeypatch):
         answer = json.loads(delegated.gslb(ZONE, "--verify", "--json").stdout)
     finally:
         delegated.resolver()
-    assert ([one["kind"] for one in answer["problems"]], len(answer["asked"]["ours"])) == (
+    assert ([one["kind"] for one in answer["problems"]], len(answer["queried"]["ours"])) == (
         ["resolver"],
         2,
     )
@@ -239,7 +239,7 @@ def test_a_name_server_is_silent(with_faulty, monkeypatch):
     expect_silence(monkeypatch)
     if "faulty" in with_faulty.network.running:
         with_faulty.network.stop("faulty")
-    assert with_faulty.found(config="faulty") == {"silent"}
+    assert with_faulty.found(config="faulty") == {"unreachable"}
 
 
 def test_a_name_server_does_not_know_the_zone(with_faulty):
@@ -292,7 +292,7 @@ def test_a_name_server_steers_otherwise(with_faulty):
     """Both have the same zone, but only one knows where clients are."""
     with_faulty.configure("located", CLUSTER.replace("database: null", f"database: {small_geo()}"))
     with_faulty.edge("faulty", "located")
-    assert with_faulty.found(config="faulty") == {"steered_unequal"}
+    assert with_faulty.found(config="faulty") == {"steering_mismatch"}
 
 
 def test_a_name_server_in_the_parent_zone(delegated):
@@ -318,4 +318,4 @@ def test_too_many_long_names_are_too_large_for_udp(delegated):
     delegated.configure("large", re.sub(r"nameservers: .*", f"nameservers: {{{names}}}", CLUSTER))
     delegated.parent(delegated.gslb(ZONE, config="large").stdout)
     delegated.edge("faulty", "large")
-    assert delegated.found(config="large") == {"large"}
+    assert delegated.found(config="large") == {"truncated"}

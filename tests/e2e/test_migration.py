@@ -200,7 +200,7 @@ def test_each_difference_is_found_by_country_and_name(old, config):
     assert max(map(len, found.stdout.splitlines())) <= 80
     assert "example.com MX: the TTL is 60 s there, 3600 s here" in found.stdout
     said = json.loads(old.plan(config, "--json").stdout)["zones"]["example.com"]
-    assert said["listed"]
+    assert said["transfer_allowed"]
     assert {
         one["name"]: (one["countries"], one["theirs"], one["ours"]) for one in said["differences"]
     } == {

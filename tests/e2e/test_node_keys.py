@@ -6,10 +6,11 @@ import itertools
 import json
 import shutil
 import time
+from dataclasses import astuple
 
 import pytest
 
-from gslb.cli.keys import _make_pair
+from gslb.cli.keys import generate_key_pair
 from gslb.control.sync.store_sync import StoreSync, open_store
 from gslb.edge.dns.updates.records import Change, DynamicRecords
 from gslb.edge.dns.updates.reports import pack
@@ -36,7 +37,7 @@ class Hosts:
         self.box, self.redis = SmallSandbox(folder, ap_south=True), redis
         take_updates(self.box)
         self.box.add_edge("edge-2")
-        self.pairs = {name: _make_pair() for name in NODES}
+        self.pairs = {name: astuple(generate_key_pair()) for name in NODES}
         self.secrets = (
             "\nsecrets: {cluster: {file: cluster.key}"
             + ", node: {file: node.key}" * own_keys
@@ -305,7 +306,7 @@ def test_a_running_cluster_gets_own_keys_and_a_new_one_node_by_node(tmp_path):
         hosts = Hosts(tmp_path, redis, own_keys=False)
         names, folder = ("edge-1", "eu-west"), tmp_path
         keys = {name: [public] for name, (_, public) in hosts.pairs.items()}
-        private, public = _make_pair()
+        private, public = astuple(generate_key_pair())
         with hosts.running():
             hosts.plain = hosts.plain.replace(
                 "cluster.key}", "cluster.key}, node: {file: node.key}"

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 
 from gslb.model import Record
 
-LIMIT_S = 5
+REQUEST_TIMEOUT_S = 5
 # From the expiry of the old answer to a new request, for the last of several clients
 RETRY_S = 4
 FAMILIES = {"A": "IPv4", "AAAA": "IPv6"}

@@ -19,7 +19,7 @@ class ServerAnswer:
         records: The CNAMEs and addresses of the audited name.
         error: Why the server gave no complete answer; "" if it did.
         tcp: The server's answer about the zone over TCP.
-        asked: False if this machine has no route to the address, as is common with IPv6.
+        queried: False if this machine has no route to the address, as is common with IPv6.
     """
 
     host: str
@@ -27,11 +27,11 @@ class ServerAnswer:
     records: tuple[Record, ...] = ()
     error: str = ""
     tcp: Answers = field(default_factory=Answers)
-    asked: bool = True
+    queried: bool = True
 
     @property
-    def answers(self) -> bool:
-        return self.asked and not self.error
+    def answered(self) -> bool:
+        return self.queried and not self.error
 
 
 @dataclass(frozen=True, slots=True)

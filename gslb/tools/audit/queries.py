@@ -24,7 +24,7 @@ from gslb.tools.delegation.findings import Answers
 from gslb.tools.delegation.queries import (
     QUERY_ERRORS,
     NoRoute,
-    Place,
+    ServerAddress,
     find_addresses,
     glue_of,
     name_text,
@@ -65,7 +65,7 @@ async def look_up(text: str) -> list[QueriedZone]:
     while len(zones) < ZONES_MAX:
         zone = await _query_all(name, *await _find_zone(name))
         zones.append(zone)
-        if not any(reply.answers or reply.records for reply in zone.replies):
+        if not any(reply.answered or reply.records for reply in zone.replies):
             reasons = "; ".join(
                 f"{reply.host} ({reply.address}): {reply.error or 'no route to it'}"
                 for reply in zone.replies[:4]
@@ -76,7 +76,7 @@ async def look_up(text: str) -> list[QueriedZone]:
             )
         if not zone.records:
             raise GslbError(
-                f"{name} has no address: the name servers of {zone.name} know no A, "
+                f"{name} has no address: the name servers of {zone.name} have no A, "
                 "AAAA or CNAME record"
             )
         if zone.records[-1].type != "CNAME":
@@ -106,7 +106,7 @@ def _host_name(text: str) -> str:
 async def _find_zone(name: str) -> tuple[str, Servers]:
     """Find the longest suffix of a name that has NS records, and return it with its servers."""
     full_name = dns.name.from_text(name)
-    reason = "it knows no NS records"
+    reason = "there are no NS records"
     for length in range(min(len(full_name), LABELS_MAX + 1), 1, -1):
         zone = full_name.split(length)[1]
         try:
@@ -135,7 +135,8 @@ async def _with_addresses(glue: Servers) -> Servers:
     hosts = sorted(glue)[:HOSTS_MAX]
     servers = await find_addresses(hosts, {})
     return {
-        host: tuple(sorted(address for name, address, _ in servers if name == host)) or glue[host]
+        host: tuple(sorted(server.address for server in servers if server.host == host))
+        or glue[host]
         for host in hosts
     }
 
@@ -143,7 +144,7 @@ async def _with_addresses(glue: Servers) -> Servers:
 async def _referral(zone: str) -> Answers | None:
     """Fetch the parent's referral; None if no parent answers, or it also serves this zone."""
     _, servers = await parent_servers(zone, {})
-    for server in sorted(servers, key=lambda server: ":" in server[1])[:PARENTS_MAX]:
+    for server in sorted(servers, key=lambda server: ":" in server.address)[:PARENTS_MAX]:
         with contextlib.suppress(NoRoute):
             answers = await query_zone(zone, server, ("NS",), tcp=False)
             if answers.nameservers and not answers.truncated:
@@ -167,34 +168,36 @@ async def _query_all(
 
     Many load balancers don't answer NS queries, so only a referral leads to them.
     """
-    targets = [(host, address, 53) for host, addresses in servers.items() for address in addresses]
+    targets = [
+        ServerAddress(host, address) for host, addresses in servers.items() for address in addresses
+    ]
     referrals: list[_Referred] = []
 
-    async def query(server: Place) -> ServerAnswer:
+    async def query(server: ServerAddress) -> ServerAnswer:
         try:
             return await _query(name, zone, server)
         except NoRoute:
-            return ServerAnswer(server[0], server[1], asked=False)
+            return ServerAnswer(server.host, server.address, queried=False)
         except _Referred as referral:
             referrals.append(referral)
-            return ServerAnswer(server[0], server[1], error=f"it refers to {referral.zone}")
+            return ServerAnswer(server.host, server.address, error=f"it refers to {referral.zone}")
 
     replies = await asyncio.gather(*map(query, targets[:SERVERS_MAX]))
-    if referrals and may_descend and not any(reply.answers for reply in replies):
+    if referrals and may_descend and not any(reply.answered for reply in replies):
         return await _query_all(
             name, referrals[0].zone, await _with_addresses(referrals[0].glue), may_descend=False
         )
     return QueriedZone(zone, servers, replies, await _referral(zone))
 
 
-async def _query(name: str, zone: str, server: Place) -> ServerAnswer:
+async def _query(name: str, zone: str, server: ServerAddress) -> ServerAnswer:
     """Query one server for A and AAAA over UDP, and then for NS over TCP.
 
     Raises:
         NoRoute: If this machine has no route to the server.
         _Referred: If the server answers with a referral.
     """
-    reply = ServerAnswer(server[0], server[1])
+    reply = ServerAnswer(server.host, server.address)
     records: list[Record] = []
     for kind in ("A", "AAAA"):
         try:

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from gslb.model import Record
 from gslb.model.units import rough_duration
-from gslb.tools.audit.forecast import CLIENTS, LIMIT_S, Forecast, forecasts
+from gslb.tools.audit.forecast import CLIENTS, REQUEST_TIMEOUT_S, Forecast, forecasts
 from gslb.tools.audit.observations import QueriedZone
 from gslb.tools.audit.risks import Locate, find_risks
 from gslb.tools.delegation.findings import Finding
@@ -34,7 +34,7 @@ class Audit:
     no_route: Sequence[str]
 
 
-def audit_of(zones: Sequence[QueriedZone], locate: Locate) -> Audit:
+def build_audit(zones: Sequence[QueriedZone], locate: Locate) -> Audit:
     """Evaluate the answers from the zones on a name's path. The last zone has the addresses."""
     records = [record for zone in zones for record in zone.records]
     replies = [reply for zone in zones for reply in zone.replies]
@@ -43,20 +43,20 @@ def audit_of(zones: Sequence[QueriedZone], locate: Locate) -> Audit:
         records,
         forecasts(records),
         find_risks(zones, locate),
-        answering=sorted({reply.address for reply in replies if reply.answers}),
+        answering=sorted({reply.address for reply in replies if reply.answered}),
         failing=sorted({reply.address for reply in replies if reply.error}),
-        no_route=sorted({reply.address for reply in replies if not reply.asked}),
+        no_route=sorted({reply.address for reply in replies if not reply.queried}),
     )
 
 
-def screen(audit: Audit, *, whole: bool = False) -> list[str]:
-    """Format an audit as lines. Unless `whole` is true, omit risks that exceed LINES_MAX."""
+def format_audit(audit: Audit, *, show_all: bool = False) -> list[str]:
+    """Format an audit as lines. Unless `show_all` is true, omit risks that exceed LINES_MAX."""
     lines = [*_wrapped(_heading(audit)), *_table(audit.forecasts), ""]
     risks = [
         [*_wrapped(f"risk: {finding.message}"), *_wrapped(f"  remedy: {finding.remedy}")]
         for finding in audit.risks
     ]
-    if whole or len(lines) + sum(map(len, risks)) <= LINES_MAX:
+    if show_all or len(lines) + sum(map(len, risks)) <= LINES_MAX:
         return lines + ([line for risk in risks for line in risk] or ["No other risk was found."])
     while len(lines) + len(risks[0]) < LINES_MAX:
         lines += risks.pop(0)
@@ -88,7 +88,7 @@ def _heading(audit: Audit) -> str:
 def _table(all_forecasts: Sequence[Forecast]) -> list[str]:
     """Format a row for each client: its time for each family, and the reason for the longest."""
     families = list(dict.fromkeys(forecast.family for forecast in all_forecasts))
-    lines = ["If an address died now, and you changed DNS at once, users would wait up to:"]
+    lines = ["If an address failed now, and you changed DNS at once, users would wait up to:"]
     if len(families) > 1:
         lines.append(" " * 10 + "".join(f"{family:>8}" for family in families))
     for client, behaviour in CLIENTS.items():
@@ -100,7 +100,9 @@ def _table(all_forecasts: Sequence[Forecast]) -> list[str]:
         CLIENTS[forecast.client].title for forecast in all_forecasts if forecast.needs_change
     }
     prefix = "Add" if len(waiting) == len(CLIENTS) else f"For {', '.join(sorted(waiting))}, add"
-    lines.append(f"{prefix} the time until DNS is changed. Requests give up after {LIMIT_S} s.")
+    lines.append(
+        f"{prefix} the time until DNS is changed. Requests time out after {REQUEST_TIMEOUT_S} s."
+    )
     if len(waiting) == len(CLIENTS):
         longest_s = max(behaviour.next_s or 0 for behaviour in CLIENTS.values())
         lines.append(

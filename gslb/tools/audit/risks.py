@@ -17,19 +17,19 @@ from gslb.tools.delegation.findings import Finding
 ADDRESS_TTL_MAX_S = 60  # browsers cache an answer this long anyway
 CNAME_TTL_MAX_S = 3600
 APART_KM = 2000  # smaller distances are often GeoIP errors
-PLACES_MAX = 8  # addresses of each family that are located
+LOCATED_MAX = 8  # addresses of each family that are located
 NAMED_MAX = 3  # servers or addresses in a message
 # The kinds of risks, the most severe first
-ORDER = (
+KINDS = (
     "lame",
     "no_address",
     "glue",
-    "unequal",
+    "answer_mismatch",
     "one_network",
     "ttl_long",
     "addresses_one_network",
     "ipv6_elsewhere",
-    "ns_unequal",
+    "ns_mismatch",
     "tcp",
     "cname_ttl_long",
 )
@@ -47,10 +47,10 @@ def find_risks(zones: Sequence[QueriedZone], locate: Locate) -> list[Finding]:
     findings = [*_ttl_risks(records), *_address_risks(records, locate)]
     for zone in zones:
         findings += [*_server_risks(zone), *_delegation_risks(zone), *_consistency_risks(zone)]
-    return sorted(dict.fromkeys(findings), key=lambda finding: ORDER.index(finding.kind))
+    return sorted(dict.fromkeys(findings), key=lambda finding: KINDS.index(finding.kind))
 
 
-def some(names: Iterable[str]) -> str:
+def abbreviated(names: Iterable[str]) -> str:
     """Format a shortened, sorted list: `a, b, c and 2 more`."""
     unique = sorted(set(names))
     text = ", ".join(unique[:NAMED_MAX])
@@ -98,7 +98,7 @@ def _address_risks(records: Sequence[Record], locate: Locate) -> Iterator[Findin
     ipv4 = [record.data for record in records if record.type == "A"]
     ipv6 = [record.data for record in records if record.type == "AAAA"]
     if len(ipv4 or ipv6) > 1 and (network := _common_network(ipv4 or ipv6)):
-        message = f"all addresses are in {network}: they may die together"
+        message = f"all addresses are in {network}: they may fail together"
         remedy = "add one in another network, unless this one is anycast"
         yield Finding("addresses_one_network", message, remedy)
     locations4 = _locations(ipv4, locate)
@@ -112,15 +112,15 @@ def _address_risks(records: Sequence[Record], locate: Locate) -> Iterator[Findin
                 "IPv6 leads elsewhere: by GeoIP, "
                 f"{address} is {round(apart_km, -2):,.0f} km from IPv4"
             )
-            remedy = "see whether the AAAA record is old; check and move both together"
+            remedy = "check if the AAAA record is stale; check and move both together"
             yield Finding("ipv6_elsewhere", message, remedy)
             return
 
 
 def _locations(addresses: Sequence[str], locate: Locate) -> dict[str, Location]:
-    """Locate the first PLACES_MAX addresses, and omit those without a location."""
+    """Locate the first LOCATED_MAX addresses, and omit those without a location."""
     locations = {}
-    for address in addresses[:PLACES_MAX]:
+    for address in addresses[:LOCATED_MAX]:
         location = locate(address)
         if location:
             locations[address] = location
@@ -142,13 +142,16 @@ def _server_risks(zone: QueriedZone) -> Iterator[Finding]:
         else:
             transport = ""
             remedy = f"repair it, or remove it from the NS records of {zone.name}"
-        message = f"the name server {some(addresses)} fails{transport}: {reason}"
+        message = f"the name server {abbreviated(addresses)} fails{transport}: {reason}"
         yield Finding(kind, message, remedy, tuple(addresses))
     hosts = [host for host, addresses in zone.servers.items() if not addresses]
     if hosts:
         remedy = f"add its A record, or remove it from the NS records of {zone.name}"
         yield Finding(
-            "no_address", f"the name server {some(hosts)} has no address", remedy, tuple(hosts)
+            "no_address",
+            f"the name server {abbreviated(hosts)} has no address",
+            remedy,
+            tuple(hosts),
         )
     network = _common_network(
         address for addresses in zone.servers.values() for address in addresses
@@ -156,7 +159,7 @@ def _server_risks(zone: QueriedZone) -> Iterator[Finding]:
     if network:
         message = f"all name servers of {zone.name} are in {network}"
         yield Finding(
-            "one_network", message, "add one in another network: without any, the name is gone"
+            "one_network", message, "add one in another network: if all fail, the name is down"
         )
 
 
@@ -168,21 +171,21 @@ def _delegation_risks(zone: QueriedZone) -> Iterator[Finding]:
     if own_hosts and own_hosts != parent.nameservers:
         message = (
             f"{zone.name} and its parent zone disagree about the name server "
-            f"{some(own_hosts ^ parent.nameservers)}"
+            f"{abbreviated(own_hosts ^ parent.nameservers)}"
         )
         yield Finding(
-            "ns_unequal",
+            "ns_mismatch",
             message,
             "give both the same NS records; the parent's may be at your registrar",
         )
     for host, addresses in zone.servers.items():
         glue = parent.glue.get(host, frozenset())
         if addresses and (stale := glue.difference(addresses)):
-            message = f"the parent zone has the old glue {some(stale)} for {host}"
+            message = f"the parent zone has stale glue {abbreviated(stale)} for {host}"
             yield Finding(
                 "glue",
                 message,
-                f"change it to {some(addresses)}, there or at your registrar",
+                f"change it to {abbreviated(addresses)}, there or at your registrar",
                 (host,),
             )
         elif not glue and host in parent.nameservers and f".{host}".endswith(f".{zone.name}"):
@@ -193,16 +196,16 @@ def _delegation_risks(zone: QueriedZone) -> Iterator[Finding]:
 def _consistency_risks(zone: QueriedZone) -> Iterator[Finding]:
     answers: dict[frozenset[str], str] = {}  # each distinct answer, and one server that gave it
     for reply in zone.replies:
-        if reply.answers:
+        if reply.answered:
             answers.setdefault(frozenset(record.data for record in reply.records), reply.address)
     if len(answers) > 1:
         (first, first_server), (second, second_server), *_ = answers.items()
-        first_text = some(first - second or first) or "nothing"
-        second_text = some(second - first or second) or "nothing"
+        first_text = abbreviated(first - second or first) or "nothing"
+        second_text = abbreviated(second - first or second) or "nothing"
         parts = f"{first_text} at {first_server}, {second_text}"
-        remedy = "unless they rotate addresses, one has an old zone or sees other health"
+        remedy = "unless they rotate addresses, one has a stale zone or health state"
         yield Finding(
-            "unequal",
+            "answer_mismatch",
             f"the name servers answer differently: {parts} at {second_server}",
             f"compare their zones: {remedy}",
             tuple(answers.values()),

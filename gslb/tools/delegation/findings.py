@@ -36,7 +36,7 @@ class Delegation:
     unlisted: tuple[Record, ...] = ()
 
     @property
-    def place(self) -> str:
+    def managed_at(self) -> str:
         """Where the records of the delegation are edited, for messages."""
         parent = parent_zone(self.zone)
         return f"the zone {parent}" if parent else "the name servers at your registrar"
@@ -101,7 +101,10 @@ class NameServer:
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """A problem, its remedy, and the servers at which it was observed."""
+    """A problem, its remedy, and the servers at which it was observed.
+
+    docs/dns.md lists the values of `kind` for a delegation, and docs/audit.md those for an audit.
+    """
 
     kind: str
     message: str
@@ -110,7 +113,7 @@ class Finding:
 
 
 def find_problems(
-    wanted: Delegation,
+    expected: Delegation,
     parents: Sequence[NameServer],
     ours: Sequence[NameServer],
     unresolved: Mapping[str, str] = {},
@@ -118,7 +121,7 @@ def find_problems(
     """Compare the servers' answers with the configured delegation.
 
     Args:
-        wanted: The configured delegation.
+        expected: The configured delegation.
         parents: The servers of the parent zone.
         ours: The servers of our zone.
         unresolved: The names that this machine's resolver couldn't look up, with the reason.
@@ -131,26 +134,26 @@ def find_problems(
     for name, reason in unresolved.items():
         remedy = "check the resolver in /etc/resolv.conf"
         if not parents:
-            remedy += ", or name a server of the parent zone with --parent ADDRESS"
+            remedy += ", or specify a parent server with --parent ADDRESS"
         message = f"the resolver of this machine doesn't find all servers: {reason}"
         servers_by_finding.setdefault(Finding("resolver", message, remedy), []).append(name)
     for server in parents:
         if server.udp:
-            for finding in _parent_problems(wanted, server.udp):
+            for finding in _parent_problems(expected, server.udp):
                 servers_by_finding.setdefault(finding, []).append(str(server))
     for server in ours:
         if server.udp:
-            for finding in _own_server_problems(wanted, server.udp, server.tcp):
+            for finding in _own_server_problems(expected, server.udp, server.tcp):
                 servers_by_finding.setdefault(finding, []).append(str(server))
     merged = [
         Finding(finding.kind, finding.message, finding.remedy, tuple(servers))
         for finding, servers in servers_by_finding.items()
     ]
-    missing = wanted.nameservers.keys() - {server.name for server in ours} - unresolved.keys()
+    missing = expected.nameservers.keys() - {server.name for server in ours} - unresolved.keys()
     return [
         *merged,
-        *_address_problems(missing, wanted.zone, parents, ours),
-        *_consistency_problems(wanted, parents, ours),
+        *_address_problems(missing, expected.zone, parents, ours),
+        *_consistency_problems(expected, parents, ours),
     ]
 
 
@@ -169,8 +172,8 @@ def _address_problems(
 
 
 # ---------------------------------------------------------------- the parent's servers
-def _parent_problems(wanted: Delegation, answers: Answers) -> Iterator[Finding]:
-    zone = wanted.zone
+def _parent_problems(expected: Delegation, answers: Answers) -> Iterator[Finding]:
+    zone = expected.zone
     if (
         answers.error
         or answers.rcode not in {"NOERROR", "NXDOMAIN"}
@@ -182,25 +185,25 @@ def _parent_problems(wanted: Delegation, answers: Answers) -> Iterator[Finding]:
             reason = answers.rcode
         else:
             reason = "it isn't authoritative for the parent zone"
-        remedy = "tell those who run the parent zone; with --parent, check the address"
+        remedy = "contact the parent zone's operator; with --parent, check the address"
         yield Finding(
             "parent_lame", f"a server of the parent zone doesn't answer for it: {reason}", remedy
         )
         return
     if not answers.nameservers:
-        remedy = f"add what `gslb delegation {zone}` prints to {wanted.place}"
+        remedy = f"add the output of `gslb delegation {zone}` to {expected.managed_at}"
         yield Finding("not_delegated", f"the parent zone has no NS records for {zone}", remedy)
         return
-    for host in sorted(wanted.nameservers.keys() - answers.nameservers):
-        remedy = f"add to {wanted.place}: {wanted.line(zone, 'NS', host + '.')}"
-        yield Finding("ns_missing", f"the parent zone doesn't name {host}", remedy)
-    for host in sorted(answers.nameservers - wanted.nameservers.keys()):
-        remedy = f"remove it from {wanted.place}, or add {host} to the zone's `nameservers`"
-        yield Finding("ns_unknown", f"the parent zone names {host}, which isn't configured", remedy)
+    for host in sorted(expected.nameservers.keys() - answers.nameservers):
+        remedy = f"add to {expected.managed_at}: {expected.line(zone, 'NS', host + '.')}"
+        yield Finding("ns_missing", f"the parent zone doesn't list {host}", remedy)
+    for host in sorted(answers.nameservers - expected.nameservers.keys()):
+        remedy = f"remove it from {expected.managed_at}, or add {host} to the zone's `nameservers`"
+        yield Finding("ns_unknown", f"the parent zone lists {host}, which isn't configured", remedy)
     if not answers.authoritative:  # otherwise it also serves our zone, and answers from that
-        yield from _glue_problems(wanted, answers)
+        yield from _glue_problems(expected, answers)
     if parent_zone(zone):  # the TTLs of a registry can't be changed
-        yield from _ttl_problems(wanted, answers, "in the parent zone")
+        yield from _ttl_problems(expected, answers, "in the parent zone")
     if answers.truncated:
         yield _too_large(f"the parent zone's referral to {zone}")
     for cname in answers.cnames:
@@ -211,42 +214,40 @@ def _parent_problems(wanted: Delegation, answers: Answers) -> Iterator[Finding]:
             "a drain logs its users out"
         )
         yield Finding(
-            "alias_missing", message, f"write in gslb.yaml: services.{service}.aliases: [{name}]"
+            "alias_missing", message, f"add to gslb.yaml: services.{service}.aliases: [{name}]"
         )
 
 
-def _glue_problems(wanted: Delegation, answers: Answers) -> Iterator[Finding]:
-    for host, addresses in wanted.nameservers.items():
+def _glue_problems(expected: Delegation, answers: Answers) -> Iterator[Finding]:
+    for host, addresses in expected.nameservers.items():
         if host not in answers.nameservers:
             continue
         glue = answers.glue.get(host, frozenset())
         for address in addresses:
             if address not in glue:
                 kind = "glue_missing" if not glue else "glue_wrong"
-                remedy = (
-                    f"add to {wanted.place}: {wanted.line(host, address_type(address), address)}"
-                )
+                remedy = f"add to {expected.managed_at}: {expected.line(host, address_type(address), address)}"
                 yield Finding(kind, f"the parent zone has no glue {address} for {host}", remedy)
         if not addresses:
             continue
         for address in sorted(glue.difference(addresses)):
             message = f"the parent zone's glue for {host} has {address}, which isn't configured"
-            remedy = (
-                f"remove it from {wanted.place}, or add it to {host} in the zone's `nameservers`"
-            )
+            remedy = f"remove it from {expected.managed_at}, or add it to {host} in the zone's `nameservers`"
             yield Finding("glue_wrong", message, remedy)
 
 
 # ---------------------------------------------------------------- our servers
-def _own_server_problems(wanted: Delegation, udp: Answers, tcp: Answers) -> Iterator[Finding]:
-    zone = wanted.zone
+def _own_server_problems(expected: Delegation, udp: Answers, tcp: Answers) -> Iterator[Finding]:
+    zone = expected.zone
     if udp.error and tcp.error:
         remedy = (
             'start `gslb edge` there with `dns: {listen: ["0.0.0.0:53"]}`, '
             "and open port 53 for UDP and TCP"
         )
         yield Finding(
-            "silent", f"a name server doesn't answer (UDP: {udp.error}; TCP: {tcp.error})", remedy
+            "unreachable",
+            f"a name server doesn't answer (UDP: {udp.error}; TCP: {tcp.error})",
+            remedy,
         )
         return
     if udp.error:
@@ -259,8 +260,7 @@ def _own_server_problems(wanted: Delegation, udp: Answers, tcp: Answers) -> Iter
     answers = udp if tcp.error else tcp
     if answers.rcode != "NOERROR":
         remedy = (
-            f"see whether this node has the zone {zone} (`gslb check`), "
-            "then run `gslb reload` there"
+            f"check that this node has the zone {zone} (`gslb check`), then run `gslb reload` there"
         )
         yield Finding("lame", f"a name server answers {answers.rcode} for {zone}", remedy)
         return
@@ -271,44 +271,43 @@ def _own_server_problems(wanted: Delegation, udp: Answers, tcp: Answers) -> Iter
         )
         yield Finding("lame", f"a name server isn't authoritative for {zone}", remedy)
         return
-    if answers.nameservers != wanted.nameservers.keys():
+    if answers.nameservers != expected.nameservers.keys():
         names = ", ".join(sorted(answers.nameservers)) or "none"
         remedy = "copy the same configuration to every edge, and run `gslb reload` there"
         yield Finding(
-            "ns_unequal",
-            f"a name server answers other NS records than configured here: {names}",
+            "ns_mismatch",
+            f"a name server has NS records that differ from the configuration: {names}",
             remedy,
         )
-    yield from _ttl_problems(wanted, answers, "at our name servers")
+    yield from _ttl_problems(expected, answers, "at our name servers")
     if udp.truncated:
         yield _too_large(f"the answer with the NS records of {zone}")
 
 
-def _ttl_problems(wanted: Delegation, answers: Answers, where: str) -> Iterator[Finding]:
+def _ttl_problems(expected: Delegation, answers: Answers, where: str) -> Iterator[Finding]:
     if answers.ttl_s > NS_TTL_MAX_S:
         duration = format_duration(answers.ttl_s)
         message = (
             f"the NS records {where} have a TTL of {duration}: "
             "a change of name servers takes as long"
         )
-        if wanted.ttl_s <= NS_TTL_MAX_S:
-            remedy = f"set it to {format_duration(wanted.ttl_s)}"
+        if expected.ttl_s <= NS_TTL_MAX_S:
+            remedy = f"set it to {format_duration(expected.ttl_s)}"
         else:
-            remedy = f"set `ttl: 1h` in the zone {wanted.zone}"
+            remedy = f"set `ttl: 1h` in the zone {expected.zone}"
         yield Finding("ttl_long", message, remedy)
 
 
 def _too_large(subject: str) -> Finding:
     remedy = (
-        "use fewer name servers, or fewer addresses for each: "
-        "every resolver has to ask again over TCP"
+        "use fewer name servers, or fewer addresses for each: every resolver has to retry over TCP"
     )
-    return Finding("large", f"{subject} is too long for UDP", remedy)
+    return Finding("truncated", f"{subject} is too long for UDP", remedy)
 
 
 # ---------------------------------------------------------------- between servers
 def _consistency_problems(
-    wanted: Delegation, parents: Iterable[NameServer], ours: Iterable[NameServer]
+    expected: Delegation, parents: Iterable[NameServer], ours: Iterable[NameServer]
 ) -> Iterator[Finding]:
     replies = [
         (str(server), server.tcp if server.udp.error else server.udp)
@@ -321,7 +320,9 @@ def _consistency_problems(
             serials.setdefault(answers.serial, []).append(name)
     if len(serials) > 1:
         parts = "; ".join(f"{serial} at {', '.join(names)}" for serial, names in serials.items())
-        message = f"the name servers have different versions of {wanted.zone}: SOA serials {parts}"
+        message = (
+            f"the name servers have different versions of {expected.zone}: SOA serials {parts}"
+        )
         yield Finding(
             "serial",
             message,
@@ -332,13 +333,13 @@ def _consistency_problems(
     signed = [str(server) for server in parents if server.udp and server.udp.signed]
     if signed and serials and not any(answers.signed for _, answers in replies):
         message = (
-            f"the parent zone has a DS record, but {wanted.zone} isn't signed: "
+            f"the parent zone has a DS record, but {expected.zone} isn't signed: "
             "most resolvers answer SERVFAIL"
         )
         yield Finding(
             "ds",
             message,
-            f"remove the DS records of {wanted.zone} from {wanted.place}",
+            f"remove the DS records of {expected.zone} from {expected.managed_at}",
             tuple(signed),
         )
 
@@ -349,11 +350,11 @@ def _steering_problems(ours: Iterable[NameServer]) -> Iterator[Finding]:
     for server in ours:
         for question, addresses in server.steered.items():
             answers.setdefault(question, {}).setdefault(addresses, []).append(str(server))
-    unequal: dict[str, str] = {}
+    mismatches: dict[str, str] = {}
     for (service, network), servers_by_answer in answers.items():
         if len(servers_by_answer) > 1:
-            unequal.setdefault(service, network)
-    for service, network in unequal.items():
+            mismatches.setdefault(service, network)
+    for service, network in mismatches.items():
         servers_by_answer = answers[service, network]
         parts = [
             f"{', '.join(sorted(answer)) or 'nothing'} at {', '.join(names)}"
@@ -367,4 +368,4 @@ def _steering_problems(ours: Iterable[NameServer]) -> Iterator[Finding]:
             f"run `gslb explain {service} --client {network}` on each edge: "
             "it shows what they see differently"
         )
-        yield Finding("steered_unequal", message, remedy)
+        yield Finding("steering_mismatch", message, remedy)

@@ -9,6 +9,7 @@ import itertools
 import os
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
+from typing import NamedTuple
 
 import dns.asyncquery
 import dns.asyncresolver
@@ -38,7 +39,14 @@ CNAMES_MAX = 50  # CNAMEs that are looked for in the parent zone
 CLIENTS = ("141.20.0.0/24", "128.122.0.0/24", "103.21.124.0/24")
 NO_ROUTE = frozenset({errno.ENETUNREACH, errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT})
 QUERY_ERRORS = (dns.exception.DNSException, OSError, EOFError)
-Place = tuple[str, str, int]  # the host's name, its address and port
+
+
+class ServerAddress(NamedTuple):
+    """Where to query a name server. `host` is "" if only the address is known."""
+
+    host: str
+    address: str
+    port: int = 53
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,36 +70,36 @@ class NoRoute(Exception):
     """This machine has no route to the address, so nothing is known about the server."""
 
 
-async def observe(wanted: Delegation, parent: tuple[str, int] | None) -> Observed:
+async def observe(expected: Delegation, parent: tuple[str, int] | None) -> Observed:
     """Query all servers of the parent zone and of our zone.
 
     Args:
-        wanted: The configured delegation.
+        expected: The configured delegation.
         parent: The address and port of a parent server; None to find them with the resolver.
     """
     unresolved: dict[str, str] = {}
     if parent:
         parent_name = ""
-        parents = [("", *parent)]
+        parents = [ServerAddress("", *parent)]
     else:
-        parent_name, parents = await parent_servers(wanted.zone, unresolved)
+        parent_name, parents = await parent_servers(expected.zone, unresolved)
     slots = asyncio.Semaphore(PARALLEL_MAX)
 
-    async def query(server: Place, *, ours: bool) -> NameServer:
+    async def query(server: ServerAddress, *, ours: bool) -> NameServer:
         async with slots:
             try:
                 if ours:
-                    return await _query_ours(wanted, server)
-                return await _query_parent(wanted, server)
+                    return await _query_ours(expected, server)
+                return await _query_parent(expected, server)
             except NoRoute:
-                return NameServer(server[0], server[1], None)
+                return NameServer(server.host, server.address, None)
 
     own_servers = [
-        (host, address, 53)
-        for host, addresses in wanted.nameservers.items()
+        ServerAddress(host, address)
+        for host, addresses in expected.nameservers.items()
         for address in addresses
     ]
-    outside = [host for host, addresses in wanted.nameservers.items() if not addresses]
+    outside = [host for host, addresses in expected.nameservers.items() if not addresses]
     own_servers += await find_addresses(outside, unresolved)
     parents = parents[:SERVERS_MAX]
     results = await asyncio.gather(
@@ -102,7 +110,7 @@ async def observe(wanted: Delegation, parent: tuple[str, int] | None) -> Observe
 
 
 # ---------------------------------------------------------------- finding the servers
-async def parent_servers(zone: str, unresolved: dict[str, str]) -> tuple[str, list[Place]]:
+async def parent_servers(zone: str, unresolved: dict[str, str]) -> tuple[str, list[ServerAddress]]:
     """Find the name of the parent zone and its servers.
 
     If the resolver finds no server, the list is empty and the reason is added to `unresolved`.
@@ -122,13 +130,13 @@ async def parent_servers(zone: str, unresolved: dict[str, str]) -> tuple[str, li
     return name_text(name), servers
 
 
-async def find_addresses(hosts: Iterable[str], unresolved: dict[str, str]) -> list[Place]:
+async def find_addresses(hosts: Iterable[str], unresolved: dict[str, str]) -> list[ServerAddress]:
     """Resolve the names of servers.
 
     A name without addresses is omitted. A name whose lookup fails is also added to `unresolved`.
     """
 
-    async def resolve(host: str) -> list[Place]:
+    async def resolve(host: str) -> list[ServerAddress]:
         try:
             answer = await dns.asyncresolver.resolve_name(host, lifetime=RESOLVE_S)
         except (dns.resolver.NXDOMAIN, dns.resolver.NoAnswer):
@@ -136,7 +144,7 @@ async def find_addresses(hosts: Iterable[str], unresolved: dict[str, str]) -> li
         except (dns.exception.DNSException, OSError) as error:
             unresolved[host] = resolver_failure(error)
             return []
-        return [(host, address, 53) for address in answer.addresses()]
+        return [ServerAddress(host, address) for address in answer.addresses()]
 
     return [server for servers in await asyncio.gather(*map(resolve, hosts)) for server in servers]
 
@@ -153,20 +161,21 @@ def resolver_failure(error: Exception) -> str:
 
 
 # ---------------------------------------------------------------- querying one server
-async def _query_parent(wanted: Delegation, server: Place) -> NameServer:
-    host, address, _ = server
+async def _query_parent(expected: Delegation, server: ServerAddress) -> NameServer:
     kinds = ("NS", "DS")
-    answers = await query_zone(wanted.zone, server, kinds, tcp=False)
+    answers = await query_zone(expected.zone, server, kinds, tcp=False)
     if answers.truncated:
-        answers = replace(await query_zone(wanted.zone, server, kinds, tcp=True), truncated=True)
-    cnames = wanted.unlisted[:CNAMES_MAX] if answers.nameservers else ()
+        answers = replace(await query_zone(expected.zone, server, kinds, tcp=True), truncated=True)
+    cnames = expected.unlisted[:CNAMES_MAX] if answers.nameservers else ()
     exists = await asyncio.gather(*(_has_cname(cname, server) for cname in cnames))
     return NameServer(
-        host, address, replace(answers, cnames=tuple(itertools.compress(cnames, exists)))
+        server.host,
+        server.address,
+        replace(answers, cnames=tuple(itertools.compress(cnames, exists))),
     )
 
 
-async def _has_cname(record: Record, server: Place) -> bool:
+async def _has_cname(record: Record, server: ServerAddress) -> bool:
     # A lost packet is ignored: there are other queries.
     with contextlib.suppress(dns.exception.DNSException, OSError):
         reply = await query_server(record.owner, "CNAME", server)
@@ -175,15 +184,14 @@ async def _has_cname(record: Record, server: Place) -> bool:
     return False
 
 
-async def _query_ours(wanted: Delegation, server: Place) -> NameServer:
-    host, address, _ = server
+async def _query_ours(expected: Delegation, server: ServerAddress) -> NameServer:
     kinds = ("NS", "SOA", "DNSKEY")
     udp, tcp = await asyncio.gather(
-        *(query_zone(wanted.zone, server, kinds, tcp=tcp) for tcp in (False, True))
+        *(query_zone(expected.zone, server, kinds, tcp=tcp) for tcp in (False, True))
     )
     steered: dict[tuple[str, str], frozenset[str]] = {}
     has_zone = not udp.error and udp.rcode == "NOERROR" and udp.authoritative
-    services = wanted.services[:SERVICES_MAX] if has_zone else ()
+    services = expected.services[:SERVICES_MAX] if has_zone else ()
     for service in services:
         # A lost packet is ignored: there are other queries.
         with contextlib.suppress(dns.exception.DNSException, OSError):
@@ -193,10 +201,12 @@ async def _query_ours(wanted: Delegation, server: Place) -> NameServer:
             for client, reply in zip(CLIENTS, replies, strict=True):
                 rrset = record_set(reply, dns.name.from_text(service), "A")
                 steered[service, client] = frozenset(record.address for record in rrset or ())
-    return NameServer(host, address, udp, tcp, steered)
+    return NameServer(server.host, server.address, udp, tcp, steered)
 
 
-async def query_zone(zone: str, server: Place, kinds: tuple[str, ...], *, tcp: bool) -> Answers:
+async def query_zone(
+    zone: str, server: ServerAddress, kinds: tuple[str, ...], *, tcp: bool
+) -> Answers:
     """Query one server for several record types of a zone. The first type must be NS.
 
     Raises:
@@ -242,7 +252,7 @@ def query_failure(error: Exception) -> str:
 
 
 async def query_server(
-    name: str, kind: str, server: Place, *, tcp: bool = False, client: str = ""
+    name: str, kind: str, server: ServerAddress, *, tcp: bool = False, client: str = ""
 ) -> dns.message.Message:
     """Send one query over UDP or TCP, optionally with the client subnet `client` (RFC 7871).
 
@@ -251,20 +261,19 @@ async def query_server(
         OSError: On a network error.
         EOFError: If the server closes the connection.
     """
-    _, address, port = server
     options = [dns.edns.ECSOption.from_text(client)] if client else []
     query = dns.message.make_query(
         name, kind, use_edns=0, payload=PAYLOAD_BYTES, options=options, flags=0
     )
     if tcp:
-        return await dns.asyncquery.tcp(query, address, TRY_S, port)
+        return await dns.asyncquery.tcp(query, server.address, TRY_S, server.port)
     for tries_left in reversed(range(TRIES)):
         try:
             return await dns.asyncquery.udp(
                 query,
-                address,
+                server.address,
                 TRY_S,
-                port,
+                server.port,
                 ignore_unexpected=True,
                 ignore_errors=True,
                 ignore_trailing=True,
@@ -280,10 +289,10 @@ def record_set(
 ) -> dns.rrset.RRset | None:
     """Find the records of a name and type in the answer or the authority section."""
     # The class is compared, too, because records of other classes have other fields.
-    wanted = owner, dns.rdataclass.IN, dns.rdatatype.from_text(kind)
+    expected = owner, dns.rdataclass.IN, dns.rdatatype.from_text(kind)
     sets = (*reply.answer, *reply.authority)
     return next(
-        (rrset for rrset in sets if (rrset.name, rrset.rdclass, rrset.rdtype) == wanted), None
+        (rrset for rrset in sets if (rrset.name, rrset.rdclass, rrset.rdtype) == expected), None
     )
 
 

@@ -8,7 +8,9 @@ from __future__ import annotations
 
 import random
 from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
 from pathlib import Path
+from typing import Literal, get_args
 
 from gslb.errors import GeoError
 from gslb.model import Location
@@ -16,15 +18,50 @@ from gslb.steering.distance import distance_km
 from gslb.steering.geo.database import Database
 from gslb.tools.geoip.sources import GazetteerPlace, SourceFile, open_families
 
-# The two kinds of sample: every address is equally likely, or every network.
-ADDRESS = "address"
-NETWORK = "network"
+# What is equally likely in a sample: every address, or every network.
+SampleKind = Literal["address", "network"]
 Region = tuple[str, float, float]  # name, latitude and longitude in degrees
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SampleAccuracy:
+    """The accuracy of a database for one sample. Shares are fractions of `samples`.
+
+    Attributes:
+        family: The address family: 4 or 6.
+        by: The kind of sample.
+        samples: The number of addresses.
+        nearest: The share that has the same nearest region as in the source.
+        country: The share that has the same country.
+        known: The share that has a location.
+        median_error_km: The median distance from the location in the source.
+        p95_error_km: The 95th percentile of that distance.
+    """
+
+    family: int
+    by: SampleKind
+    samples: int
+    nearest: float
+    country: float
+    known: float
+    median_error_km: float
+    p95_error_km: float
+
+
+@dataclass(frozen=True, slots=True)
+class GeoAccuracyReport:
+    """The parameters of a measurement, and a row for each family and kind of sample."""
+
+    database: str
+    size_bytes: int
+    regions: Sequence[Region]
+    seed: int
+    rows: Sequence[SampleAccuracy]
 
 
 def measure(
     database: Path, sources: Sequence[Path], regions: Sequence[Region], *, samples: int, seed: int
-) -> dict[str, object]:
+) -> GeoAccuracyReport:
     """Compare a database with its sources on random addresses.
 
     Args:
@@ -34,33 +71,23 @@ def measure(
         samples: The number of addresses for each family and each kind of sample.
         seed: The same seed gives the same addresses.
 
-    Returns:
-        The parameters, and in "rows" the figures for each family and kind of sample.
-
     Raises:
         GeoError: If there is no region, or a file can't be used.
     """
     if not regions:
-        raise GeoError("name at least one region to measure with")
+        raise GeoError("at least one region is required")
     reader = Database(database)
     rows = []
     for family, source in sorted(open_families(sources).items()):
-        for by in (ADDRESS, NETWORK):
+        for by in get_args(SampleKind):
             rng = random.Random(seed)  # noqa: S311 - not used for secrets
             drawn = _sample(source, family, by, samples, rng)
-            rows.append({"family": family, "by": by, **_compare(reader, drawn, regions, family)})
-    size_bytes = database.stat().st_size
-    return {
-        "database": str(database),
-        "size_bytes": size_bytes,
-        "regions": regions,
-        "seed": seed,
-        "rows": rows,
-    }
+            rows.append(_compare(reader, drawn, regions, family, by))
+    return GeoAccuracyReport(str(database), database.stat().st_size, regions, seed, rows)
 
 
 def _sample(
-    source: SourceFile, family: int, by: str, count: int, rng: random.Random
+    source: SourceFile, family: int, by: SampleKind, count: int, rng: random.Random
 ) -> Iterator[tuple[int, GazetteerPlace]]:
     """Draw random addresses that the source locates; yield them in order, with their places."""
 
@@ -70,13 +97,13 @@ def _sample(
             if place is not None:
                 yield first, 1 << (32 if family == 4 else 128) - prefix_length, place
 
-    total = sum(size if by == ADDRESS else 1 for _, size, _ in located_networks())
+    total = sum(size if by == "address" else 1 for _, size, _ in located_networks())
     targets = sorted((rng.randrange(total) for _ in range(count if total else 0)), reverse=True)
     if not targets:
         return
     passed = 0
     for first, size, place in located_networks():
-        passed += size if by == ADDRESS else 1
+        passed += size if by == "address" else 1
         while targets and targets[-1] < passed:
             targets.pop()
             yield first + rng.randrange(size), place
@@ -87,7 +114,8 @@ def _compare(
     drawn: Iterable[tuple[int, GazetteerPlace]],
     regions: Sequence[Region],
     family: int,
-) -> dict[str, float]:
+    by: SampleKind,
+) -> SampleAccuracy:
     """Compute the errors in km, and the shares of samples that are located and that agree.
 
     Agreement is measured for the nearest region and for the country.
@@ -113,14 +141,16 @@ def _compare(
     total = max(1, count)
     median_km = errors_km[located // 2] if located else 0.0
     p95_km = errors_km[located * 95 // 100] if located else 0.0
-    return {
-        "samples": count,
-        "nearest": same_nearest / total,
-        "country": same_country / total,
-        "known": located / total,
-        "median_error_km": round(median_km, 1),
-        "p95_error_km": round(p95_km, 1),
-    }
+    return SampleAccuracy(
+        family=family,
+        by=by,
+        samples=count,
+        nearest=same_nearest / total,
+        country=same_country / total,
+        known=located / total,
+        median_error_km=round(median_km, 1),
+        p95_error_km=round(p95_km, 1),
+    )
 
 
 def _nearest(client: Location, regions: Sequence[Location]) -> int:

@@ -43,6 +43,35 @@ CLOSE_ENOUGH = 0.995  # the share of the size limit at which refining stops
 Progress = Callable[[str, float], None]
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class GeoBuildReport:
+    """Statistics about a build.
+
+    Attributes:
+        destination: The file that was written.
+        size_bytes: Its size.
+        networks_v4: The number of its IPv4 networks.
+        networks_v6: The number of its IPv6 networks.
+        nodes: The number of nodes in its search tree.
+        places: The number of its records.
+        source_places: The number of distinct places in the sources.
+        price: The price of a branch at which the file fits; see prune.py.
+        build_epoch: The Unix time at which the newest source was built.
+        duration_s: The duration of the build.
+    """
+
+    destination: str
+    size_bytes: int
+    networks_v4: int
+    networks_v6: int
+    nodes: int
+    places: int
+    source_places: int
+    price: float
+    build_epoch: int
+    duration_s: float
+
+
 @dataclass(frozen=True, slots=True)
 class Fit:
     """The file that results from one price, with its number of networks by family."""
@@ -98,7 +127,7 @@ class Search:
                 self.border_km = LAST_RESORT_BORDER_KM
                 price = first_price
         else:
-            raise GeoError(f"{self.size_bytes} bytes are too few for any database; ask for more")
+            raise GeoError(f"{self.size_bytes} bytes are too few for any database; increase --size")
         if too_low is None:  # a small source may fit without any merging
             too_low = self._try(0.0)
             if too_low.size_bytes <= self.size_bytes:
@@ -151,7 +180,7 @@ def build(
     *,
     size_bytes: int = DEFAULT_SIZE_BYTES,
     progress: Progress = lambda _stage, _done: None,
-) -> dict[str, object]:
+) -> GeoBuildReport:
     """Build a GeoIP2 City database of limited size. The same sources produce the same bytes.
 
     Args:
@@ -159,9 +188,6 @@ def build(
         destination: The file to write. It is replaced atomically.
         size_bytes: The size limit.
         progress: Called with the name of a stage and the completed fraction of the build.
-
-    Returns:
-        Statistics about the build.
 
     Raises:
         GeoError: If a source can't be used, the limit is too low, or the file can't be written.
@@ -171,18 +197,18 @@ def build(
     best = search.run()
     _write_atomically(destination, best.file.content)
     progress("done", 1.0)
-    return {
-        "destination": str(destination),
-        "size_bytes": best.size_bytes,
-        "networks_v4": best.networks.get(4, 0),
-        "networks_v6": best.networks.get(6, 0),
-        "nodes": best.file.nodes,
-        "places": best.file.records,
-        "source_places": source_places,
-        "price": best.price,
-        "build_epoch": search.header.build_epoch,  # Unix seconds, of the newest source
-        "duration_s": round(time.monotonic() - started, 1),
-    }
+    return GeoBuildReport(
+        destination=str(destination),
+        size_bytes=best.size_bytes,
+        networks_v4=best.networks.get(4, 0),
+        networks_v6=best.networks.get(6, 0),
+        nodes=best.file.nodes,
+        places=best.file.records,
+        source_places=source_places,
+        price=best.price,
+        build_epoch=search.header.build_epoch,
+        duration_s=round(time.monotonic() - started, 1),
+    )
 
 
 def _prepare(sources: Sequence[Path], size_bytes: int, progress: Progress) -> tuple[Search, int]:
@@ -239,5 +265,5 @@ def _write_atomically(destination: Path, content: bytes) -> None:
         temporary.unlink(missing_ok=True)
         reason = error.strerror or error
         raise GeoError(
-            f"{destination}: can't be written ({reason}); name a file in a folder that can be"
+            f"{destination}: can't be written ({reason}); choose a writable directory"
         ) from error

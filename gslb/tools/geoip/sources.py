@@ -122,7 +122,7 @@ def open_families(paths: Sequence[Path]) -> dict[int, SourceFile]:
         GeoError: If no path is given, or a file can't be used.
     """
     if not paths:
-        raise GeoError(f"no source file was named; {SourceFile.remedy}")
+        raise GeoError(f"no source file was given; {SourceFile.remedy}")
     by_family: dict[int, SourceFile] = {}
     for path in paths:
         source = SourceFile(path)

@@ -190,7 +190,7 @@ class OwnAnswers:
         counters = Counters(array("q", bytes(8 * MAX_SERIES)), {})
         self._responder = Responder(World(plan, self._status), locator, counters)
 
-    def ask(self, question: Question, zone: str, network: str) -> DnsAnswer:
+    def query(self, question: Question, zone: str, network: str) -> DnsAnswer:
         """Answer a question for a client in `network`, or without ECS if that is ""."""
         options = [dns.edns.ECSOption.from_text(network)] if network else []
         query = dns.message.make_query(*question, use_edns=0, options=options, flags=0)

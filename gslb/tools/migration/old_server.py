@@ -12,7 +12,7 @@ import dns.rcode
 import dns.rdatatype
 
 from gslb.errors import GslbError
-from gslb.tools.delegation.queries import Place, query_server
+from gslb.tools.delegation.queries import ServerAddress, query_server
 from gslb.tools.migration.dns_answers import DnsAnswer, Question, read_answer
 
 PARALLEL = 8
@@ -27,27 +27,27 @@ class OldServer:
     """An authoritative server of another provider.
 
     Args:
-        place: The server's name, address and port.
+        server: The server's name, address and port.
         on_query: Called for each query, with the number of queries so far.
     """
 
-    def __init__(self, place: Place, on_query: Callable[[int], None]) -> None:
-        self._place = place
+    def __init__(self, server: ServerAddress, on_query: Callable[[int], None]) -> None:
+        self._server = server
         self._on_query = on_query
         self._next_query_at = 0.0
         self._sent = 0
         self._failures_in_a_row = 0
 
-    async def has(self, zone: str) -> bool:
+    async def is_authoritative(self, zone: str) -> bool:
         """Return whether the server is authoritative for a zone.
 
         Raises:
             GslbError: If the server doesn't answer.
         """
         try:
-            reply = await query_server(zone, "SOA", self._place)
+            reply = await query_server(zone, "SOA", self._server)
         except (dns.exception.DNSException, OSError, EOFError) as error:
-            raise GslbError(f"{self._place[0]} doesn't answer: {error}") from None
+            raise GslbError(f"{self._server.host} doesn't answer: {error}") from None
         return bool(reply.flags & dns.flags.AA) and any(
             rrset.rdtype == dns.rdatatype.SOA for rrset in reply.answer
         )
@@ -76,14 +76,14 @@ class OldServer:
         self._sent += 1
         self._on_query(self._sent)
         try:
-            reply = await query_server(*question, self._place, client=network)
+            reply = await query_server(*question, self._server, client=network)
             if reply.flags & dns.flags.TC:
-                reply = await query_server(*question, self._place, tcp=True, client=network)
+                reply = await query_server(*question, self._server, tcp=True, client=network)
         except (dns.exception.DNSException, OSError, EOFError):
             self._failures_in_a_row += 1
             if self._failures_in_a_row >= FAILED_MAX:
                 raise GslbError(
-                    f"{self._place[0]} has stopped answering: wait, and try again"
+                    f"{self._server.host} has stopped answering: wait, and try again"
                 ) from None
             return NO_ANSWER
         self._failures_in_a_row = 0
@@ -98,8 +98,7 @@ class OldServer:
             return None
 
     async def _transfer(self, zone: str) -> dict[str, set[str]] | None:
-        _, address, port = self._place
-        reader, writer = await asyncio.open_connection(address, port)
+        reader, writer = await asyncio.open_connection(self._server.address, self._server.port)
         try:
             wire = dns.message.make_query(zone, "AXFR").to_wire()
             writer.write(len(wire).to_bytes(2, "big") + wire)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, replace
 
 import dns.asyncresolver
 import dns.exception
@@ -19,7 +19,7 @@ from gslb.errors import GslbError
 from gslb.model import Plan, Region, RegionAddresses
 from gslb.steering.geo.locate import Locator
 from gslb.tools.delegation.findings import Delegation
-from gslb.tools.delegation.queries import Place, observe
+from gslb.tools.delegation.queries import ServerAddress, observe
 from gslb.tools.migration.dns_answers import (
     AnswerPair,
     DnsDifference,
@@ -34,31 +34,41 @@ from gslb.tools.migration.old_server import PER_SECOND, OldServer
 PROGRESS_S = 5.0
 
 
-@dataclass(slots=True)
+@dataclass(frozen=True, slots=True)
+class TtlDifference:
+    """An answer that has the same data on both servers, but a different TTL."""
+
+    name: str
+    type: str
+    their_ttl_s: int
+    our_ttl_s: int
+
+
+@dataclass(frozen=True, slots=True)
 class ZoneComparison:
     """The result of comparing one zone.
 
     Attributes:
-        asked: The number of answers that were compared.
-        listed: Whether the old server allows a zone transfer.
-        signed: Whether the parent zone has a DS record; None if that couldn't be determined.
-        unseen: The reason why `signed` is None.
+        compared: The number of answers that were compared.
         differences: The answers whose data differs.
-        ttls: The answers that differ only in their TTL: name, type, old TTL and new TTL.
+        ttls: The answers that differ only in their TTL.
+        transfer_allowed: Whether the old server allows a zone transfer.
+        signed: Whether the parent zone has a DS record; None if that couldn't be determined.
+        ds_error: The reason why `signed` is None.
     """
 
-    asked: int = 0
-    listed: bool = False
+    compared: int
+    differences: Sequence[DnsDifference]
+    ttls: Sequence[TtlDifference]
+    transfer_allowed: bool = False
     signed: bool | None = None
-    unseen: str = ""
-    differences: list[DnsDifference] = field(default_factory=list)
-    ttls: list[tuple[str, str, int, int]] = field(default_factory=list)
+    ds_error: str = ""
 
 
 async def compare_zones(
     plan: Plan,
     locator: Locator,
-    place: Place,
+    server: ServerAddress,
     parent: tuple[str, int] | None,
     report: Callable[[str], None],
 ) -> dict[str, ZoneComparison]:
@@ -67,7 +77,7 @@ async def compare_zones(
     Args:
         plan: The new configuration, compiled.
         locator: Locates client networks.
-        place: The name, address and port of the old server.
+        server: The name, address and port of the old server.
         parent: A server of the parent zone; None to find them with the resolver.
         report: Receives progress messages.
 
@@ -77,7 +87,7 @@ async def compare_zones(
     Raises:
         GslbError: If the server doesn't answer, or is authoritative for none of the zones.
     """
-    old = OldServer(place, _progress_callback(report))
+    old = OldServer(server, _progress_callback(report))
     region_hosts = {name for region in plan.regions.values() for name in region.names}
     targets = region_hosts | alias_targets(plan)
     addresses = await asyncio.gather(*(_resolve(name, report) for name in targets))
@@ -94,21 +104,23 @@ async def compare_zones(
         names[text] = {dns.rdatatype.to_text(dns.rdatatype.RdataType.make(kind)) for kind in kinds}
     comparisons = {}
     for zone, zone_names in by_zone(names, plan.zones).items():
-        if await old.has(zone):
+        if await old.is_authoritative(zone):
             theirs = await old.names(zone)
             hosts = {
-                host.removesuffix(".") for host in own.ask(Question(zone, "NS"), zone, "").data
+                host.removesuffix(".") for host in own.query(Question(zone, "NS"), zone, "").data
             }
             zone_questions = questions(
                 zone, {name: names[name] for name in zone_names}, theirs, hosts
             )
-            comparisons[zone] = await _compare_zone(old, own, locator, zone, zone_questions, report)
-            comparisons[zone].listed = theirs is not None
-            comparisons[zone].signed, comparisons[zone].unseen = await _is_signed(zone, parent)
+            comparison = await _compare_zone(old, own, locator, zone, zone_questions, report)
+            signed, ds_error = await _is_signed(zone, parent)
+            comparisons[zone] = replace(
+                comparison, transfer_allowed=theirs is not None, signed=signed, ds_error=ds_error
+            )
     if not comparisons:
         raise GslbError(
-            f"{place[0]} isn't authoritative for "
-            f"{', '.join(plan.zones) or 'any zone of these files'}"
+            f"{server.host} isn't authoritative for "
+            f"{', '.join(plan.zones) or 'any configured zone'}"
         )
     return comparisons
 
@@ -126,7 +138,7 @@ async def _compare_zone(
 
     # Send all questions as a client in one country.
     count = len(zone_questions)
-    report(f"{zone}: {count:,} questions, about {count / PER_SECOND:.0f} s")
+    report(f"{zone}: {count:,} queries, about {count / PER_SECOND:.0f} s")
     queries = [(question, clients[first_country][0]) for question in zone_questions]
     first_answers = dict(zip(zone_questions, await old.answers(zone, queries), strict=True))
     theirs = {(question, first_country): answer for question, answer in first_answers.items()}
@@ -147,13 +159,14 @@ async def _compare_zone(
     pairs_by_question: dict[Question, list[AnswerPair]] = {}
     for (question, country), answer in theirs.items():
         subnet, network = clients[country]
-        ours = own.ask(question, zone, subnet)
+        ours = own.query(question, zone, subnet)
         pairs_by_question.setdefault(question, []).append(
             AnswerPair(country, answer, ours, own.is_shared(question, network))
         )
-    comparison = ZoneComparison(len(theirs))
+    data_differences: list[DnsDifference] = []
+    ttl_differences = []
     for question, pairs in pairs_by_question.items():
-        comparison.differences += differences(
+        data_differences += differences(
             question, pairs, own.possible(question), exact=own.is_exact(question)
         )
         equal = next(
@@ -161,8 +174,8 @@ async def _compare_zone(
             None,
         )
         if equal is not None and equal.theirs.ttl_s != equal.ours.ttl_s:
-            comparison.ttls.append((*question, equal.theirs.ttl_s, equal.ours.ttl_s))
-    return comparison
+            ttl_differences.append(TtlDifference(*question, equal.theirs.ttl_s, equal.ours.ttl_s))
+    return ZoneComparison(len(theirs), data_differences, ttl_differences)
 
 
 async def _is_signed(zone: str, parent: tuple[str, int] | None) -> tuple[bool | None, str]:
@@ -176,12 +189,12 @@ async def _is_signed(zone: str, parent: tuple[str, int] | None) -> tuple[bool | 
     reasons = [
         *observed.unresolved.values(),
         *(reply.error or reply.rcode for reply in replies),
-        "no server of it answers",
+        "none of its servers answers",
     ]
     return None, reasons[0]
 
 
-async def place_of(host: str, port: int) -> Place:
+async def resolve_server(host: str, port: int) -> ServerAddress:
     """Resolve the name of a server, and return its name, address and port.
 
     Raises:
@@ -189,7 +202,7 @@ async def place_of(host: str, port: int) -> Place:
     """
     try:
         answer = await dns.asyncresolver.resolve_name(host)
-        return host, next(answer.addresses()), port
+        return ServerAddress(host, next(answer.addresses()), port)
     except (dns.exception.DNSException, OSError, StopIteration) as error:
         raise GslbError(f"{host} has no address: {error}") from None
 
@@ -199,7 +212,7 @@ async def _resolve(name: str, report: Callable[[str], None]) -> RegionAddresses:
     try:
         addresses = list((await dns.asyncresolver.resolve_name(name)).addresses())
     except (dns.exception.DNSException, OSError) as error:
-        report(f"{name} can't be resolved here, so nobody can compare its addresses: {error}")
+        report(f"{name} can't be resolved here, so its addresses aren't compared: {error}")
         addresses = []
     ipv4 = tuple(address for address in addresses if ":" not in address)
     ipv6 = tuple(address for address in addresses if ":" in address)

@@ -21,7 +21,7 @@ ZONE, WWW = "example.com", Question("www.example.com", "A")
 
 
 def ask(port, count=1, told=lambda _: None):
-    old = OldServer(("old", "127.0.0.1", port), told)
+    old = OldServer(queries.ServerAddress("old", "127.0.0.1", port), told)
     return asyncio.run(old.answers(ZONE, [(WWW, "")] * count))
 
 
@@ -97,5 +97,10 @@ def test_a_transfer_is_bounded(message, monkeypatch):
     monkeypatch.setattr(old_server, "TRANSFER_BYTES_MAX", 1 << 16)
     with Flood(message) as port:
         assert (
-            asyncio.run(OldServer(("old", "127.0.0.1", port), lambda _: None).names(ZONE)) is None
+            asyncio.run(
+                OldServer(queries.ServerAddress("old", "127.0.0.1", port), lambda _: None).names(
+                    ZONE
+                )
+            )
+            is None
         )

@@ -1,4 +1,4 @@
-"""The screen of `gslb audit`."""
+"""The output of `gslb audit`."""
 
 from dataclasses import replace
 
@@ -6,7 +6,7 @@ import pytest
 
 from gslb.model import Record
 from gslb.tools.audit.observations import QueriedZone, ServerAnswer
-from gslb.tools.audit.report import LINES_MAX, WIDTH, audit_of, screen
+from gslb.tools.audit.report import LINES_MAX, WIDTH, build_audit, format_audit
 from gslb.tools.delegation.findings import Finding
 
 ANSWER = (
@@ -17,14 +17,14 @@ ANSWER = (
 SERVERS = {"ns1": ("192.0.2.53", "2001:db8::53"), "ns2": ("198.51.100.53",)}
 REPLIES = [
     ServerAnswer("ns1", "192.0.2.53", ANSWER),
-    ServerAnswer("ns1", "2001:db8::53", asked=False),
+    ServerAnswer("ns1", "2001:db8::53", queried=False),
     ServerAnswer("ns2", "198.51.100.53", ANSWER),
 ]
-AUDIT = audit_of([QueriedZone("example.com", SERVERS, REPLIES)], lambda _: None)
+AUDIT = build_audit([QueriedZone("example.com", SERVERS, REPLIES)], lambda _: None)
 
 
-def test_it_says_what_was_found_and_what_was_not_asked():
-    text = " ".join(" ".join(screen(AUDIT)).split())
+def test_it_reports_the_answers_and_the_skipped_servers():
+    text = " ".join(" ".join(format_audit(AUDIT)).split())
     assert text.startswith(
         "www.example.com is lb.example.com, which has 1 IPv4 address (TTL 30 s) and 1 IPv6 address"
     )
@@ -37,9 +37,9 @@ def test_it_says_what_was_found_and_what_was_not_asked():
 @pytest.mark.parametrize("count", range(1, 9))
 def test_it_has_twenty_lines_and_counts_what_it_leaves_out(count, words):
     audit = replace(AUDIT, risks=[Finding("lame", "word " * words, "mend it")] * count)
-    lines = screen(audit)
+    lines = format_audit(audit)
     assert len(lines) <= LINES_MAX
     assert max(map(len, lines)) <= WIDTH
     left_out = count - sum(line.startswith("risk:") for line in lines)
     assert lines[-1] == (f"--all shows {left_out} more." if left_out else "  remedy: mend it")
-    assert sum(line.startswith("risk:") for line in screen(audit, whole=True)) == count
+    assert sum(line.startswith("risk:") for line in format_audit(audit, show_all=True)) == count

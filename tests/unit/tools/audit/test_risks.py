@@ -6,7 +6,7 @@ import pytest
 
 from gslb.model import Location, Record
 from gslb.tools.audit.observations import QueriedZone, ServerAnswer
-from gslb.tools.audit.risks import ORDER, find_risks, some
+from gslb.tools.audit.risks import KINDS, abbreviated, find_risks
 from gslb.tools.delegation.findings import Answers
 
 NAME, NS1, NS2 = "www.example.com", "ns1.example.com", "ns2.example.com"
@@ -53,16 +53,16 @@ RISKS = [
     ),
     ("glue", zone(referral=replace(NS, glue={NS1: NS.glue[NS1]})), "no glue for ns2"),
     (
-        "ns_unequal",
+        "ns_mismatch",
         zone(referral=replace(NS, nameservers=frozenset({NS1}))),
         "about the name server ns2",
     ),
     (
-        "unequal",
+        "answer_mismatch",
         zone(records=records("192.0.2.1", "203.0.113.2", "2001:db8::1")),
         "203.0.113.2 at 198.51.100.53",
     ),
-    ("unequal", zone(records=()), "nothing at 198.51.100.53"),
+    ("answer_mismatch", zone(records=()), "nothing at 198.51.100.53"),
     (
         "one_network",
         zone(servers=SERVERS | {NS2: ("192.0.2.54",)}, referral=None),
@@ -77,7 +77,7 @@ RISKS = [
 
 
 @pytest.mark.parametrize(
-    "well", [zone(), zone(referral=None), zone(records=(), asked=False), zone(records("::1"))]
+    "well", [zone(), zone(referral=None), zone(records=(), queried=False), zone(records("::1"))]
 )
 def test_a_good_zone_has_no_risk(well):
     assert find_risks([well], PLACES.get) == []
@@ -91,10 +91,10 @@ def test_a_risk_is_found_alone(kind, ill, said):
 
 
 def test_each_kind_is_tried_and_the_worst_comes_first():
-    assert {kind for kind, _, _ in RISKS} == set(ORDER)
+    assert {kind for kind, _, _ in RISKS} == set(KINDS)
     ill = zone(records("192.0.2.1", ttl_s=300), records=(), error="no answer")
     assert [one.kind for one in find_risks([ill], PLACES.get)] == ["lame", "ttl_long"]
 
 
 def test_a_message_names_few():
-    assert (some("ba"), some("edcba")) == ("a, b", "a, b, c and 2 more")
+    assert (abbreviated("ba"), abbreviated("edcba")) == ("a, b", "a, b, c and 2 more")

@@ -46,7 +46,7 @@ def test_nothing_is_wrong():
         ({"glue": {**GLUE, NS2: frozenset({"203.0.113.1"})}}, ["glue_wrong", "glue_wrong"]),
         ({"glue": {}, "authoritative": True}, []),  # a server of both zones
         ({"ttl_s": 7 * 86_400}, ["ttl_long"]),
-        ({"truncated": True}, ["large"]),
+        ({"truncated": True}, ["truncated"]),
         ({"signed": True}, ["ds"]),
         ({"cnames": (Record("www.example.com", "CNAME", 300, f"www.{ZONE}."),)}, ["alias_missing"]),
     ],
@@ -58,17 +58,17 @@ def test_the_parent_zone(change, found):
 @pytest.mark.parametrize(
     ("udp", "tcp", "found"),
     [
-        (SILENT, SILENT, ["silent"]),
+        (SILENT, SILENT, ["unreachable"]),
         (SILENT, OURS, ["udp"]),
         (OURS, SILENT, ["tcp"]),
         (Answers(rcode="REFUSED"), Answers(rcode="REFUSED"), ["lame"]),
         (replace(OURS, authoritative=False), replace(OURS, authoritative=False), ["lame"]),
-        (replace(OURS, truncated=True, nameservers=frozenset()), OURS, ["large"]),
+        (replace(OURS, truncated=True, nameservers=frozenset()), OURS, ["truncated"]),
         (replace(OURS, serial=8), replace(OURS, serial=8), ["serial"]),
         (
             replace(OURS, nameservers=frozenset({NS2})),
             replace(OURS, nameservers=frozenset({NS2})),
-            ["ns_unequal"],
+            ["ns_mismatch"],
         ),
     ],
 )
@@ -119,7 +119,7 @@ def test_edges_that_steer_clients_differently_are_told_once_for_a_service():
         NameServer(NS2, "198.51.100.53", OURS, OURS, {question: there, other: here}),
     ]
     [found] = find_problems(WANTED, [NameServer("a", "192.0.2.1", REFERRAL)], ours)
-    assert found.kind == "steered_unequal"
+    assert found.kind == "steering_mismatch"
     assert f"192.0.2.80 at {ours[0]}; 198.51.100.80 at {ours[1]}" in found.message
     assert "--client 141.20.0.0/24" in found.remedy
 
@@ -136,6 +136,6 @@ def test_a_resolver_that_is_silent_says_nothing_about_the_records():
     found = find_problems(wanted, [], ours, unresolved)
     assert [(one.kind, one.servers) for one in found] == [
         ("resolver", ("example.com", "ns.example.net")),
-        ("silent", (f"{NS2} (198.51.100.53)",)),
+        ("unreachable", (f"{NS2} (198.51.100.53)",)),
     ]
     assert "--parent ADDRESS" in found[0].remedy

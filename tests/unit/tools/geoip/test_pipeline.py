@@ -10,6 +10,7 @@ import geoip2.errors
 import maxminddb
 import pytest
 
+from gslb.common.json_documents import to_json
 from gslb.errors import GeoError
 from gslb.tools.geoip import agreement, pipeline
 from gslb.tools.geoip.mmdb import MmdbHeader, graft, serialize
@@ -89,7 +90,7 @@ def write_source(path, networks4, networks6=None, schema=flat):
 
 
 def measure(database, sources, regions=REGIONS):
-    return agreement.measure(database, sources, regions, samples=300, seed=7)
+    return to_json(agreement.measure(database, sources, regions, samples=300, seed=7))
 
 
 @pytest.fixture
@@ -118,7 +119,7 @@ def test_a_city_database_comes_out(tmp_path, sources):
     with geoip2.database.Reader(target) as reader:
         assert "City" in reader.metadata().database_type
         assert "DB-IP" in reader.metadata().description["en"]
-        assert reader.metadata().build_epoch == report["build_epoch"] == HEADER.build_epoch
+        assert reader.metadata().build_epoch == report.build_epoch == HEADER.build_epoch
         assert city(reader, "1.2.3.4") == ("EU", "IE", None, 53.35, -6.25)
         assert city(reader, "8.1.1.1") == ("NA", "US", "CA", 37.75, -122.4)
         assert city(reader, "8.8.8.8") == ("NA", "US", "TX", 30.25, -97.75)
@@ -132,8 +133,8 @@ def test_a_city_database_comes_out(tmp_path, sources):
         for absent in ("3.1.1.1", "127.0.0.1", "2001:db8::1", "::ffff:1.2.3.4"):
             with pytest.raises(geoip2.errors.AddressNotFoundError):
                 reader.city(absent)
-    assert report["size_bytes"] == target.stat().st_size
-    assert report["destination"] == str(target)
+    assert report.size_bytes == target.stat().st_size
+    assert report.destination == str(target)
     assert [done for _, done in told] == sorted(done for _, done in told)
     assert told[-1] == ("done", 1.0)
 
@@ -184,8 +185,8 @@ def many(count=400):
 def test_the_size_is_obeyed_and_used(tmp_path, size_bytes):
     source = write_source(tmp_path / "many.mmdb", many())
     report = build([source], tmp_path / "out.mmdb", size_bytes=size_bytes)
-    assert report["size_bytes"] <= size_bytes
-    assert report["size_bytes"] > size_bytes * 0.5 or report["price"] == 0.0
+    assert report.size_bytes <= size_bytes
+    assert report.size_bytes > size_bytes * 0.5 or report.price == 0.0
     with maxminddb.open_database(tmp_path / "out.mmdb") as reader:
         assert all(reader.get(text.split("/")[0]) is not None for text in many())
 

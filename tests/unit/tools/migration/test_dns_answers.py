@@ -101,9 +101,9 @@ def test_our_answers_are_those_of_an_edge(tmp_path):
     apex, mail, share = (
         Question(name, "A") for name in ("example.com", "mail.example.com", "share.example.com")
     )
-    assert own.ask(WWW, "example.com", "").data == {ONE, TWO}
-    assert own.ask(apex, "example.com", "").data == {THREE} < own.possible(apex)
-    assert own.ask(mail, "example.com", "81.2.69.0/24") == DnsAnswer(
+    assert own.query(WWW, "example.com", "").data == {ONE, TWO}
+    assert own.query(apex, "example.com", "").data == {THREE} < own.possible(apex)
+    assert own.query(mail, "example.com", "81.2.69.0/24") == DnsAnswer(
         frozenset({"192.0.2.25"}), 3600
     )
     assert [own.has_names(one) for one in (WWW, apex, mail)] == [True, True, False]
@@ -126,7 +126,7 @@ def test_any_region_is_a_right_answer_for_a_service_with_a_leader(tmp_path):
         )
     plan = compile_plan(load(tmp_path, environment={}), generation=1, region=None, geo=None)
     own = OwnAnswers(plan, Locator(None, plan.services))
-    ours = own.ask(WWW, "example.com", "")
+    ours = own.query(WWW, "example.com", "")
     assert ours.data == {ONE}
 
     def differs(theirs):
