@@ -54,9 +54,11 @@ class Visitor:
         with contextlib.suppress(NoAnswer):
             if time.monotonic() >= self._expires_at:
                 addresses, ttl_s, _ = ask(self._edge, self._service, "A", self._subnet)
-                self._url = self._urls.get(addresses[0], "")
+                # The answer has no address if the service has only IPv6, or answers with a CNAME.
+                self._url = self._urls.get(addresses[0], "") if addresses else ""
                 self._expires_at = time.monotonic() + ttl_s
-            get(f"{self._url}/", host=self._service)
+            if self._url:
+                get(f"{self._url}/", host=self._service)
 
 
 def main() -> None:
