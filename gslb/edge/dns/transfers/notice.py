@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-from gslb.edge.dns.updates.tsig import sign_request
-from gslb.edge.dns.wire import AA, CLASS_IN, SOA
-from gslb.edge.dns.zone_builder import wire_name
-from gslb.model import TsigKey
+import dnslib
 
-_NOTIFY = 4 << 11  # the opcode
+from gslb.edge.dns.updates.tsig import sign_request
+from gslb.model import TsigKey
 
 
 def notice(origin: str, number: int, key: TsigKey | None, now_s: int) -> bytes:
@@ -19,12 +17,10 @@ def notice(origin: str, number: int, key: TsigKey | None, now_s: int) -> bytes:
         key: The key to sign the message with, if any.
         now_s: Unix time, for the signature.
     """
-    flags = (_NOTIFY | AA).to_bytes(2, "big")
-    header = number.to_bytes(2, "big") + flags + b"\0\1" + bytes(6)
-    question = wire_name(origin) + SOA.to_bytes(2, "big") + CLASS_IN.to_bytes(2, "big")
-    if key is None:
-        return header + question
-    return sign_request(header + question, key, now_s)
+    header = dnslib.DNSHeader(id=number, opcode=dnslib.OPCODE.NOTIFY, aa=1, rd=0)
+    question = dnslib.DNSQuestion(origin, dnslib.QTYPE.SOA)
+    message = bytes(dnslib.DNSRecord(header, q=question).pack())
+    return message if key is None else sign_request(message, key, now_s)
 
 
 def result(answer: bytes, message: bytes) -> int | None:

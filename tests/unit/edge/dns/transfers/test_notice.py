@@ -15,6 +15,13 @@ from gslb.model import TsigKey
 KEY = TsigKey("Key.example", "hmac-sha512", b"x" * 32)
 
 
+@pytest.mark.parametrize("number", [0, 65_535])
+def test_a_notice_has_only_the_question_for_the_soa_record(number):
+    expected = dns.message.make_query("example.com", "SOA", id=number, flags=dns.flags.AA)
+    expected.set_opcode(dns.opcode.NOTIFY)
+    assert notice("example.com", number, None, 0) == expected.to_wire()
+
+
 def test_a_notice_is_signed():
     keyring = {
         dns.name.from_text("key.example"): dns.tsig.Key("key.example", KEY.secret, KEY.algorithm)
