@@ -27,7 +27,14 @@ from pydantic import (
 from pydantic_core import PydanticCustomError
 
 from gslb.model.keys import FromText, Hint, fitting, refusal
-from gslb.model.units import Duration, DurationRange, Share, ShareRange, parse_duration
+from gslb.model.units import (
+    Duration,
+    DurationRange,
+    Share,
+    ShareRange,
+    parse_duration,
+    split_host_port,
+)
 
 PORT_MAX = 65_535
 KEYS_MAX = 4
@@ -237,8 +244,7 @@ def _resolver(text: str) -> tuple[str, int]:
     try:
         return str(ipaddress.ip_address(text)), 53
     except ValueError:
-        host, _, port = listen_address(text).rpartition(":")
-        return host.strip("[]"), int(port)
+        return split_host_port(listen_address(text))
 
 
 Resolver = Annotated[tuple[str, int], FromText(_resolver), Hint("address, perhaps with a port")]

@@ -32,6 +32,12 @@ def host_port(host: str, port: int) -> str:
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
+def split_host_port(address: str) -> tuple[str, int]:
+    """Split what `host_port` has joined. Raise `ValueError` if the port isn't a number."""
+    host, _, port = address.rpartition(":")
+    return host.strip("[]"), int(port)
+
+
 def parse_duration(value: object) -> float:
     """Parse a duration like ``500ms``, ``2s`` or ``1m30s`` into seconds, or raise `ValueError`."""
     if isinstance(value, str):

@@ -22,7 +22,7 @@ from pathlib import Path
 from gslb.admin import unix_socket
 from gslb.errors import NodeError
 from gslb.model import UNIX, Listener
-from gslb.model.units import host_port
+from gslb.model.units import host_port, split_host_port
 from gslb.runtime.handover import Inherited
 from gslb.runtime.local_addresses import local_addresses
 
@@ -52,9 +52,9 @@ def receive(
 
 def split(listen: str) -> tuple[str, int]:
     """`"127.0.0.1:53"` or `"[::1]:53"` as (host, port); NodeError for anything else."""
-    host, _, port = listen.rpartition(":")
     try:
-        return str(ipaddress.ip_address(host.strip("[]"))), int(port)
+        host, port = split_host_port(listen)
+        return str(ipaddress.ip_address(host)), port
     except ValueError:
         raise NodeError(
             f"{listen!r} is not an address to listen on: write 127.0.0.1:53 or [::1]:53"

@@ -30,6 +30,7 @@ from gslb.config.validate.services import check_services
 from gslb.config.validate.zones import check_aliases, check_zones, key_as_written
 from gslb.health.services.reports import STATES_MAX_BYTES, states_bytes
 from gslb.model import UNIX, Policy, SharedBytes
+from gslb.model.units import split_host_port
 from gslb.steering.geo.ipv4_in_ipv6 import is_embedded
 
 EDGE_PARTS = ("dns", "frontdoor", "admin")
@@ -139,8 +140,8 @@ def _check_known(
 
 def _split(listen: str) -> tuple[ipaddress.IPv4Address | ipaddress.IPv6Address, int]:
     """Split a validated ``address:port``."""
-    host, _, port = listen.rpartition(":")
-    return ipaddress.ip_address(host.strip("[]")), int(port)
+    host, port = split_host_port(listen)
+    return ipaddress.ip_address(host), port
 
 
 def _overlap(listen: str, other: str) -> bool:

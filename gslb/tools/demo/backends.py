@@ -17,7 +17,7 @@ from pathlib import Path
 
 from aiohttp import web
 
-from gslb.model.units import host_port
+from gslb.model.units import host_port, split_host_port
 from gslb.tools.demo.scaler import LIFE
 
 BODY_MAX_BYTES = 64 << 20
@@ -76,8 +76,7 @@ async def serve(region: str, listens: Sequence[str], owner_pid: int = 0) -> None
     runner = web.AppRunner(make_app(region), access_log=None)
     await runner.setup()
     for listen in listens:
-        host, _, port = listen.rpartition(":")
-        await web.TCPSite(runner, host.strip("[]"), int(port), reuse_address=True).start()
+        await web.TCPSite(runner, *split_host_port(listen), reuse_address=True).start()
     await stop.wait()
     if watcher is not None:
         watcher.cancel()

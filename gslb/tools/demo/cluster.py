@@ -27,7 +27,7 @@ from gslb.config.schema.config import Config
 from gslb.config.schema.region import RegionFile
 from gslb.errors import NodeError
 from gslb.model import UNIX
-from gslb.model.units import host_port
+from gslb.model.units import host_port, split_host_port
 from gslb.runtime.context import CLUSTER_KEY, OPERATOR
 from gslb.runtime.sockets import open_socket, split
 from gslb.tools.demo import child_process, scaler
@@ -73,9 +73,8 @@ def _living_groups() -> Iterator[int]:
 
 
 def _accepts(address: str) -> bool:
-    host, _, port = address.rpartition(":")
     try:
-        socket.create_connection((host.strip("[]"), int(port)), 1.0).close()
+        socket.create_connection(split_host_port(address), 1.0).close()
     except OSError:
         return False
     return True
