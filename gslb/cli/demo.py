@@ -4,12 +4,10 @@ from __future__ import annotations
 
 import atexit
 import contextlib
-import json
 import os
 import signal
 import socket
 import time
-from dataclasses import asdict
 from pathlib import Path
 
 import click
@@ -20,6 +18,7 @@ from gslb.cli.answers import EXIT_FAILURE, EXIT_OK
 from gslb.cli.keys import new_token
 from gslb.cli.options import config_option, exit_on_signals, json_option
 from gslb.cli.terminal import new_console
+from gslb.common.json_documents import dumps
 from gslb.config.compile.plan import compile_plan, edge_settings
 from gslb.config.load import load
 from gslb.errors import NodeError
@@ -90,16 +89,15 @@ def _run_once(cluster: Cluster, regions: dict[str, Region], service: str, *, as_
 
     def print_step(step: Step) -> None:
         mark = "[green]passed[/]" if step.ok else "[red]FAILED[/]"
-        console.print(
-            f"{mark} {step.seconds:6.2f} s  [bold]{step.name}[/]\n                 {step.detail}"
-        )
+        console.print(f"{mark} {step.duration_s:6.2f} s  [bold]{step.name}[/]")
+        console.print(f"                 {step.detail}")
 
     console.print(f"Testing the loss of a region of {service}; starting the cluster …")
     report = Rehearsal(cluster, regions, service, print_step).run()
     if as_json:
-        click.echo(json.dumps(asdict(report), indent=2))
+        click.echo(dumps(report, indent=2))
     elif report.ok:
-        console.print(f"[green]Every step passed[/]: {report.region} was lost and came back.")
+        console.print(f"[green]Every step passed[/]: {report.region} failed and recovered.")
     else:
         console.print(f"[red]Failed[/] at: {report.steps[-1].name}")
     return EXIT_OK if report.ok else EXIT_FAILURE

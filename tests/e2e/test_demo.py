@@ -18,7 +18,7 @@ def test_the_rehearsal_holds_without_redis_and_reports_json(small, monkeypatch):
     assert report["ok"] is True and report["region"] == "eu-west"
     assert len(report["steps"]) == 6 and all(step["ok"] for step in report["steps"])
     lost = next(step for step in report["steps"] if "killed" in step["name"])
-    assert 0 < lost["figures"]["dns_s"] <= 8 and 0 < lost["figures"]["front_door_s"] <= 8
+    assert 0 < lost["measurements"]["dns_s"] <= 8 and 0 < lost["measurements"]["front_door_s"] <= 8
 
 
 def test_a_step_that_fails_is_named(small, monkeypatch):

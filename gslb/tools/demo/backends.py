@@ -17,7 +17,9 @@ from pathlib import Path
 
 from aiohttp import web
 
+from gslb.common.json_documents import dumps
 from gslb.model.units import host_port, split_host_port
+from gslb.tools.demo.models import EchoResponse
 from gslb.tools.demo.scaler import LIFE
 
 BODY_MAX_BYTES = 64 << 20
@@ -36,19 +38,17 @@ def make_app(region: str) -> web.Application:
             size += len(chunk)
         assert request.transport is not None
         server = host_port(*request.transport.get_extra_info("sockname")[:2])
-        return web.json_response(
-            {
-                "region": region,
-                "server": server,
-                "method": request.method,
-                "path": request.raw_path,
-                "host": request.headers.get("Host", ""),
-                "forwarded_for": request.headers.get("X-Forwarded-For", ""),
-                "request_id": request.headers.get("X-Request-Id", ""),
-                "body_bytes": size,
-            },
-            headers={"X-Server": server},
+        response = EchoResponse(
+            region=region,
+            server=server,
+            method=request.method,
+            path=request.raw_path,
+            host=request.headers.get("Host", ""),
+            forwarded_for=request.headers.get("X-Forwarded-For", ""),
+            request_id=request.headers.get("X-Request-Id", ""),
+            body_bytes=size,
         )
+        return web.json_response(response, dumps=dumps, headers={"X-Server": server})
 
     app = web.Application(client_max_size=BODY_MAX_BYTES)
     app.router.add_get("/health", health)

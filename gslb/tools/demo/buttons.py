@@ -12,16 +12,17 @@ import socket
 import ssl
 import time
 from collections.abc import Iterator, Mapping
-from dataclasses import asdict, dataclass, field
-from typing import Any
+from dataclasses import dataclass, field
 
 from gslb.admin.demo_api import DemoRegion, DemoState
+from gslb.common.json_documents import dumps, from_json
 from gslb.config.compile.plan import edge_settings
 from gslb.http.own_responses import WELL_KNOWN
 from gslb.model import Region
 from gslb.runtime.sockets import split
 from gslb.tools.demo.clients import LOCATIONS, ClientLocation, NoAnswer, ask, get
 from gslb.tools.demo.cluster import Cluster
+from gslb.tools.demo.models import ButtonAction, ButtonError, ButtonRequest
 
 POLL_S = 0.05  # the precision of the failover time
 RETURN_POLL_S = 0.25  # longer, because each poll queries for all sample clients
@@ -38,7 +39,7 @@ class _Click:
     that it queries.
     """
 
-    action: str
+    action: ButtonAction
     at: float
     waiting: list[tuple[str, ClientLocation]] = field(default_factory=list)
     measuring: bool = True
@@ -70,26 +71,27 @@ class RegionButtons:
     def serve(self, listening: socket.socket) -> None:
         """Handle a request if one arrives within POLL_S, and continue the measurements."""
         listening.settimeout(POLL_S)
-        with contextlib.suppress(TimeoutError, ConnectionError, json.JSONDecodeError):
+        with contextlib.suppress(TimeoutError, ConnectionError, ValueError):
             connection, _ = listening.accept()
             connection.settimeout(REQUEST_MAX_S)
             with connection, connection.makefile("rb") as lines:
-                answer = self._answer(**json.loads(lines.readline(REQUEST_MAX_BYTES)))
-                connection.sendall(json.dumps(answer).encode() + b"\n")
+                request = from_json(ButtonRequest, json.loads(lines.readline(REQUEST_MAX_BYTES)))
+                response = self._handle(request.action, request.region)
+                connection.sendall(dumps(response).encode() + b"\n")
         for region, click in self._clicks.items():
             if click.measuring:
                 self._measure(region, click)
 
-    def _answer(self, action: str, region: str | None) -> dict[str, Any]:
+    def _handle(self, action: ButtonAction, region: str | None) -> DemoState | ButtonError:
         names = self._cluster.config.regions
         if region is not None:
             if region not in names:
-                return {"error": f"there is no such region; known: {', '.join(names)}"}
+                return ButtonError(f"there is no such region; known: {', '.join(names)}")
             if action == "kill":
                 self._kill(region)
             elif action == "start":
                 self._start(region)
-        return asdict(DemoState(self._service, [self._describe(name) for name in names]))
+        return DemoState(self._service, [self._describe(name) for name in names])
 
     def _describe(self, region: str) -> DemoRegion:
         running = all(self._running(region))

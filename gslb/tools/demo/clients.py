@@ -7,15 +7,19 @@ import json
 import socket
 import ssl
 from dataclasses import dataclass
-from typing import Any
+from typing import TypeVar
 from urllib.parse import urlsplit
 
 import dns.message
 import dns.rcode
 from dns.edns import ECSOption, Option
 from dns.exception import DNSException
+from pydantic import ValidationError
 
+from gslb.common.json_documents import JsonObject, from_json
 from gslb.errors import GslbError
+
+T = TypeVar("T")
 
 TIMEOUT_S = 1.0
 BODY_MAX_BYTES = 1 << 20
@@ -90,7 +94,7 @@ class HttpReply:
     headers: dict[str, str]
     body: bytes
 
-    def json(self) -> dict[str, Any]:
+    def json(self) -> JsonObject:
         """Parse the body as a JSON object.
 
         Raises:
@@ -101,6 +105,17 @@ class HttpReply:
         except ValueError as error:
             raise NoAnswer(f"not JSON: {self.body[:80]!r}") from error
         return dict(document)
+
+    def parse(self, document_type: type[T]) -> T:
+        """Parse the body as JSON, and validate it.
+
+        Raises:
+            NoAnswer: If the body doesn't have this type.
+        """
+        try:
+            return from_json(document_type, self.json())
+        except ValidationError as error:
+            raise NoAnswer(f"unexpected response {self.status}: {self.body[:80]!r}") from error
 
 
 def get(url: str, host: str | None = None, tls: ssl.SSLContext | None = None) -> HttpReply:

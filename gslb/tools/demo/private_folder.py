@@ -36,7 +36,7 @@ def demo_lock(address: str) -> Iterator[None]:
         except OSError:
             pid = _listener_pid(name)
             remedy = f"stop it with Ctrl-C or `kill {pid}`" if pid else "stop it first"
-            raise NodeError(f"a demo is running already at http://{address}: {remedy}") from None
+            raise NodeError(f"a demo is already running at http://{address}: {remedy}") from None
         lock.listen()
         yield
 

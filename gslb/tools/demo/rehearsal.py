@@ -17,22 +17,23 @@ from gslb.runtime.sockets import split
 from gslb.steering.distance import distance_km
 from gslb.tools.demo.clients import LOCATIONS, ClientLocation, NoAnswer, ask, get
 from gslb.tools.demo.cluster import Cluster
+from gslb.tools.demo.models import EchoResponse
 
-READY_S = 20.0
-LOST_S = 8.0
-BACK_S = 45.0
+READY_MAX_S = 20.0
+FAILOVER_MAX_S = 8.0
+FAILBACK_MAX_S = 45.0
 POLL_S = 0.05
 
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """The result of one step, with its duration in `seconds` and its measurements in `figures`."""
+    """The result of one step, with the times that it measured."""
 
     name: str
     ok: bool
-    seconds: float
+    duration_s: float
     detail: str
-    figures: Mapping[str, float]
+    measurements: Mapping[str, float]
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,20 +46,20 @@ class RehearsalReport:
 
 
 class Rehearsal:
-    """Runs the steps on a running cluster. `say` is called with the result of each step."""
+    """Runs the steps on a running cluster. `on_step` is called with the result of each step."""
 
     def __init__(
         self,
         cluster: Cluster,
         regions: dict[str, Region],
         service: str,
-        say: Callable[[Step], None],
+        on_step: Callable[[Step], None],
     ) -> None:
         edge = edge_settings(cluster.config, cluster.edges[0])
         self._cluster = cluster
         self._regions = regions
         self._service = service
-        self._say = say
+        self._on_step = on_step
         self._dns = split(edge.dns_listen[0])
         self._front = f"http://{edge.listen[0]}"
         self._admin = f"http://{edge.admin}"
@@ -73,23 +74,23 @@ class Rehearsal:
                 f"clients of {len(LOCATIONS)} countries get the nearest region from DNS",
                 self._check_countries,
             ),
-            ("the front door leads to a region and on to a backend of it", self._follow_redirect),
-            ("the region's backends are killed: DNS and front door move away", self._kill_backends),
-            ("every client still gets a living region", self._check_failover),
-            ("the backends are back: DNS and front door return", self._restart_backends),
+            ("the front door redirects to a region, and a backend responds", self._follow_redirect),
+            ("the region's backends are killed: DNS and front door fail over", self._kill_backends),
+            ("every client gets a healthy region", self._check_failover),
+            ("the backends are restarted: DNS and front door fail back", self._restart_backends),
         )
         steps: list[Step] = []
         for name, action in plan:
             started = time.monotonic()
             ok = True
-            figures: dict[str, float] = {}
+            measurements: dict[str, float] = {}
             try:
-                detail = action(figures)
+                detail = action(measurements)
             except NoAnswer as error:
                 ok = False
                 detail = str(error)
-            steps.append(Step(name, ok, round(time.monotonic() - started, 3), detail, figures))
-            self._say(steps[-1])
+            steps.append(Step(name, ok, round(time.monotonic() - started, 3), detail, measurements))
+            self._on_step(steps[-1])
             if not ok:
                 break
         return RehearsalReport(
@@ -159,11 +160,11 @@ class Rehearsal:
         for name in (*balancers, *self._cluster.edges):
             member = self._cluster.members[name]
             if not member.running:
-                raise NoAnswer(f"{name} ended: {self._cluster.log_tail(name) or 'no output'}")
+                raise NoAnswer(f"{name} has exited: {self._cluster.log_tail(name) or 'no output'}")
 
     # ------------------------------------------------------------ the steps
-    # Each step fills `figures`, and returns a description of what it observed.
-    def _wait_until_ready(self, figures: dict[str, float]) -> str:
+    # Each step fills `measurements`, and returns a description of what it observed.
+    def _wait_until_ready(self, measurements: dict[str, float]) -> str:
         def all_up() -> bool:
             self._nearest_answers(self._regions.values())
             name, location = self._front_region()
@@ -172,8 +173,10 @@ class Rehearsal:
             up = all(statuses.get(region, {}).get("state") == "up" for region in self._regions)
             return up and name in self._regions and get(location).status == 200
 
-        figures["ready_s"] = self._wait_until(READY_S, "a right answer for every client", all_up)
-        return f"after {figures['ready_s']:.1f} s"
+        measurements["ready_s"] = self._wait_until(
+            READY_MAX_S, "a correct answer for every client", all_up
+        )
+        return f"after {measurements['ready_s']:.1f} s"
 
     def _check_countries(self, _: dict[str, float]) -> str:
         by_country = self._nearest_answers(self._regions.values())
@@ -188,9 +191,9 @@ class Rehearsal:
             or f"{parts.scheme}://{parts.netloc}" != region.url
             or parts.query != "from=rehearsal"
         ):
-            raise NoAnswer(f"the front door leads to {location} and calls it {name!r}")
-        echo = get(location).json()
-        if echo.get("region") != name or echo.get("path") != "/hello?from=rehearsal":
+            raise NoAnswer(f"the front door redirects to {location} for the region {name!r}")
+        echo = get(location).parse(EchoResponse)
+        if echo.region != name or echo.path != "/hello?from=rehearsal":
             raise NoAnswer(f"{location} was answered by {echo}")
         nearby_clients = [
             client
@@ -201,48 +204,55 @@ class Rehearsal:
             raise NoAnswer(f"no sample client is nearest to {name}, or it is the only region")
         self._failing_region = region
         self._nearby_client = nearby_clients[0]
-        return f"{location} answered by {echo.get('server')} of {name}"
+        return f"{location} answered by {echo.server} of {name}"
 
-    def _kill_backends(self, figures: dict[str, float]) -> str:
+    def _kill_backends(self, measurements: dict[str, float]) -> str:
         assert self._failing_region is not None
         self._cluster.kill(f"{self._failing_region.name}-backends")
-        return self._measure_move(figures, LOST_S, self._failing_region.name, back=False)
+        return self._measure_move(
+            measurements, FAILOVER_MAX_S, self._failing_region.name, back=False
+        )
 
     def _measure_move(
-        self, figures: dict[str, float], timeout_s: float, region: str, *, back: bool
+        self, measurements: dict[str, float], timeout_s: float, region: str, *, back: bool
     ) -> str:
         """Time DNS and the front door separately, in one loop so neither waits for the other."""
         started = time.monotonic()
 
         def both_have_moved() -> bool:
-            if "dns_s" not in figures and (self._dns_region(self._nearby_client) == region) is back:
-                figures["dns_s"] = round(time.monotonic() - started, 3)
-            if "front_door_s" not in figures and (self._front_region()[0] == region) is back:
-                figures["front_door_s"] = round(time.monotonic() - started, 3)
-            return len(figures) == 2
+            if (
+                "dns_s" not in measurements
+                and (self._dns_region(self._nearby_client) == region) is back
+            ):
+                measurements["dns_s"] = round(time.monotonic() - started, 3)
+            if "front_door_s" not in measurements and (self._front_region()[0] == region) is back:
+                measurements["front_door_s"] = round(time.monotonic() - started, 3)
+            return len(measurements) == 2
 
         self._wait_until(
             timeout_s, f"both {'back at' if back else 'away from'} {region}", both_have_moved
         )
-        return (
-            f"DNS after {figures['dns_s']:.2f} s, front door after {figures['front_door_s']:.2f} s"
-        )
+        dns_s = measurements["dns_s"]
+        front_door_s = measurements["front_door_s"]
+        return f"DNS after {dns_s:.2f} s, front door after {front_door_s:.2f} s"
 
-    def _check_failover(self, figures: dict[str, float]) -> str:
+    def _check_failover(self, measurements: dict[str, float]) -> str:
         remaining = [
             region for region in self._regions.values() if region is not self._failing_region
         ]
-        description = "the nearest region left, for every client,"
-        figures["settled_s"] = self._wait_until(
-            LOST_S, description, lambda: bool(self._nearest_answers(remaining))
+        description = "the nearest remaining region, for every client,"
+        measurements["settled_s"] = self._wait_until(
+            FAILOVER_MAX_S, description, lambda: bool(self._nearest_answers(remaining))
         )
         name, location = self._front_region()
         reply = get(location)
-        if reply.status != 200 or reply.json().get("region") != name:
+        if reply.status != 200 or reply.parse(EchoResponse).region != name:
             raise NoAnswer(f"{location} answers {reply.status}")
         return f"{len(LOCATIONS)} countries, and {location}"
 
-    def _restart_backends(self, figures: dict[str, float]) -> str:
+    def _restart_backends(self, measurements: dict[str, float]) -> str:
         assert self._failing_region is not None
         self._cluster.start(f"{self._failing_region.name}-backends")
-        return self._measure_move(figures, BACK_S, self._failing_region.name, back=True)
+        return self._measure_move(
+            measurements, FAILBACK_MAX_S, self._failing_region.name, back=True
+        )

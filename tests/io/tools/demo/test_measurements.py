@@ -40,7 +40,7 @@ class Demo:
         self.members[region].running = self.members[f"{region}-backends"].running = True
 
     def click(self, action):
-        self.buttons._answer(action, "eu-west")
+        self.buttons._handle(action, "eu-west")
 
     def after(self, seconds):
         """The times on the card of eu-west: waiting_s and took_s."""
