@@ -24,7 +24,7 @@ def test_the_rehearsal_holds_without_redis_and_reports_json(small, monkeypatch):
 def test_a_step_that_fails_is_named(small, monkeypatch):
     run = rehearsal.Rehearsal.run
     monkeypatch.setattr(rehearsal.Rehearsal, "run", lambda self: small.wait_ready() or run(self))
-    monkeypatch.setattr(rehearsal, "READY_S", 1.0)  # the cluster is ready by then
+    monkeypatch.setattr(rehearsal, "READY_MAX_S", 1.0)  # the cluster is ready by then
     # Brazil no longer gets the nearest
     small.edit("gslb.yaml", "steering: [nearest]", "steering: [failover]")
     out = small.gslb_here("demo", "--once", "--json")

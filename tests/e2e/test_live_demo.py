@@ -239,7 +239,7 @@ def test_a_second_demo_names_the_first_and_leaves_it_alone(demo):
     with live_demo(demo.box, "second") as second:
         assert second.process.wait(START_S) == 2
     remedy = f"stop it with Ctrl-C or `kill {demo.process.pid}`"
-    assert second.output == f"gslb: a demo is running already at {demo.box.admin}: {remedy}\n"
+    assert second.output == f"gslb: a demo is already running at {demo.box.admin}: {remedy}\n"
     assert demo.folder.exists() and demo.region("eu-west")["running"]
 
 

@@ -226,13 +226,17 @@ def _glue_problems(expected: Delegation, answers: Answers) -> Iterator[Finding]:
         for address in addresses:
             if address not in glue:
                 kind = "glue_missing" if not glue else "glue_wrong"
-                remedy = f"add to {expected.managed_at}: {expected.line(host, address_type(address), address)}"
+                record = expected.line(host, address_type(address), address)
+                remedy = f"add to {expected.managed_at}: {record}"
                 yield Finding(kind, f"the parent zone has no glue {address} for {host}", remedy)
         if not addresses:
             continue
         for address in sorted(glue.difference(addresses)):
             message = f"the parent zone's glue for {host} has {address}, which isn't configured"
-            remedy = f"remove it from {expected.managed_at}, or add it to {host} in the zone's `nameservers`"
+            remedy = (
+                f"remove it from {expected.managed_at}, "
+                f"or add it to {host} in the zone's `nameservers`"
+            )
             yield Finding("glue_wrong", message, remedy)
 
 

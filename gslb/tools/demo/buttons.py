@@ -14,6 +14,8 @@ import time
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 
+from pydantic import ValidationError
+
 from gslb.admin.demo_api import DemoRegion, DemoState
 from gslb.common.json_documents import dumps, from_json
 from gslb.config.compile.plan import edge_settings
@@ -71,7 +73,9 @@ class RegionButtons:
     def serve(self, listening: socket.socket) -> None:
         """Handle a request if one arrives within POLL_S, and continue the measurements."""
         listening.settimeout(POLL_S)
-        with contextlib.suppress(TimeoutError, ConnectionError, ValueError):
+        with contextlib.suppress(
+            TimeoutError, ConnectionError, json.JSONDecodeError, ValidationError
+        ):
             connection, _ = listening.accept()
             connection.settimeout(REQUEST_MAX_S)
             with connection, connection.makefile("rb") as lines:

@@ -119,7 +119,8 @@ class Regions:
         """Add a region under an unused name that is derived from `label`, and return the name."""
         if len(self.new) >= REGIONS_MAX:
             raise GslbError(
-                f"the records have more than {REGIONS_MAX} different targets, each of which needs a region"
+                f"the records have more than {REGIONS_MAX} different targets, "
+                "each of which needs a region"
             )
         base = (
             _NOT_ALPHANUMERIC.sub("-", label.lower()).strip("-")[:NAME_MAX].rstrip("-") or "region"

@@ -49,7 +49,7 @@ RISKS = [
     (
         "glue",
         zone(referral=replace(NS, glue={**NS.glue, NS2: frozenset({"192.0.2.9"})})),
-        "old glue 192.0.2.9 for ns2",
+        "stale glue 192.0.2.9 for ns2",
     ),
     ("glue", zone(referral=replace(NS, glue={NS1: NS.glue[NS1]})), "no glue for ns2"),
     (

@@ -238,12 +238,11 @@ def test_samples_are_spread_by_addresses_or_by_networks(tmp_path):
         [write_source(tmp_path / "s.mmdb", {"1.0.0.0/8": DUBLIN, "5.0.0.0/24": LONDON})]
     )
     numbers = agreement.random.Random(3)
-    by_address = list(agreement._sample(source[4], 4, agreement.ADDRESS, 1000, numbers))
+    by_address = list(agreement._sample(source[4], 4, "address", 1000, numbers))
     assert {place.country for _, place in by_address} == {"IE"}
     assert all(address >> 24 == 1 for address, _ in by_address)
     by_network = [
-        place.country
-        for _, place in agreement._sample(source[4], 4, agreement.NETWORK, 1000, numbers)
+        place.country for _, place in agreement._sample(source[4], 4, "network", 1000, numbers)
     ]
     assert 400 < by_network.count("GB") < 600
 

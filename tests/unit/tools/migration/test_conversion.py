@@ -57,7 +57,7 @@ def test_an_alias_of_another_type_becomes_a_copy():
     there = RecordSet("a.example.com", "MX", 5, ("10 mail.",))
     found, notes = converted(there, RecordSet("b.example.com", "MX", alias="a.example.com"))
     assert found.records[1] == Record("b.example.com", "MX", 5, "10 mail.")
-    assert "copies of those of a.example.com" in notes[0]
+    assert "copied from a.example.com" in notes[0]
     gone, notes = converted(RecordSet("b.example.com", "MX", alias="c.example.com"))
     assert gone.records == [] and notes[0].startswith("error: b.example.com: ")
 

@@ -68,9 +68,9 @@ def test_every_line_of_a_handwritten_file_stays(tmp_path, folder, main):
 @pytest.mark.parametrize(
     ("more", "zone", "options", "words"),
     [
-        ({}, "example.com", (), "has the zone example.com already"),
-        ({"example.org.zone": "mine"}, SECOND, (), "is there already"),
-        ({}, SECOND, ("--nameserver", "ns1=nonsense"), "nothing is written"),
+        ({}, "example.com", (), "the zone example.com is already configured"),
+        ({"example.org.zone": "mine"}, SECOND, (), "already exists"),
+        ({}, SECOND, ("--nameserver", "ns1=nonsense"), "nothing was written"),
         (
             {"gslb.yaml": "cluster: a\nzones: {a.example: {nameservers: {ns.: []}}}\n"},
             SECOND,

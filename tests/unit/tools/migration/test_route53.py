@@ -161,5 +161,5 @@ def test_half_of_a_surrogate_pair_is_an_error():
     text = '{"HealthChecks": [{"Id": "a", "HealthCheckConfig": {"SearchString": "TEXT"}}]}'
     check = read_health_checks(text.replace("TEXT", r"\ud83d\ude00"), "f")["a"]
     assert check.search_string == "\U0001f600"
-    with pytest.raises(ConfigError, match="invalid JSON: .* at line 1 column"):
+    with pytest.raises(ConfigError, match=r"invalid JSON: .* at line 1 column"):
         read_health_checks(text.replace("TEXT", r"\ud800"), "f")

@@ -324,9 +324,9 @@ def test_so_has_a_check_of_a_name_with_such_an_address(tmp_path):
         ),
         (
             [record(WWW, ONE, check="own", Weight=1), record(WWW, TWO, Weight=1)],
-            "which is no single server",
+            "which is not a single server",
         ),
-        ([alias(WWW, EU, Weight=1), alias(EU, WWW)], "in a circle"),
+        ([alias(WWW, EU, Weight=1), alias(EU, WWW)], "form a loop"),
         (
             [
                 record(WWW, f"{EU}.", kind="CNAME", Weight=1),
