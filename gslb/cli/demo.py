@@ -14,11 +14,10 @@ import click
 
 from gslb.admin import client, unix_socket
 from gslb.admin.operators import fingerprint
-from gslb.cli.answers import EXIT_FAILURE, EXIT_OK
+from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, show
 from gslb.cli.keys import new_token
 from gslb.cli.options import config_option, exit_on_signals, json_option
 from gslb.cli.terminal import new_console
-from gslb.common.json_documents import dumps
 from gslb.config.compile.plan import compile_plan, edge_settings
 from gslb.config.load import load
 from gslb.errors import NodeError
@@ -28,7 +27,7 @@ from gslb.tools.demo.buttons import RegionButtons
 from gslb.tools.demo.clients import LOCATIONS, NoAnswer, get
 from gslb.tools.demo.cluster import Cluster
 from gslb.tools.demo.private_folder import demo_lock, private_folder, socket_path
-from gslb.tools.demo.rehearsal import Rehearsal, Step
+from gslb.tools.demo.rehearsal import Rehearsal, RehearsalReport, Step
 from gslb.tools.demo.store import DemoStore, shared_store
 
 EDGES = 2
@@ -92,14 +91,15 @@ def _run_once(cluster: Cluster, regions: dict[str, Region], service: str, *, as_
         console.print(f"{mark} {step.duration_s:6.2f} s  [bold]{step.name}[/]")
         console.print(f"                 {step.detail}")
 
+    def print_result(report: RehearsalReport) -> None:
+        if report.ok:
+            console.print(f"[green]Every step passed[/]: {report.region} failed and recovered.")
+        else:
+            console.print(f"[red]Failed[/] at: {report.steps[-1].name}")
+
     console.print(f"Testing the loss of a region of {service}; starting the cluster …")
     report = Rehearsal(cluster, regions, service, print_step).run()
-    if as_json:
-        click.echo(dumps(report, indent=2))
-    elif report.ok:
-        console.print(f"[green]Every step passed[/]: {report.region} failed and recovered.")
-    else:
-        console.print(f"[red]Failed[/] at: {report.steps[-1].name}")
+    show(report, print_result, as_json=as_json)
     return EXIT_OK if report.ok else EXIT_FAILURE
 
 

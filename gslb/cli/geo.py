@@ -63,6 +63,7 @@ def lookup(text: str, database: Path | None, directory: Path, as_json: bool) -> 
     else:
         details = None
         description = f"location unknown (network {network})"
+    # TRANSITION: becomes a dataclass once `location` has the type that `gslb explain` uses.
     answer = {"address": str(address), "network": str(network), "location": details}
     show(answer, lambda _: click.echo(f"{address}: {description}"), as_json=as_json)
     return EXIT_OK if location else EXIT_FAILURE
