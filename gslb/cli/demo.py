@@ -4,19 +4,17 @@ from __future__ import annotations
 
 import atexit
 import contextlib
-import json
 import os
 import signal
 import socket
 import time
-from dataclasses import asdict
 from pathlib import Path
 
 import click
 
 from gslb.admin import client, unix_socket
 from gslb.admin.operators import fingerprint
-from gslb.cli.answers import EXIT_FAILURE, EXIT_OK
+from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, show
 from gslb.cli.keys import new_token
 from gslb.cli.options import config_option, exit_on_signals, json_option
 from gslb.cli.terminal import new_console
@@ -29,7 +27,7 @@ from gslb.tools.demo.buttons import RegionButtons
 from gslb.tools.demo.clients import LOCATIONS, NoAnswer, get
 from gslb.tools.demo.cluster import Cluster
 from gslb.tools.demo.private_folder import demo_lock, private_folder, socket_path
-from gslb.tools.demo.rehearsal import Rehearsal, Step
+from gslb.tools.demo.rehearsal import Rehearsal, RehearsalReport, Step
 from gslb.tools.demo.store import DemoStore, shared_store
 
 EDGES = 2
@@ -90,18 +88,18 @@ def _run_once(cluster: Cluster, regions: dict[str, Region], service: str, *, as_
 
     def print_step(step: Step) -> None:
         mark = "[green]passed[/]" if step.ok else "[red]FAILED[/]"
-        console.print(
-            f"{mark} {step.seconds:6.2f} s  [bold]{step.name}[/]\n                 {step.detail}"
-        )
+        console.print(f"{mark} {step.duration_s:6.2f} s  [bold]{step.name}[/]")
+        console.print(f"                 {step.detail}")
+
+    def print_result(report: RehearsalReport) -> None:
+        if report.ok:
+            console.print(f"[green]Every step passed[/]: {report.region} failed and recovered.")
+        else:
+            console.print(f"[red]Failed[/] at: {report.steps[-1].name}")
 
     console.print(f"Testing the loss of a region of {service}; starting the cluster …")
     report = Rehearsal(cluster, regions, service, print_step).run()
-    if as_json:
-        click.echo(json.dumps(asdict(report), indent=2))
-    elif report.ok:
-        console.print(f"[green]Every step passed[/]: {report.region} was lost and came back.")
-    else:
-        console.print(f"[red]Failed[/] at: {report.steps[-1].name}")
+    show(report, print_result, as_json=as_json)
     return EXIT_OK if report.ok else EXIT_FAILURE
 
 
