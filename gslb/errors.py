@@ -8,8 +8,7 @@ from __future__ import annotations
 
 import difflib
 from collections.abc import Iterable, Sequence
-from dataclasses import asdict, dataclass
-from typing import ClassVar
+from dataclasses import dataclass
 
 
 class GslbError(Exception):
@@ -33,7 +32,6 @@ class ConfigProblem:
     path: str
     message: str
     remedy: str = ""
-    kind: ClassVar[str] = "invalid"  # JSON output has this field; there is no other kind
 
     def __str__(self) -> str:
         """Format the problem as ``file:line: path: message (remedy)``."""
@@ -41,9 +39,6 @@ class ConfigProblem:
         path = f" {self.path}:" if self.path else ""
         remedy = f" ({self.remedy})" if self.remedy else ""
         return f"{where}:{path} {self.message}{remedy}"
-
-    def to_dict(self) -> dict[str, object]:
-        return {**asdict(self), "kind": self.kind}
 
 
 class ConfigError(GslbError):

@@ -29,6 +29,7 @@ from gslb.admin.handlers import (
     STILL_ALLOWED,
     Handler,
     Operations,
+    Reply,
     author,
     is_dry_run,
     respond,
@@ -42,24 +43,33 @@ from gslb.admin.operators import (
     SHARED,
     STREAM,
     V1,
-    Asked,
+    AccessRequest,
     Identity,
     WrongTokens,
     denial,
     identify,
 )
 from gslb.admin.request_schema import ExplainQuery, NodeCommandQuery, ReloadQuery, SignIn
+from gslb.admin.responses import (
+    ApiIndex,
+    ConfigProblemDetail,
+    ErrorResponse,
+    NodeVersion,
+    Readiness,
+    SignedIn,
+    SignedOut,
+)
 from gslb.balancer.own_address import is_loopback
 from gslb.common.json_documents import JsonObject
 from gslb.config.files.accepted import AUTHOR_MAX
 from gslb.errors import ChangeRefused, ConfigError, DatabaseUnavailable, GslbError
 from gslb.http.request import host_name
-from gslb.model import AdminAccess, Scope
+from gslb.model import AdminAccess
 from gslb.model.keys import doc
 
 REQUESTS_MAX = 64  # concurrent requests of one identity; further requests get 503
 # These routes are exempt: they never wait, or have a limit of their own.
-UNBOUNDED = OPEN_PATHS | {METRICS, STREAM}
+UNLIMITED = OPEN_PATHS | {METRICS, STREAM}
 # Like dry runs, these routes may take a second, so each identity runs one at a time.
 EXPENSIVE = frozenset({"/drain-cost", "/clients"})
 RELOADS_MAX = 32  # of REQUESTS_MAX, so that a long reload doesn't block other requests
@@ -85,8 +95,8 @@ class NodeView(Protocol):
     def status_sections(self) -> Sequence[type]:
         """Returns the dataclasses that make up the status."""
 
-    def health(self) -> dict[str, Any]:
-        """Returns the body of `/healthz`, whose `ok` says whether the node is serving."""
+    def health(self) -> Readiness:
+        """Returns whether the node is serving."""
 
     def explain(self, name: str, client: str, without: str = "") -> dict[str, Any]:
         """Explains the answer that a client gets for the service `name`.
@@ -137,15 +147,6 @@ class FilesPreview:
     ]
     problems: Annotated[Sequence[str], doc("why not")] = ()
     changes: Annotated[Sequence[str], doc("what would change, as `gslb plan` says it")] = ()
-
-
-@dataclass(frozen=True, slots=True)
-class SignedIn:
-    """The user who is signed in, and whether they may make changes."""
-
-    name: str
-    scope: Scope
-    may_operate: bool
 
 
 class AdminApi:
@@ -201,12 +202,11 @@ class AdminApi:
             allow = {hdrs.ALLOW: error.headers[hdrs.ALLOW]} if hdrs.ALLOW in error.headers else {}
             return _error(error.status, _error_message(error, request), headers=allow)
         except ConfigError as error:
-            problems = [{**problem.to_dict(), "text": str(problem)} for problem in error.problems]
-            return _error(
-                422, "the configuration is refused; everything goes on as it was", problems=problems
-            )
+            problems = [ConfigProblemDetail.from_problem(problem) for problem in error.problems]
+            message = "the configuration was rejected; nothing has changed"
+            return respond(ErrorResponse(message, problems=problems), 422)
         except ChangeRefused as error:
-            return _error(error.status, str(error), field=error.field or None)
+            return respond(ErrorResponse(str(error), field=error.field or None), error.status)
         except DatabaseUnavailable as error:
             return _error(503, str(error), headers={hdrs.RETRY_AFTER: "1"})
         except GslbError as error:
@@ -216,12 +216,11 @@ class AdminApi:
         """Handles a complete and authorized request, within the limits of its identity."""
         identity = request[IDENTITY]
         route = _route(request)
-        if route in UNBOUNDED:
+        if route in UNLIMITED:
             return await handler(request)
         if self._serving[identity] >= REQUESTS_MAX:
-            return _error(
-                503, f"{REQUESTS_MAX} requests are being served", headers={hdrs.RETRY_AFTER: "1"}
-            )
+            message = f"too many concurrent requests: the limit is {REQUESTS_MAX}"
+            return _error(503, message, headers={hdrs.RETRY_AFTER: "1"})
         self._serving[identity] += 1
         try:
             if route in EXPENSIVE or is_dry_run(request):
@@ -239,16 +238,16 @@ class AdminApi:
         identity = self._identify(token, request) if token else None
         is_local = self._trusted or is_loopback(request.remote or "")
         request[IDENTITY] = identity or (SHARED if self._trusted else READER)
-        asked = Asked(
+        access_request = AccessRequest(
             request.method,
             _route(request),
             request.headers,
-            here=is_local,
+            is_local=is_local,
             cookie=from_cookie,
             dry_run=is_dry_run(request),
         )
         refused = denial(
-            asked,
+            access_request,
             identity,
             metrics=access.metrics == "open",
             socket=self._trusted,
@@ -259,14 +258,12 @@ class AdminApi:
         if not refused.sign_in:
             return _error(403, refused.text)
         if not self._token and not access.operators:
-            return _error(403, f"{refused.text}; or make a token: gslb token NAME --scope operate")
+            return _error(
+                403, f"{refused.text}; or create a token: gslb token NAME --scope operate"
+            )
+        message = "sign in, or send a token: Authorization: Bearer …"
         challenge = {hdrs.WWW_AUTHENTICATE: "Bearer"}
-        return _error(
-            401,
-            "sign in, or send a token: Authorization: Bearer …",
-            headers=challenge,
-            remedy=refused.text,
-        )
+        return respond(ErrorResponse(message, remedy=refused.text), 401, challenge)
 
     def _identify(self, token: str, request: web.Request) -> Identity | None:
         """Returns the owner of a token. An invalid token is counted against the client."""
@@ -283,27 +280,27 @@ class AdminApi:
         identity = request[IDENTITY]
         return SignedIn(await author(request, ""), identity.scope, identity.scope == "operate")
 
-    async def _sign_in(self, request: web.Request, body: SignIn) -> web.Response:
+    async def _sign_in(self, request: web.Request, body: SignIn) -> Reply[SignedIn]:
         """Stores a token in an HttpOnly cookie."""
         scheme, _, host = request.headers.get(hdrs.ORIGIN, "").partition("://")
         if scheme == "http" and not is_loopback(host_name(host)):
-            raise ChangeRefused("browsers stay signed in only over HTTPS: see docs/admin.md", 403)
-        response = respond(await self._verify_token(request, body))
-        _set_cookie(response, quote(body.token, safe=""), SIGNED_IN_S)
-        return response
+            raise ChangeRefused("signing in requires HTTPS: see docs/admin.md", 403)
+        user = await self._verify_token(request, body)
+        return Reply(user, headers=_cookie_header(body.token, SIGNED_IN_S))
 
     async def _verify_token(self, request: web.Request, body: SignIn) -> SignedIn:
         """Returns the owner of the token in the body. Raises ChangeRefused if it is invalid."""
         identity = self._identify(body.token, request)
         if identity is None:
-            raise ChangeRefused("this is nobody's token", 401)
+            raise ChangeRefused("invalid token", 401)
         request[IDENTITY] = identity
         return await self._session(request)
 
-    async def _sign_out(self) -> web.Response:
-        response = respond({})
-        _set_cookie(response, "", 0)
-        return response
+    def _sign_out(self) -> Reply[SignedOut]:
+        return Reply(SignedOut(), headers=_cookie_header("", 0))
+
+    def _preview_sign_out(self) -> SignedOut:
+        return SignedOut()
 
     # ------------------------------------------------------------ handlers
     def add_routes(self, router: web.UrlDispatcher, api: Operations) -> None:
@@ -311,16 +308,14 @@ class AdminApi:
         router.add_get("/", partial(self._index, api))
         static_files.add_routes(router)
         node = self._node
-        api.get_unversioned("/healthz", "Whether this node serves: 200 or 503", self._health)
-        api.get_unversioned(
-            "/metrics", "The metrics for Prometheus", self._metrics, media="text/plain"
-        )
-        api.get(OPENAPI, "The OpenAPI document", lambda: openapi.document(api.known))
-        api.get(SESSION, "Who has signed in", self._session)
+        api.get_unversioned("/healthz", "Whether this node is ready: 200 or 503", self._health)
+        api.get_unversioned("/metrics", "Prometheus metrics", self._metrics, media="text/plain")
+        api.get(OPENAPI, "The OpenAPI document", lambda: openapi.document(api.registered))
+        api.get(SESSION, "The user who is signed in", self._session)
         api.change(
             "POST", SESSION, "Signs a browser in with a cookie", self._sign_in, self._verify_token
         )
-        api.change("DELETE", SESSION, "Signs a browser out", self._sign_out, dict)
+        api.change("DELETE", SESSION, "Signs a browser out", self._sign_out, self._preview_sign_out)
         api.get(
             "/status",
             "The complete state of this node",
@@ -355,15 +350,15 @@ class AdminApi:
         """Serves the dashboard to browsers, and the list of routes to other clients."""
         if static_files.is_wanted(request):
             return static_files.serve(static_files.INDEX)
-        routes = sorted(f"{operation.method} {operation.path}" for operation in api.known)
-        return respond({"openapi": f"{V1}{OPENAPI}", "routes": routes})
+        routes = sorted(f"{operation.method} {operation.path}" for operation in api.registered)
+        return respond(ApiIndex(V1 + OPENAPI, routes))
 
     async def _metrics(self) -> web.Response:
         return web.Response(body=self._node.metrics(), headers={hdrs.CONTENT_TYPE: METRICS_TYPE})
 
-    async def _health(self) -> web.Response:
-        health = self._node.health()
-        return respond(health, 200 if health["ok"] else 503)
+    def _health(self) -> Reply[Readiness]:
+        readiness = self._node.health()
+        return Reply(readiness, 200 if readiness.ok else 503)
 
     def _explain(self, query: ExplainQuery) -> dict[str, Any]:
         return self._node.explain(query.name, query.client, query.without)
@@ -437,30 +432,27 @@ def _token(request: web.Request) -> tuple[str, bool]:
     return token, bool(token)
 
 
-def _set_cookie(response: web.Response, token: str, max_age_s: int) -> None:
-    """Sets the session cookie.
+def _cookie_header(token: str, max_age_s: int) -> dict[istr, str]:
+    """Returns the header that sets the session cookie.
 
     Its `__Host-` prefix makes browsers require Secure and Path=/, so no other host can set it.
     """
-    response.set_cookie(
-        COOKIE, token, max_age=max_age_s, path="/", secure=True, httponly=True, samesite="Strict"
-    )
+    attributes = f"HttpOnly; Max-Age={max_age_s}; Path=/; SameSite=Strict; Secure"
+    return {hdrs.SET_COOKIE: f"{COOKIE}={quote(token, safe='')}; {attributes}"}
 
 
 def _error_message(error: web.HTTPException, request: web.Request) -> str:
     path = request.path[:PATH_MAX_CHARACTERS]
     if isinstance(error, web.HTTPNotFound):
-        return f"there is no {path}; GET / lists what there is"
+        return f"{path} was not found; GET / lists the endpoints"
     if isinstance(error, web.HTTPMethodNotAllowed):
         allowed = " or ".join(sorted(error.allowed_methods))
-        return f"{path} doesn't take {request.method}: use {allowed}"
+        return f"{path} doesn't support {request.method}: use {allowed}"
     return error.reason
 
 
-def _error(
-    status: int, message: str, *, headers: Mapping[istr, str] | None = None, **fields: object
-) -> web.Response:
-    return respond({"error": message, **fields}, status, headers)
+def _error(status: int, message: str, *, headers: Mapping[istr, str] | None = None) -> web.Response:
+    return respond(ErrorResponse(message), status, headers)
 
 
 async def _add_headers(_: web.Request, response: web.StreamResponse) -> None:
@@ -471,7 +463,7 @@ async def _add_headers(_: web.Request, response: web.StreamResponse) -> None:
 def make_app(
     node: NodeView,
     token: str | None,
-    parts: Iterable[Callable[[Operations], None]] = (),
+    routes: Iterable[Callable[[Operations], None]] = (),
     *,
     access: Callable[[], AdminAccess] = AdminAccess,
     socket_path: str = "",
@@ -482,7 +474,7 @@ def make_app(
     Args:
         node: The node.
         token: `secrets.admin_token`.
-        parts: Functions that add the endpoints of components.
+        routes: Functions that add the endpoints of components.
         access: Returns the current access settings.
         socket_path: The path of the node's Unix socket; "" if it has none.
         trusted: Whether this application serves the Unix socket.
@@ -490,14 +482,17 @@ def make_app(
     # The socket file may have been deleted.
     socket_path = socket_path if Path(socket_path).is_socket() else ""
     admin = AdminApi(node, token or "", access, socket_path, trusted=trusted)
-    socket_info = unix_socket.facts(socket_path) if socket_path else None
-    version = {"node": node.name, "version": __version__, "socket": socket_info}
+    admin_socket = unix_socket.describe(socket_path) if socket_path else None
+
+    def version() -> NodeVersion:
+        return NodeVersion(node.name, __version__, admin_socket)
+
     app = web.Application(middlewares=[admin.guard], client_max_size=BODY_MAX_BYTES)
     app.on_response_prepare.append(_add_headers)
     api = Operations(app.router)
-    api.get_unversioned("/version", "The release, and the node's Unix socket", lambda: version)
+    api.get_unversioned("/version", "The node's name, version and Unix socket", version)
     admin.add_routes(app.router, api)
     demo_api.add_routes(api)
-    for add_routes in parts:
+    for add_routes in routes:
         add_routes(api)
     return app

@@ -21,6 +21,7 @@ from pydantic import ValidationError
 from gslb import __version__
 from gslb.admin import unix_socket
 from gslb.admin.operators import OPEN_PATHS, V1
+from gslb.admin.responses import NodeVersion
 from gslb.balancer.own_address import is_loopback
 from gslb.common import logs
 from gslb.common.json_documents import JsonObject, from_json
@@ -31,10 +32,10 @@ from gslb.errors import GslbError
 T = TypeVar("T")
 
 TIMEOUT_S = 5.0
-REPLY_MAX_BYTES = 64 << 20
+RESPONSE_MAX_BYTES = 64 << 20
 UNAUTHORIZED_HELP = (
     "the node needs your token: set the environment variable GSLB_ADMIN_TOKEN to it; "
-    "`gslb token NAME` makes one"
+    "`gslb token NAME` creates one"
 )
 
 
@@ -98,7 +99,7 @@ def named(node: str, *, as_json: bool) -> dict[str, str]:
     if as_json:
         return {"node": node}
     with suppress(GslbError):
-        return {str(request_json(node, "/version").get("node", node)): node}
+        return {request(node, "/version", NodeVersion).node: node}
     return {node: node}
 
 
@@ -222,11 +223,11 @@ def _request(
             connection.sock.settimeout(timeout_s)
             connection.request(method, target, data, headers)
             reply = connection.getresponse()
-            answer = _parse_json(reply.read(REPLY_MAX_BYTES), node + path)
+            document = _parse_json(reply.read(RESPONSE_MAX_BYTES), node + path)
     except (OSError, HTTPException) as error:
         silent = isinstance(error, ConnectionRefusedError)
         raise NodeUnreachable(
-            f"no node answers at {node}: {error}", silent=silent, asked=connected
+            f"no node responds at {node}: {error}", silent=silent, asked=connected
         ) from error
     except unix_socket.NotTheNode as error:
         raise NodeRefused(
@@ -234,12 +235,14 @@ def _request(
         ) from error
     # The node's own message is meant for HTTP clients, not for users of the command line.
     if reply.status == HTTPStatus.UNAUTHORIZED:
-        answer["error"] = "; ".join(filter(None, (UNAUTHORIZED_HELP, answer.get("remedy"))))
+        document["error"] = "; ".join(filter(None, (UNAUTHORIZED_HELP, document.get("remedy"))))
     if reply.status >= 400:
         raise NodeRefused(
-            str(answer.get("error", f"{node}{path} answers {reply.status}")), reply.status, answer
+            str(document.get("error", f"{node}{path} returned status {reply.status}")),
+            reply.status,
+            document,
         )
-    return answer
+    return document
 
 
 def _connect_unix(connection: HTTPConnection, *, secure: bool) -> socket.socket | None:
@@ -258,7 +261,7 @@ def _connect_unix(connection: HTTPConnection, *, secure: bool) -> socket.socket 
         return None
     try:
         connection.request("GET", "/version")
-        version = _parse_json(connection.getresponse().read(REPLY_MAX_BYTES), "/version")
+        version = _parse_json(connection.getresponse().read(RESPONSE_MAX_BYTES), "/version")
     except (GslbError, OSError, HTTPException):
         if secure:
             return None
@@ -270,7 +273,7 @@ def _parse_json(data: bytes, url: str) -> JsonObject:
     try:
         value = json.loads(data)
     except ValueError as error:
-        raise GslbError(f"{url} did not answer with JSON: is it a gslb node?") from error
+        raise GslbError(f"{url} did not respond with JSON: is it a gslb node?") from error
     return _printable(value) if isinstance(value, dict) else {"value": value}
 
 

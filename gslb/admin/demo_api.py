@@ -16,12 +16,13 @@ from dataclasses import dataclass
 from typing import Annotated
 
 from gslb.admin.handlers import Operations
+from gslb.common.json_documents import from_json
 from gslb.errors import ChangeRefused
 from gslb.model.keys import doc
 
 # The environment variable with the path of the demo's Unix socket.
 DEMO_SOCKET = "GSLB_DEMO_SOCKET"
-ANSWER_MAX_S = 30.0
+TIMEOUT_S = 30.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,14 +30,14 @@ class DemoRegion:
     """A region of the demo, and what DNS has done since its last kill or start."""
 
     name: str
-    running: Annotated[bool, doc("whether its node and its servers run")]
+    running: Annotated[bool, doc("whether its node and its servers are running")]
     waiting_s: Annotated[
-        float | None, doc("the time since the click, while DNS has not followed")
+        float | None, doc("the time since the kill or start, until DNS answers change")
     ] = None
-    took_s: Annotated[float | None, doc("the time from the click until all edges had followed")] = (
-        None
-    )
-    moved_to: Annotated[Sequence[str], doc("the regions that its clients got after the kill")] = ()
+    took_s: Annotated[
+        float | None, doc("the time until the DNS answers of all edges had changed")
+    ] = None
+    moved_to: Annotated[Sequence[str], doc("the regions to which its clients failed over")] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,13 +82,13 @@ async def _start(region: str) -> DemoState:
 async def _send(action: str, region: str | None) -> DemoState:
     """Sends a request to the demo. Raises ChangeRefused if it fails or is rejected."""
     try:
-        async with asyncio.timeout(ANSWER_MAX_S):
+        async with asyncio.timeout(TIMEOUT_S):
             reader, writer = await asyncio.open_unix_connection(os.environ[DEMO_SOCKET])
             with contextlib.closing(writer):
                 writer.write(json.dumps({"action": action, "region": region}).encode() + b"\n")
                 response = json.loads(await reader.readline())
     except (OSError, ValueError) as error:
-        raise ChangeRefused("the demo doesn't answer", 503) from error
+        raise ChangeRefused("the demo doesn't respond", 503) from error
     if "error" in response:
         raise ChangeRefused(response["error"], 404)
-    return DemoState(response["service"], [DemoRegion(**fields) for fields in response["regions"]])
+    return from_json(DemoState, response)

@@ -10,7 +10,7 @@ import socket
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
 from inspect import isawaitable
-from typing import Any, Generic, TypeVar, get_args, get_origin, get_type_hints
+from typing import Generic, TypeVar, get_args, get_origin, get_type_hints
 
 from aiohttp import web
 from multidict import istr
@@ -41,10 +41,11 @@ def respond(
 
 @dataclass(frozen=True, slots=True)
 class Reply(Generic[T]):
-    """The result of a handler whose status isn't always 200."""
+    """The result of a handler that sets the status or headers of its response."""
 
     body: T
     status: int = 200
+    headers: Mapping[istr, str] | None = None
 
 
 def is_dry_run(request: web.Request) -> bool:
@@ -92,14 +93,14 @@ class Call:
     is sent as JSON, or else a complete response.
 
     Attributes:
-        takes: The type of each parameter.
+        parameters: The type of each parameter.
         returns: The type of the response's body.
     """
 
     def __init__(self, function: Function) -> None:
         self.function = function
-        self.takes = get_type_hints(function, include_extras=True)
-        self.returns = self.takes.pop("return", None)
+        self.parameters = get_type_hints(function, include_extras=True)
+        self.returns = self.parameters.pop("return", None)
         if get_origin(self.returns) is Reply:
             [self.returns] = get_args(self.returns)
 
@@ -110,9 +111,9 @@ class Operation:
     Args:
         method: The HTTP method.
         path: The complete path, with `{name}` for each parameter.
-        about: The summary in the OpenAPI document.
-        answer: Handles the request, as described in `Call`.
-        preview: Called in place of `answer` with `?dry_run=yes`. It must have no side effects,
+        summary: The summary in the OpenAPI document.
+        handler: Handles the request, as described in `Call`.
+        preview: Called in place of `handler` with `?dry_run=yes`. It must have no side effects,
             because users with read-only access may call it.
         media: The media type of the response.
         sections: The dataclasses whose fields make up the response, if it has no type of its own.
@@ -122,36 +123,36 @@ class Operation:
         self,
         method: str,
         path: str,
-        about: str,
-        answer: Function,
+        summary: str,
+        handler: Function,
         preview: Function | None = None,
         media: str = JSON,
         sections: Sequence[type] = (),
     ) -> None:
         self.method = method
         self.path = path
-        self.about = about
+        self.summary = summary
         self.media = media
         self.sections = sections
-        self.answer = Call(answer)
+        self.handler = Call(handler)
         self.preview = None if preview is None else Call(preview)
-        self.query: type[StrictModel] | None = self.answer.takes.get(
+        self.query: type[StrictModel] | None = self.handler.parameters.get(
             "query", ChangeQuery if preview else None
         )
-        self.body: type[StrictModel] | None = self.answer.takes.get("body")
+        self.body: type[StrictModel] | None = self.handler.parameters.get("body")
 
     async def handle(self, request: web.Request) -> web.StreamResponse:
-        call = self.preview if self.preview is not None and is_dry_run(request) else self.answer
-        arguments: dict[str, Any] = {**request.match_info, "request": request}
+        call = self.preview if self.preview is not None and is_dry_run(request) else self.handler
+        arguments: dict[str, object] = {**request.match_info, "request": request}
         if self.query is not None:
             arguments["query"] = await _with_author(read_query(self.query, request.query), request)
         if self.body is not None:
             arguments["body"] = await _with_author(read(self.body, await request.read()), request)
-        result = call.function(**{name: arguments[name] for name in call.takes})
+        result = call.function(**{name: arguments[name] for name in call.parameters})
         if isawaitable(result):
             result = await result
         if isinstance(result, Reply):
-            return respond(result.body, result.status)
+            return respond(result.body, result.status, result.headers)
         return result if isinstance(result, web.StreamResponse) else respond(result)
 
 
@@ -160,34 +161,34 @@ class Operations:
 
     def __init__(self, router: web.UrlDispatcher) -> None:
         self._router = router
-        self.known: list[Operation] = []
+        self.registered: list[Operation] = []
 
     def get(
         self,
         path: str,
-        about: str,
-        answer: Function,
+        summary: str,
+        handler: Function,
         *,
         media: str = JSON,
         sections: Sequence[type] = (),
     ) -> None:
         """Adds a read-only operation under `/v1`. See Operation for the arguments."""
-        self._add(Operation("GET", V1 + path, about, answer, media=media, sections=sections))
+        self._add(Operation("GET", V1 + path, summary, handler, media=media, sections=sections))
 
     def change(
-        self, method: str, path: str, about: str, answer: Function, preview: Function
+        self, method: str, path: str, summary: str, handler: Function, preview: Function
     ) -> None:
         """Adds a change under `/v1`. `preview` handles its dry runs."""
-        self._add(Operation(method, V1 + path, about, answer, preview))
+        self._add(Operation(method, V1 + path, summary, handler, preview))
 
     def get_unversioned(
-        self, path: str, about: str, answer: Function, *, media: str = JSON
+        self, path: str, summary: str, handler: Function, *, media: str = JSON
     ) -> None:
         """Adds a read-only operation whose path never changes, for health checks and monitoring."""
-        self._add(Operation("GET", path, about, answer, media=media))
+        self._add(Operation("GET", path, summary, handler, media=media))
 
     def _add(self, operation: Operation) -> None:
-        self.known.append(operation)
+        self.registered.append(operation)
         if operation.method == "GET":
             self._router.add_get(operation.path, operation.handle)  # and HEAD
         else:

@@ -5,25 +5,21 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import is_dataclass
-from typing import Any
+from types import UnionType
+from typing import Any, get_args
 
 from pydantic import TypeAdapter
 from pydantic.json_schema import GenerateJsonSchema, JsonSchemaMode
 
 from gslb import __version__
 from gslb.admin.handlers import JSON, Operation
+from gslb.admin.responses import ErrorResponse
+from gslb.common.json_documents import JsonObject
 
-ABOUT = """\
-Every node of a cluster answers. Every change takes `dry_run=yes`.
+DESCRIPTION = """\
+Every node of a cluster serves this API. Every change can be previewed with `dry_run=yes`.
 On a node's own host, reading needs no token, and changes need none over the node's Unix socket."""
 SHARED = "#/components/schemas/{model}"
-ERROR = {
-    "type": "object",
-    "required": ["error"],
-    "properties": {
-        "error": {"type": "string", "description": "what is wrong, and what would be right"}
-    },
-}
 
 Key = tuple[Operation, str]
 
@@ -35,7 +31,7 @@ class _SchemaGenerator(GenerateJsonSchema):
         return False
 
 
-def document(operations: Iterable[Operation]) -> dict[str, Any]:
+def document(operations: Iterable[Operation]) -> JsonObject:
     """Returns the OpenAPI document for these operations."""
     operations = sorted(operations, key=lambda operation: (operation.path, operation.method))
     typed = [
@@ -46,46 +42,54 @@ def document(operations: Iterable[Operation]) -> dict[str, Any]:
         typed, ref_template=SHARED, schema_generator=_SchemaGenerator
     )
     schemas = {key: schema for (key, _), schema in generated.items()}
-    paths: dict[str, dict[str, Any]] = {}
+    paths: dict[str, JsonObject] = {}
     for operation in operations:
         paths.setdefault(operation.path, {})[operation.method.lower()] = _operation(
             operation, schemas
         )
     return {
         "openapi": "3.1.0",
-        "info": {"title": "gslb", "version": __version__, "description": ABOUT},
+        "info": {"title": "gslb", "version": __version__, "description": DESCRIPTION},
         "servers": [{"url": "/"}],
         "security": [{"token": []}, {}],
         "paths": paths,
         "components": {
-            "schemas": {**shared.get("$defs", {}), "Error": ERROR},
+            "schemas": shared.get("$defs", {}),
             "securitySchemes": {"token": {"type": "http", "scheme": "bearer"}},
         },
     }
 
 
 def _typed_payloads(operations: Iterable[Operation]) -> Iterator[tuple[Key, JsonSchemaMode, Any]]:
-    """Yields the key, schema mode and type of each request body and dataclass response."""
+    """Yields the key, schema mode and type of each request body and typed response."""
     for operation in operations:
+        yield (operation, "error"), "serialization", ErrorResponse
         if operation.body is not None:
             yield (operation, "body"), "validation", operation.body
-        for name, call in (("answer", operation.answer), ("preview", operation.preview)):
-            if call is not None and is_dataclass(call.returns):
+        for name, call in (("response", operation.handler), ("preview", operation.preview)):
+            if call is not None and _is_typed(call.returns):
                 yield (operation, name), "serialization", call.returns
         for section in operation.sections:
             yield (operation, section.__name__), "serialization", section
 
 
-def _operation(operation: Operation, schemas: Mapping[Key, Any]) -> dict[str, Any]:
+def _is_typed(response_type: object) -> bool:
+    """Returns whether a handler's return type is a dataclass, or a union of them."""
+    if isinstance(response_type, UnionType):
+        return all(map(is_dataclass, get_args(response_type)))
+    return is_dataclass(response_type)
+
+
+def _operation(operation: Operation, schemas: Mapping[Key, JsonObject]) -> JsonObject:
     """Returns the Operation Object for one method on one path."""
     if operation.preview:
-        description = "What has changed; with `dry_run`, what would"
+        description = "The result of the change, or its preview with `dry_run=yes`"
     else:
-        description = "The answer"
+        description = "Success"
     segments = re.findall(r"\w+", operation.path.removeprefix("/v1"))
-    entry: dict[str, Any] = {
+    entry: JsonObject = {
         "operationId": "_".join([operation.method.lower(), *segments]),
-        "summary": operation.about,
+        "summary": operation.summary,
         "parameters": [*_parameters(operation)],
         "responses": {
             "2XX": {
@@ -93,8 +97,8 @@ def _operation(operation: Operation, schemas: Mapping[Key, Any]) -> dict[str, An
                 "content": {operation.media: {"schema": _response_schema(operation, schemas)}},
             },
             "default": {
-                "description": "Refused",
-                "content": {JSON: {"schema": {"$ref": SHARED.format(model="Error")}}},
+                "description": "Error",
+                "content": {JSON: {"schema": schemas[operation, "error"]}},
             },
         },
     }
@@ -106,20 +110,20 @@ def _operation(operation: Operation, schemas: Mapping[Key, Any]) -> dict[str, An
     return entry
 
 
-def _response_schema(operation: Operation, schemas: Mapping[Key, Any]) -> Any:
+def _response_schema(operation: Operation, schemas: Mapping[Key, JsonObject]) -> JsonObject:
     """Returns the schema of a successful response, including that of a dry run."""
     if operation.media != JSON:
         return {"type": "string"}
     if operation.sections:
         return {"allOf": [schemas[operation, section.__name__] for section in operation.sections]}
-    answer = schemas.get((operation, "answer"), {"type": "object"})
+    response = schemas.get((operation, "response"), {"type": "object"})
     if not operation.preview:
-        return answer
+        return response
     preview = schemas.get((operation, "preview"), {"type": "object"})
-    return answer if answer == preview else {"anyOf": [answer, preview]}
+    return response if response == preview else {"anyOf": [response, preview]}
 
 
-def _parameters(operation: Operation) -> Iterator[dict[str, Any]]:
+def _parameters(operation: Operation) -> Iterator[JsonObject]:
     """Yields a Parameter Object for each path parameter and each query parameter."""
     for name in re.findall(r"{(\w+)}", operation.path):
         yield {

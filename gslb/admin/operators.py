@@ -116,13 +116,13 @@ class WrongTokens:
 
 # ---------------------------------------------------------------- permissions
 @dataclass(frozen=True, slots=True)
-class Asked:
+class AccessRequest:
     """The properties of a request that determine whether it is allowed.
 
     Attributes:
         path: The path of the matching route without `/v1`; "" if no route matches. The path in
             the request isn't used, because it can be spelled in many ways.
-        here: Whether it came from this host, or over the Unix socket.
+        is_local: Whether it came from this host, or over the Unix socket.
         cookie: Whether its token came from the cookie.
         dry_run: Whether it only previews a change.
     """
@@ -130,7 +130,7 @@ class Asked:
     method: str
     path: str
     headers: MultiMapping[str]
-    here: bool
+    is_local: bool
     cookie: bool = False
     dry_run: bool = False
 
@@ -139,7 +139,7 @@ class Asked:
         return self.method not in READING and not self.dry_run
 
     @property
-    def from_page(self) -> bool:
+    def from_dashboard(self) -> bool:
         """Whether the dashboard sent it, not another website. Older browsers send only Origin."""
         site = self.headers.get("Sec-Fetch-Site")
         if site is not None:
@@ -173,7 +173,12 @@ class Denial:
 
 
 def denial(
-    request: Asked, identity: Identity | None, *, metrics: bool, socket: bool, permission: str
+    request: AccessRequest,
+    identity: Identity | None,
+    *,
+    metrics: bool,
+    socket: bool,
+    permission: str,
 ) -> Denial | None:
     """Returns why a request is refused; None if it is allowed.
 
@@ -185,30 +190,30 @@ def denial(
         permission: The message that says who may use the Unix socket.
     """
     if identity is None and VIA.decode() in ", ".join(request.headers.getall("Via", ())):
-        return Denial("this is the admin address of a node: no pool can have it as a server")
+        return Denial("this is the admin address of a node: it can't be a server of a pool")
     if request.path == SESSION and request.changes:  # anyone may sign in and out
-        return Denial(OTHER_SITE) if request.from_browser and not request.from_page else None
+        return Denial(OTHER_SITE) if request.from_browser and not request.from_dashboard else None
     if identity is not None:
         return _authenticated_denial(request, identity)
     if request.is_open(metrics=metrics):
         return None
-    if not request.here or FORWARDING & {name.lower() for name in request.headers}:
+    if not request.is_local or FORWARDING & {name.lower() for name in request.headers}:
         return Denial("without a token, only this host may send requests", sign_in=True)
     host = request.headers.get("Host", "localhost")
     if parse_address(host) is None and host_name(host).lower() != "localhost":
         return Denial("use an IP address or localhost in the URL, or sign in", sign_in=True)
-    if request.from_browser and not request.from_page:
+    if request.from_browser and not request.from_dashboard:
         return Denial(OTHER_SITE)
     return None if socket or not request.changes else Denial(permission, sign_in=True)
 
 
-def _authenticated_denial(request: Asked, identity: Identity) -> Denial | None:
+def _authenticated_denial(request: AccessRequest, identity: Identity) -> Denial | None:
     """Returns why a request with a valid token is refused; None if it is allowed."""
     if not request.changes:
         return None
     if identity.scope != "operate":
         return Denial(
-            f"{identity.name} may only read: "
-            "for more, write scope: operate at admin.operators in gslb.yaml"
+            f"{identity.name} has read-only access: "
+            "to allow changes, set `scope: operate` in `admin.operators` in gslb.yaml"
         )
-    return Denial(OTHER_SITE) if request.cookie and not request.from_page else None
+    return Denial(OTHER_SITE) if request.cookie and not request.from_dashboard else None

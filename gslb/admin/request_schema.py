@@ -48,7 +48,7 @@ def read_query(model: type[M], query: MultiMapping[str]) -> M:
     """
     repeated = next((name for name in query if len(query.getall(name)) > 1), None)
     if repeated is not None:
-        raise ChangeRefused(f"{repeated}= stands twice in the URL", 400, repeated)
+        raise ChangeRefused(f"{repeated}= appears more than once in the URL", 400, repeated)
     try:
         return model.model_validate(dict(query))
     except ValidationError as error:
@@ -85,13 +85,13 @@ class QueryModel(StrictModel):
 class ChangeQuery(QueryModel):
     """The parameters that every change accepts. handlers.py implements `dry_run`."""
 
-    dry_run: Annotated[YesNo, doc("`yes`: say what this would do, and do nothing")] = "no"
+    dry_run: Annotated[YesNo, doc("`yes`: preview the change without applying it")] = "no"
 
 
 class NodeCommandQuery(ChangeQuery):
     """The parameters of a command for the whole node, such as a restart."""
 
-    author: Annotated[str, doc("who wants it, if the token doesn't say that")] = ""
+    author: Annotated[str, doc("the author of the change, if the token doesn't identify one")] = ""
 
 
 class ReloadQuery(NodeCommandQuery):

@@ -18,6 +18,8 @@ import struct
 from pathlib import Path
 from typing import Any
 
+from gslb.admin.responses import AdminSocket
+from gslb.common.json_documents import from_json
 from gslb.errors import GslbError
 
 PREFIX = "gslb-"  # of the file name; clients send commands to no other socket
@@ -29,12 +31,9 @@ class NotTheNode(GslbError):
 
 
 # ---------------------------------------------------------------- the node
-def facts(path: str) -> dict[str, str]:
-    """Describes the socket for `/version`.
-
-    `mark` distinguishes it from a socket with the same path on another host.
-    """
-    return {"path": path, "mark": _mark(path)}
+def describe(path: str) -> AdminSocket:
+    """Describes the socket for `/version`."""
+    return AdminSocket(path, _mark(path))
 
 
 def permission(path: str) -> str:
@@ -71,29 +70,27 @@ def _mark(path: str) -> str:
 
 
 # ---------------------------------------------------------------- the client
-def local_path(socket_info: Any) -> Path | None:
+def local_path(socket_info: object) -> Path | None:
     """Returns the path of a node's socket; None unless it exists on this host.
 
     Args:
-        socket_info: The result of `facts`, as received from `/version`. It is untrusted.
+        socket_info: The JSON of an AdminSocket, as received from `/version`. It is untrusted.
     """
     try:
-        path = Path(socket_info["path"]).resolve()
-        return (
-            path
-            if path.name.startswith(PREFIX) and _mark(str(path)) == socket_info["mark"]
-            else None
-        )
-    except (OSError, RuntimeError, ValueError, LookupError, TypeError):
-        # This includes a node that has no socket.
-        return None
+        described = from_json(AdminSocket, socket_info)
+        path = Path(described.path).resolve()
+        if path.name.startswith(PREFIX) and _mark(str(path)) == described.mark:
+            return path
+    except (OSError, RuntimeError, ValueError):  # this includes a node that has no socket
+        pass
+    return None
 
 
-def connect(socket_info: Any, timeout_s: float) -> socket.socket | None:
+def connect(socket_info: object, timeout_s: float) -> socket.socket | None:
     """Connects to a node's socket.
 
     Args:
-        socket_info: The result of `facts`, as received from `/version`. It is untrusted.
+        socket_info: The JSON of an AdminSocket, as received from `/version`. It is untrusted.
         timeout_s: The timeout of the socket.
 
     Returns:
@@ -127,7 +124,7 @@ def connect(socket_info: Any, timeout_s: float) -> socket.socket | None:
     sock.close()
     owner = user_name(uid)
     raise NotTheNode(
-        f"another user, {owner}, runs the process that answers, and it may not be the node: "
+        f"the socket belongs to a process of the user {owner}, which may not be the node: "
         f"no command was sent. If {owner} runs the node, use: sudo -u {owner} gslb …"
     )
 

@@ -16,6 +16,7 @@ from gslb.admin import client
 from gslb.admin.client import admin_urls
 from gslb.cli import render
 from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, node_urls, show
+from gslb.cli.check_results import CheckFailure, CheckSummary, print_check_summary
 from gslb.cli.options import json_option, node_options, own_config_option, secrets_option
 from gslb.config.compile.plan import compile_plan, edge_settings, geo_source
 from gslb.config.files.source import KeyChecks
@@ -65,29 +66,22 @@ def check(directory: Path, node: str | None, without_secrets: bool, as_json: boo
             _open_databases(config)
     except GslbError as error:
         message = str(error)
-        problems: list[dict[str, Any]] = [{"message": message}]
-        if isinstance(error, ConfigError) and error.problems:
-            problems = [problem.to_dict() for problem in error.problems]
         show(
-            {"ok": False, "problems": problems},
-            lambda _: click.echo(message, err=True),
-            as_json=as_json,
+            CheckFailure.from_error(error), lambda _: click.echo(message, err=True), as_json=as_json
         )
         return EXIT_ERROR
-    summary = {
-        "ok": True,
-        "problems": [],
-        "folder": str(directory),
-        "cluster": plan.cluster,
-        "zones": sorted(plan.zones),
-        "services": sorted(config.services),
-        "public_names": sorted(plan.aliases.keys() - config.services.keys()),
-        "region_names": sorted(plan.services.keys() - config.services.keys()),
-        "regions": sorted(plan.regions),
-        "notes": notes(config),
-        "unread": ["secrets", "certificates", "GeoIP databases"] if without_secrets else [],
-    }
-    show(summary, render.print_check, as_json=as_json)
+    summary = CheckSummary(
+        folder=str(directory),
+        cluster=plan.cluster,
+        zones=sorted(plan.zones),
+        services=sorted(config.services),
+        public_names=sorted(plan.aliases.keys() - config.services.keys()),
+        region_names=sorted(plan.services.keys() - config.services.keys()),
+        regions=sorted(plan.regions),
+        notes=notes(config),
+        unchecked=["secrets", "certificates", "GeoIP databases"] if without_secrets else [],
+    )
+    show(summary, print_check_summary, as_json=as_json)
     return EXIT_OK
 
 

@@ -19,14 +19,15 @@ from gslb.cli.answers import (
     EXIT_ERROR,
     EXIT_FAILURE,
     EXIT_OK,
-    any_answered,
+    Failure,
     node_urls,
-    query_all,
     query_first,
+    request_all,
     show,
 )
 from gslb.cli.options import exit_on_signals, node_options
 from gslb.cli.status_screen import LINES_MAX, WARNING, StatusScreen, change_key
+from gslb.control.nodes.models import NodeStatus
 
 FOLLOW_S = 2.0  # the refresh interval of --follow
 DEFAULT_WIDTH = 80
@@ -54,16 +55,19 @@ def status(follow: bool, show_all: bool, directory: Path, node: str | None, as_j
     if node:
         if follow or show_all:
             raise click.UsageError("--node can't be combined with --follow or --all")
-        answers = query_all(urls, "/status", strict=True)
-        show(answers, render.status, as_json=as_json)
-        return EXIT_OK if any_answered(answers) else EXIT_ERROR
+        statuses = request_all(urls, "/status", NodeStatus, strict=True)
+        statuses.show(render.status, as_json=as_json)
+        return EXIT_OK if statuses.received else EXIT_ERROR
     if follow:
         with exit_on_signals():
             return _follow(urls, show_all=show_all, as_json=as_json)
     answers = query_first(urls, "/cluster")
     answer = _first_success(answers)
     if answer is None:
-        render.status(answers)  # shows why no node responded
+        failures = {  # TRANSITION
+            name: Failure(error["error"], "silent" in error) for name, error in answers.items()
+        }
+        render.print_failures(failures)
         return EXIT_ERROR
     show(
         answer, lambda _: render.console.print(_screen(answer, show_all=show_all)), as_json=as_json

@@ -11,7 +11,9 @@ import json
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Mapping
 from dataclasses import asdict, replace
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Generic, Protocol, TypeVar
+
+from gslb.common.json_documents import JsonObject
 
 TOMBSTONES_PER_ENTRY = 10
 # No clock is this far ahead. Without a limit, a stamp that nobody can exceed would win forever.
@@ -72,7 +74,7 @@ class LwwMap(Generic[T]):
 
     Args:
         node: This node's name.
-        most: The maximum number of active entries.
+        capacity: The maximum number of active entries.
         read: Converts a row from another node to an entry, or to None if it is invalid.
         times: The fields of an entry that hold a time on the clock of the node that stores it, or
             0.
@@ -83,12 +85,12 @@ class LwwMap(Generic[T]):
     def __init__(
         self,
         node: str,
-        most: int,
-        read: Callable[[Mapping[str, Any]], T | None],
+        capacity: int,
+        read: Callable[[object], T | None],
         times: Iterable[str] = (),
         group: Callable[[T], Hashable] = lambda _: "",
     ) -> None:
-        self._capacity = most
+        self._capacity = capacity
         self._read = read
         self._group = group
         self._times = tuple(times)
@@ -144,7 +146,7 @@ class LwwMap(Generic[T]):
         """Return a stamp that is newer than all that were issued or received so far."""
         return self._clock.tick(now_ms)
 
-    def restore(self, rows: Iterable[Any], now_ms: int, then_ms: int) -> None:
+    def restore(self, rows: Iterable[object], now_ms: int, then_ms: int) -> None:
         """Load rows from disk, like `merge`.
 
         A host knows how long it was off only from its clock, which may be wrong. So the next node
@@ -153,7 +155,7 @@ class LwwMap(Generic[T]):
         self.merge(rows, now_ms, then_ms)
         self._restored = set(self.entries)
 
-    def merge(self, rows: Iterable[Any], now_ms: int, then_ms: int | None = None) -> bool:
+    def merge(self, rows: Iterable[object], now_ms: int, then_ms: int | None = None) -> bool:
         """Merge the rows of another node, and return whether any entry was new.
 
         Args:
@@ -201,15 +203,15 @@ class LwwMap(Generic[T]):
             return entry
         return replace(entry, **converted)  # type: ignore[type-var]  # see LwwEntry
 
-    def rows(self, most_bytes: int | None = None) -> list[dict[str, Any]]:
+    def rows(self, bytes_max: int | None = None) -> list[JsonObject]:
         """Return the entries as rows, the newest of each group first.
 
-        With ``most_bytes``, return only as many as fit into that much JSON. The groups share this
+        With ``bytes_max``, return only as many as fit into that much JSON. The groups share this
         space equally, so large entries of one group can't displace those of another.
         """
         entries = self._ranked()
         rows = [asdict(entry) for entry in entries]  # type: ignore[call-overload]  # see LwwEntry
-        if most_bytes is None:
+        if bytes_max is None:
             return rows
         group_bytes: Counter[Hashable] = Counter()
         candidates = []
@@ -222,20 +224,7 @@ class LwwMap(Generic[T]):
         total_bytes = 0
         for _, row_bytes, row in sorted(candidates, key=lambda candidate: candidate[0]):
             total_bytes += row_bytes
-            if total_bytes > most_bytes:
+            if total_bytes > bytes_max:
                 break
             fitting.append(row)
         return fitting
-
-
-def read_stamp(row: Mapping[str, Any]) -> Stamp | None:
-    """Return the stamp in a row, or None if it is invalid."""
-    stamp = row.get("stamp")
-    if not isinstance(stamp, list | tuple) or len(stamp) != 3:
-        return None
-    ms, count, node = stamp
-    if not all(type(number) is int and 0 <= number <= COUNT_MAX for number in (ms, count)):
-        return None
-    if not isinstance(node, str) or len(node) > 255:
-        return None
-    return ms, count, node

@@ -4,13 +4,24 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterator, Mapping
-from typing import Any
+from dataclasses import dataclass, field
+from typing import Annotated
 
+from gslb.model.keys import doc
 from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
 
 RETRY_S = 10.0
+
+
+@dataclass(frozen=True, slots=True)
+class StateFilesStatus:
+    """The state directory of a node."""
+
+    unsaved: Annotated[
+        Mapping[str, str], doc("the files that can't be saved, with the error for each")
+    ] = field(default_factory=dict)
 
 
 class StateFiles(Component):
@@ -34,8 +45,8 @@ class StateFiles(Component):
             )
             yield Problem("state_unsaved", f"{self._node} disk", text, command="gslb status")
 
-    def describe(self) -> Mapping[str, Any]:
-        return {"unsaved": dict(self._directory.unsaved)}
+    def describe(self) -> StateFilesStatus:
+        return StateFilesStatus(dict(self._directory.unsaved))
 
     def gauge(self, put: Callable[..., None]) -> None:
         put("gslb_state_files_unsaved", len(self._directory.unsaved))

@@ -5,7 +5,6 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable
 from dataclasses import dataclass
-from typing import Any
 
 SHOWN_MAX = 20  # entries per node
 WHERE_MAX = 100
@@ -54,35 +53,32 @@ class Supply:
     total: float
 
 
-def running_out(measured: Iterable[Supply]) -> list[list[Any]]:
-    """Return the resources that are low, for this node's report: [kind, where, percent left]."""
-    low = []
+@dataclass(frozen=True, slots=True)
+class Shortage:
+    """A resource that is low. `kind` and `where` are as in Supply."""
+
+    kind: str
+    where: str
+    percent_left: int
+
+
+def running_out(measured: Iterable[Supply]) -> list[Shortage]:
+    """Return the first SHOWN_MAX resources that are low."""
+    shortages = []
     for supply in measured:
         kind = KINDS[supply.kind]
         share = supply.left / max(1, supply.total)
         if share < kind.min_share and supply.left < kind.enough:
-            low.append([supply.kind, supply.where[:WHERE_MAX], int(100 * share)])
-    return low[:SHOWN_MAX]
+            shortages.append(Shortage(supply.kind, supply.where[:WHERE_MAX], int(100 * share)))
+    return shortages[:SHOWN_MAX]
 
 
-def describe(node: str, reported: Any) -> dict[str, str]:
-    """Return a message, by subject, for each valid entry that `running_out` has reported."""
-    if not isinstance(reported, list):
-        return {}
+def describe(node: str, shortages: Iterable[Shortage]) -> dict[str, str]:
+    """Return a message for each shortage on a node, by the component of its problem."""
     messages = {}
-    for entry in reported[:SHOWN_MAX]:
-        if not (
-            isinstance(entry, list)
-            and len(entry) == 3
-            and isinstance(entry[0], str)
-            and isinstance(entry[1], str)
-        ):
-            continue
-        name, where, percent = entry
-        is_valid = name in KINDS and where.isprintable() and len(where) <= WHERE_MAX
-        if is_valid and type(percent) is int and 0 <= percent < 100:
-            kind = KINDS[name]
-            messages[f"{node} {name} {where}"] = (
-                f"{node}: {percent} % {kind.text.format(where)} is left; {kind.remedy}"
-            )
+    for shortage in shortages:
+        kind = KINDS[shortage.kind]
+        amount = f"{shortage.percent_left} % {kind.text.format(shortage.where)}"
+        component = f"{node} {shortage.kind} {shortage.where}"
+        messages[component] = f"{node}: {amount} is left; {kind.remedy}"
     return messages

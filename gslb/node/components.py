@@ -238,7 +238,7 @@ class Components:
             context.node, plans, (publisher.keys, self.prober.certify), self._probes
         )
         self.updates = UpdateControl(
-            context, plans, publisher, evaluate, sync.hurry, sync.endpoints
+            context, plans, publisher, evaluate, sync.hurry, lambda: sync.is_shared
         )
 
         self._registry: ServerRegistry | None = None

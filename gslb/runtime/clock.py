@@ -10,10 +10,29 @@ from __future__ import annotations
 
 import time
 from collections.abc import Mapping
+from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+
+from gslb.common.json_documents import JsonObject, from_json, json_fields
 
 BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
+
+
+@dataclass(frozen=True, slots=True)
+class ClockMark:
+    """The clocks at the moment when a file was saved.
+
+    Attributes:
+        now_ms: The NodeClock.
+        unix_s: The host's time of day.
+        monotonic_s: The host's monotonic clock.
+        boot: The result of `boot_id`.
+    """
+
+    now_ms: int
+    unix_s: float
+    monotonic_s: float
+    boot: str
 
 
 class NodeClock:
@@ -26,28 +45,28 @@ class NodeClock:
         return int((time.monotonic() + self._epoch_s) * 1000)
 
     # ------------------------------------------------------------ over a restart
-    def mark(self) -> dict[str, Any]:
+    def mark(self) -> JsonObject:
         """Returns a field with the current clocks, to be saved in a file that contains times."""
-        clocks = {"now_ms": self.now_ms(), "unix_s": time.time(), "monotonic_s": time.monotonic()}
-        return {"clock": {**clocks, "boot": boot_id()}}
+        mark = ClockMark(self.now_ms(), time.time(), time.monotonic(), boot_id())
+        return {"clock": json_fields(mark)}
 
-    def resume(self, saved: Mapping[str, Any]) -> tuple[int, int]:
+    def resume(self, saved: Mapping[str, object]) -> tuple[int, int]:
         """Returns the time of this clock, and the time that a file's writer would show now.
 
         The result depends on the host's time of day only if the host has rebooted since. Older
         versions saved no mark, but Unix times.
 
         Raises:
-            LookupError, TypeError, ArithmeticError: The mark in the file is invalid.
+            ValueError, ArithmeticError: The mark in the file is invalid.
         """
-        mark = saved.get("clock")
-        if mark is None:
+        if saved.get("clock") is None:
             return self.now_ms(), int(time.time() * 1000)
-        if boot_id() == mark["boot"]:
-            elapsed_s = time.monotonic() - mark["monotonic_s"]
+        mark = from_json(ClockMark, saved["clock"])
+        if boot_id() == mark.boot:
+            elapsed_s = time.monotonic() - mark.monotonic_s
         else:
-            elapsed_s = time.time() - mark["unix_s"]
-        return self.now_ms(), int(mark["now_ms"] + max(0.0, elapsed_s) * 1000)
+            elapsed_s = time.time() - mark.unix_s
+        return self.now_ms(), int(mark.now_ms + max(0.0, elapsed_s) * 1000)
 
 
 def boot_id() -> str:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any
 
 from gslb.admin.handlers import Operations
 from gslb.config.schema.alerts import RulesSection
@@ -53,12 +52,12 @@ class Component:
         """Releases resources, after `run` was cancelled."""
 
     # ------------------------------------------------------------ among nodes
-    def report(self) -> Mapping[str, Any]:
-        """Its fields of the report that this node writes to the store."""
+    def report(self) -> Mapping[str, object]:
+        """Returns this component's fields of the node's report, as JSON."""
         return {}
 
     def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
-        """Takes all reports of one kind from the store; `now` on the monotonic clock."""
+        """Receives all reports of one kind from the store; `now` on the monotonic clock."""
 
     # ------------------------------------------------------------ for operators
     def find_problems(self, snapshot: NodeSnapshot) -> Iterable[Problem]:

@@ -24,7 +24,7 @@ from gslb.runtime.clock import NodeClock
 from gslb.runtime.sealed_memory import SealedMemory
 from gslb.runtime.shared_memory import CLOCK_WRONG_MS, Scoreboard
 from gslb.store.directory import StateDirectory
-from gslb.store.replay import shown_ms
+from gslb.store.replay import sender_time_ms
 from gslb.store.store import Report
 
 if TYPE_CHECKING:
@@ -259,7 +259,7 @@ class NodeContext(NodeOptions):
 
     def sent_ms(self, report: Report) -> int:
         """Returns the sender's `clock` at the time of a report. Older versions used Unix time."""
-        return shown_ms(report) or int(self.unix_s() * 1000)
+        return sender_time_ms(report) or int(self.unix_s() * 1000)
 
     @property
     def cache(self) -> Path:

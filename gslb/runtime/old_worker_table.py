@@ -9,15 +9,26 @@ from __future__ import annotations
 
 import mmap
 import os
-from typing import Any
+from dataclasses import dataclass
+from typing import Annotated
 
 from gslb.common import linux
+from gslb.model.keys import doc
 
 ROWS = 1024
 # The cells of a row. ENDS_MS is on the monotonic clock; CONNECTIONS is -1 until it is known.
 PID, ENDS_MS, CONNECTIONS, BEATS = range(4)
 _CELLS = 4
 _CELL_BYTES = 8
+
+
+@dataclass(frozen=True, slots=True)
+class OldWorker:
+    """A worker from before a restart in place that is finishing its requests."""
+
+    pid: int
+    connections: Annotated[int | None, doc("null until the worker has counted them")]
+    ends_in_s: Annotated[float, doc("the time until it is stopped")]
 
 
 class OldWorkerTable:
@@ -54,17 +65,14 @@ class OldWorkerTable:
         row[PID] = pid
         return True
 
-    def describe(self, now: float) -> list[dict[str, Any]]:
-        """Returns the rows for `/status`.
-
-        `connections` is None if the worker hasn't written them, as with an older version.
-        """
+    def describe(self, now: float) -> list[OldWorker]:
+        """Returns the workers for `/status`. `now` is on the monotonic clock."""
         return [
-            {
-                "pid": row[PID],
-                "connections": row[CONNECTIONS] if row[CONNECTIONS] >= 0 else None,
-                "ends_in_s": max(0.0, round(row[ENDS_MS] / 1000 - now, 1)),
-            }
+            OldWorker(
+                pid=row[PID],
+                connections=row[CONNECTIONS] if row[CONNECTIONS] >= 0 else None,
+                ends_in_s=max(0.0, round(row[ENDS_MS] / 1000 - now, 1)),
+            )
             for row in self.rows()
         ]
 

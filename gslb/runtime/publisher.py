@@ -95,16 +95,16 @@ class Publisher:
         old = self._peers.pop(slot, None)
         if old is not None:
             old.link.close()
-            self._gone(slot)
+            self._notify_lost(slot)
 
         def lost() -> None:
             if slot in self._peers and self._peers[slot].link.closed:
                 del self._peers[slot]
-                self._gone(slot)
+                self._notify_lost(slot)
 
         self._peers[slot] = WorkerLink(Link(sock, partial(self._receive, slot), lost))
 
-    def _gone(self, slot: int) -> None:
+    def _notify_lost(self, slot: int) -> None:
         for lost in self._on_lost:
             lost(slot)
 

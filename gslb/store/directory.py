@@ -25,9 +25,10 @@ import time
 from collections.abc import Callable, Mapping
 from mmap import mmap
 from pathlib import Path
-from typing import Any, BinaryIO, Literal
+from typing import BinaryIO, Literal
 
 from gslb.common.events import emit
+from gslb.common.json_documents import JsonObject
 from gslb.errors import StateError, StateLocked
 from gslb.store.store import NUMBER_MAX
 
@@ -37,7 +38,7 @@ SECRET_BYTES = 32
 # A busy host takes a while to end the processes of a node whose supervisor was killed.
 ENDING_S = 10.0
 MEMORY = Path("/dev/shm")  # noqa: S108 - our folders in it have unpredictable names
-Part = Literal[
+StateFileName = Literal[
     "last-good",
     "scaling",
     "discovered",
@@ -157,7 +158,7 @@ class StateDirectory:
         return secret
 
     # ------------------------------------------------------------ files
-    def save(self, name: Part, value: Mapping[str, Any]) -> bool:
+    def save(self, name: StateFileName, value: Mapping[str, object]) -> bool:
         """Write `value` to a file as JSON, and return whether it is on disk.
 
         If that fails, `unsaved` names the file, and `retry` tries again.
@@ -217,7 +218,7 @@ class StateDirectory:
             emit(log, "state file", name, "unsaved", text, level=logging.ERROR, reason=reason)
         self.unsaved[name] = reason
 
-    def load(self, name: Part) -> dict[str, Any]:
+    def load(self, name: StateFileName) -> JsonObject:
         """Return the value in a file; {} if it is missing or broken. A broken file is renamed."""
         path = self.path / name
         try:
@@ -229,7 +230,7 @@ class StateDirectory:
             self._set_aside(name, error)
             return {}
 
-    def restore(self, name: Part, take: Callable[[dict[str, Any]], object]) -> None:
+    def restore(self, name: StateFileName, take: Callable[[JsonObject], object]) -> None:
         """Pass the value in a file to `take`. If that raises, the file counts as broken."""
         try:
             take(self.load(name))
@@ -308,13 +309,13 @@ def open_own(path: Path) -> BinaryIO:
     return file
 
 
-def _parse(data: bytes) -> dict[str, Any]:
+def _parse(data: bytes) -> JsonObject:
     """Parse the content of a state file. Raises ValueError or RecursionError with the reason."""
     header = _HEADER.match(data)
     if header is None or len(data) > FILE_MAX_BYTES:
         raise ValueError("not a gslb state file")
     if int(header[1]) != FORMAT:
-        raise ValueError(f"format {int(header[1])}, this release knows {FORMAT}")
+        raise ValueError(f"format {int(header[1])}, but this version supports {FORMAT}")
     body = data[header.end() :]
     if hashlib.sha256(body).hexdigest().encode() != header[2]:
         raise ValueError("the checksum does not match")

@@ -39,9 +39,9 @@ LISTEN_S = 5.0
 TIMEOUT_S = 0.8  # per exchange; a frozen Redis still accepts connections
 # The size of the reports that one exchange returns. The last report may exceed it.
 READ_BYTES = 1 << 20
-# The size of the reports that are decoded in one batch. Each counts as at least DECODE_LEAST.
+# The size of the reports that are decoded in one batch. Each counts as at least DECODE_MIN_BYTES.
 DECODE_BYTES = 65_536
-DECODE_LEAST = 2048
+DECODE_MIN_BYTES = 2048
 SHED_MAX = 5000  # session records removed at once to make room for a report: about 2 MB
 HINT = "hint"
 
@@ -146,7 +146,7 @@ class RedisStore(RedisEndpoint):
 
     async def publish(self, report: Report, ttl_s: float) -> Order:
         data = encode(report, self._signer)
-        return await self._bounded(self._publish(report, data, max(1, round(ttl_s * 1000))))
+        return await self._with_timeout(self._publish(report, data, max(1, round(ttl_s * 1000))))
 
     async def _publish(self, report: Report, data: bytes, ttl_ms: int) -> Order:
         index = f"{self._prefix}:{report.kind}"
@@ -171,7 +171,7 @@ class RedisStore(RedisEndpoint):
     async def read(self, kind: str) -> AsyncGenerator[tuple[Report, ...]]:
         more = True
         while more:
-            more, rows = await self._bounded(self._read(kind, self._after.get(kind, b"")))
+            more, rows = await self._with_timeout(self._read(kind, self._after.get(kind, b"")))
             while rows:
                 began = time.monotonic()
                 reports = self._decode_batch(kind, rows)
@@ -197,7 +197,7 @@ class RedisStore(RedisEndpoint):
             self._after[kind] = name
             node = name.decode("utf-8", "replace")
             if isinstance(value, bytes):
-                size += max(len(value), DECODE_LEAST)
+                size += max(len(value), DECODE_MIN_BYTES)
                 report = decode(value, kind, node, self._signer)
             else:
                 report = _NOT_SENT[value]
@@ -227,15 +227,15 @@ class RedisStore(RedisEndpoint):
 
     async def remove(self, kind: str, node: str) -> None:
         index = f"{self._prefix}:{kind}"
-        await self._bounded(self._commands(("DEL", f"{index}:{node}"), ("ZREM", index, node)))
+        await self._with_timeout(self._commands(("DEL", f"{index}:{node}"), ("ZREM", index, node)))
 
     async def ping(self) -> float:
         started = time.monotonic()
-        await self._bounded(self._commands(("PING",)))
+        await self._with_timeout(self._commands(("PING",)))
         return time.monotonic() - started
 
     async def hint(self) -> None:
-        await self._bounded(self._commands(("PUBLISH", f"{self._prefix}:{HINT}", "")))
+        await self._with_timeout(self._commands(("PUBLISH", f"{self._prefix}:{HINT}", "")))
 
     async def hints(self) -> AsyncIterator[None]:
         """Yield for each hint. The Redis Cluster client can't subscribe, so there nodes poll."""
@@ -243,13 +243,13 @@ class RedisStore(RedisEndpoint):
             return
         subscription = self._client.pubsub(ignore_subscribe_messages=True)
         try:
-            await self._bounded(subscription.subscribe(f"{self._prefix}:{HINT}"))
+            await self._with_timeout(subscription.subscribe(f"{self._prefix}:{HINT}"))
             while True:
-                message = await self._bounded(
+                message = await self._with_timeout(
                     subscription.get_message(timeout=LISTEN_S), 2 * LISTEN_S
                 )
                 if message is not None:
                     yield
         finally:
             with contextlib.suppress(StoreUnavailable):
-                await self._bounded(subscription.aclose())
+                await self._with_timeout(subscription.aclose())

@@ -9,7 +9,8 @@ import asyncio
 import contextlib
 import re
 from collections.abc import Awaitable
-from typing import Any, TypeVar, cast
+from dataclasses import dataclass
+from typing import Final, TypedDict, TypeVar, cast
 from urllib.parse import parse_qsl, unquote, urlsplit
 
 from redis.asyncio import Redis
@@ -27,7 +28,7 @@ _SENTINEL = "redis+sentinel://"
 _CLUSTER = "redis+cluster://"
 _PORTS = {_SENTINEL: 26_379, _CLUSTER: 6_379}
 _URL = re.compile(r"([\w+]+://)(?:[^@/?#]*@)?([^@?#]*)(?:\?.*)?", re.DOTALL)
-_TLS = ("ssl_ca_certs", "ssl_certfile", "ssl_keyfile")
+_TLS: Final = ("ssl_ca_certs", "ssl_certfile", "ssl_keyfile")
 # Explanations by a part of Redis's error message. A Redis that refuses writes is still reachable.
 _REFUSALS = {
     "used memory > 'maxmemory'": "is full: raise its `maxmemory`",
@@ -44,6 +45,35 @@ _REMEDY = (
 )
 
 T = TypeVar("T")
+
+
+# Keyword arguments of redis-py's clients.
+class _Timeouts(TypedDict):
+    socket_timeout: None
+    socket_connect_timeout: float
+
+
+class _TlsOptions(TypedDict, total=False):
+    ssl: bool
+    ssl_ca_certs: str
+    ssl_certfile: str
+    ssl_keyfile: str
+
+
+class _Login(TypedDict, total=False):
+    username: str | None
+    password: str | None
+
+
+@dataclass(frozen=True, slots=True)
+class _MultiHostUrl:
+    """The parts of the URL of a Sentinel group or a Redis Cluster."""
+
+    hosts: list[tuple[str, int]]
+    path: list[str]
+    tls: _TlsOptions
+    login: _Login
+    sentinel_login: dict[str, str]
 
 
 def kind_of(url: str) -> str:
@@ -74,23 +104,25 @@ def connect(url: str, timeout_s: float) -> Redis:
         raise StateError(f"{public(url)!r} is not a Redis URL: {reason}") from None
 
 
-def _timeouts(timeout_s: float) -> dict[str, Any]:
-    return {
-        # The callers have a timeout. That of redis-py can lose cancellations before Python 3.12.
-        "socket_timeout": None,
-        "socket_connect_timeout": timeout_s,
-        "retry": Retry(NoBackoff(), 0),  # control/sync/store_sync.py retries
-    }
+def _timeouts(timeout_s: float) -> _Timeouts:
+    # The callers have a timeout. That of redis-py can lose cancellations before Python 3.12.
+    return {"socket_timeout": None, "socket_connect_timeout": timeout_s}
+
+
+def _no_retry() -> Retry:
+    return Retry(NoBackoff(), 0)  # control/sync/store_sync.py retries
 
 
 def _single(url: str, timeout_s: float) -> Redis:
     if not url.startswith(("redis://", "rediss://", "unix://")):
         raise StateError(f"{public(url)!r} is not a Redis URL: {_REMEDY}")
-    return Redis.from_url(url, max_connections=CONNECTIONS_MAX, **_timeouts(timeout_s))
+    return Redis.from_url(
+        url, max_connections=CONNECTIONS_MAX, retry=_no_retry(), **_timeouts(timeout_s)
+    )
 
 
-def _split_url(url: str, scheme: str) -> tuple[list[tuple[str, int]], list[str], dict[str, Any]]:
-    """Return the hosts, the path segments and the connection options, or raise ValueError."""
+def _split_url(url: str, scheme: str) -> _MultiHostUrl:
+    """Parse a URL with this scheme, or raise ValueError."""
     parts = urlsplit(url)
     secret, _, hosts = parts.netloc.rpartition("@")
     user, _, password = secret.partition(":")
@@ -105,43 +137,54 @@ def _split_url(url: str, scheme: str) -> tuple[list[tuple[str, int]], list[str],
     unknown = query.keys() - {"ssl", "sentinel_username", "sentinel_password", *_TLS}
     if unknown:
         raise ValueError(f"unknown option {min(unknown)}")
-    options: dict[str, Any] = {key: query[key] for key in _TLS if key in query}
-    if query.get("ssl") == "true" or options:
-        options["ssl"] = True
+    tls: _TlsOptions = {}
+    for option in _TLS:
+        if option in query:
+            tls[option] = query[option]
+    if query.get("ssl") == "true" or tls:
+        tls["ssl"] = True
+    login: _Login = {}
     if secret:
-        options |= {"username": unquote(user) or None, "password": unquote(password) or None}
-    options["_sentinel"] = {
+        login = {"username": unquote(user) or None, "password": unquote(password) or None}
+    sentinel_login = {
         key.removeprefix("sentinel_"): value
         for key, value in query.items()
         if key.startswith("sentinel_")
     }
-    return addresses, [part for part in parts.path.split("/") if part], options
+    path = [part for part in parts.path.split("/") if part]
+    return _MultiHostUrl(addresses, path, tls, login, sentinel_login)
 
 
 def _sentinel(url: str, timeout_s: float) -> Redis:
-    hosts, path, options = _split_url(url, _SENTINEL)
-    sentinel_login = options.pop("_sentinel")
+    parts = _split_url(url, _SENTINEL)
+    path = parts.path
     if not path or len(path) > 2 or not (len(path) == 1 or path[1].isdigit()):
         raise ValueError("after the Sentinels comes the name of their master: /NAME, or /NAME/0")
-    tls = {key: value for key, value in options.items() if key.startswith("ssl")}
-    sentinel_options = {**_timeouts(timeout_s), **tls, **sentinel_login}
-    sentinel = Sentinel(hosts, sentinel_kwargs=sentinel_options, **_timeouts(timeout_s), **options)
+    timeouts = _timeouts(timeout_s)
+    sentinel = Sentinel(
+        parts.hosts,
+        sentinel_kwargs={"retry": _no_retry(), **timeouts, **parts.tls, **parts.sentinel_login},
+        retry=_no_retry(),
+        **timeouts,
+        **parts.tls,
+        **parts.login,
+    )
     database = int(path[1]) if len(path) == 2 else 0
     return cast("Redis", sentinel.master_for(path[0], db=database, max_connections=CONNECTIONS_MAX))
 
 
 def _cluster(url: str, timeout_s: float) -> Redis:
-    hosts, path, options = _split_url(url, _CLUSTER)
-    options.pop("_sentinel")
-    if path and path != ["0"]:
+    parts = _split_url(url, _CLUSTER)
+    if parts.path and parts.path != ["0"]:
         raise ValueError("a Redis Cluster has no databases")
-    nodes = [ClusterNode(host, port) for host, port in hosts]
-    timeouts = {key: value for key, value in _timeouts(timeout_s).items() if key != "retry"}
-    # RedisCluster has all the methods of Redis that gslb uses.
-    return cast(
-        "Redis",
-        RedisCluster(startup_nodes=nodes, max_connections=CONNECTIONS_MAX, **timeouts, **options),
+    cluster = RedisCluster(
+        startup_nodes=[ClusterNode(host, port) for host, port in parts.hosts],
+        max_connections=CONNECTIONS_MAX,
+        **_timeouts(timeout_s),
+        **parts.tls,
+        **parts.login,
     )
+    return cast("Redis", cluster)  # it has all the methods of Redis that gslb uses
 
 
 class RedisEndpoint:
@@ -168,7 +211,7 @@ class RedisEndpoint:
         self._timeout_s = timeout_s
         self._client = client or connect(url, timeout_s)
 
-    async def _bounded(self, exchange: Awaitable[T], timeout_s: float | None = None) -> T:
+    async def _with_timeout(self, exchange: Awaitable[T], timeout_s: float | None = None) -> T:
         """Await an exchange with a timeout.
 
         An exchange includes parsing the reply. A reply of an unexpected type can raise any
@@ -183,7 +226,7 @@ class RedisEndpoint:
                 return await exchange
         except TimeoutError:
             raise StoreUnavailable(
-                f"{self.endpoint} does not answer within {timeout_s:g} s"
+                f"{self.endpoint} does not respond within {timeout_s:g} s"
             ) from None
         except Exception as error:
             text = " ".join(str(error).split()) or type(error).__name__
@@ -197,7 +240,7 @@ class RedisEndpoint:
         manager = getattr(getattr(self._client, "connection_pool", None), "sentinel_manager", None)
         sentinels = getattr(manager, "sentinels", ())
         with contextlib.suppress(StoreUnavailable):
-            await self._bounded(
+            await self._with_timeout(
                 asyncio.gather(self._client.aclose(), *(client.aclose() for client in sentinels))
             )
 

@@ -7,7 +7,7 @@ the sender's monotonic clock show that the next reports are new, too. A sender t
 or whose reports arrive later and later, has to answer again. This takes two rounds (0.2 s).
 
 The wall clocks in the reports are compared as well. A wrong clock causes an alert, but is no reason
-to ignore a report. The times in a report refer to the sender's NodeClock: see `shown_ms`.
+to ignore a report. The times in a report refer to the sender's NodeClock: see `sender_time_ms`.
 """
 
 from __future__ import annotations
@@ -16,13 +16,13 @@ import math
 import statistics
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Annotated, Any, NamedTuple, TypeVar
+from typing import Annotated, NamedTuple, TypeVar
 
 from annotated_types import Gt, Len, Lt, MaxLen
 from pydantic import Strict
 
 from gslb.common.report_fields import OrDefault, ReportField, UnixMilliseconds, declare_field
-from gslb.store.senders import name_of
+from gslb.model.identifiers import NodeId
 from gslb.store.store import NODES_MAX, Report
 
 CHALLENGE_MAX_S = 10.0  # an answer to an older challenge proves nothing
@@ -95,8 +95,8 @@ class ReplayGuard:
         self._challenges: dict[tuple[str, str], _Challenge] = {}
         self.hurry = False
 
-    def field(self, now: float, clock_s: float) -> dict[str, Any]:
-        """Return the Freshness of this node's next report as JSON, without `now_ms`."""
+    def freshness(self, now: float, clock_s: float, now_ms: int = 0) -> Freshness:
+        """Return the field for this node's next report. `now_ms` is its NodeClock."""
         if self._challenged_at == -math.inf:
             self._challenged_at = now
         self.hurry = False
@@ -105,12 +105,13 @@ class ReplayGuard:
             for challenge in self._challenges.values()
             if now - challenge.received_at <= ANSWER_S
         ]
-        return {
-            "at_s": round(now, 3),
-            "clock_s": round(clock_s, 3),
-            "challenge": self._challenge,
-            "answers": answers[:ANSWERS_MAX],
-        }
+        return Freshness(
+            at_s=round(now, 3),
+            clock_s=round(clock_s, 3),
+            challenge=self._challenge,
+            answers=tuple(answers[:ANSWERS_MAX]),
+            now_ms=now_ms,
+        )
 
     def accept(self, report: Report, now: float) -> bool | None:
         """Check a report. This node's challenge is renewed only while a sender has to answer it.
@@ -156,7 +157,7 @@ class ReplayGuard:
             self._challenges[key] = _Challenge(token, now)
             self.hurry = True
 
-    def heard(self, now: float) -> set[str]:
+    def recent_senders(self, now: float) -> set[str]:
         """Return the other nodes that have recently sent a new report."""
         return {
             node
@@ -176,14 +177,15 @@ class ReplayGuard:
         votes: dict[tuple[str, str], list[float]] = {}
         for (kind, node), sender in self._senders.items():
             if now - sender.received_at <= SENDER_S:
-                votes.setdefault((kind, name_of(node)), []).append(sender.epoch_s - (clock_s - now))
+                voter = kind, NodeId.parse(node).name
+                votes.setdefault(voter, []).append(sender.epoch_s - (clock_s - now))
         clocks = [0.0, *map(statistics.median, votes.values())]
         low = statistics.median_low(clocks)
         high = statistics.median_high(clocks)
         return -(low + high) / 2, -min(max(low, 0.0), high)
 
 
-def shown_ms(report: Report) -> int | None:
+def sender_time_ms(report: Report) -> int | None:
     """Return the time on the sender's NodeClock when it wrote the report; None if it is unknown."""
     freshness = report.get(FRESHNESS)
     if freshness is None:

@@ -10,9 +10,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Any
 
 from gslb.health.overrides import region_of
+from gslb.model.identifiers import NodeId
 
 # The fields of a region node's report that all nodes accept. The others count only in its own
 # region; `overrides` is filtered by target.
@@ -34,7 +34,7 @@ REGION_FIELDS = frozenset(
         "traffic",
         "unusual",
         "ordered",
-        "stops",
+        "stopped_by",
         "region_failures",
         "server_table",
         "looked_at",
@@ -71,9 +71,12 @@ class Senders:
         return name in names
 
     def _region_of(self, node: str) -> str:
-        return self.former.get(name_of(node), name_of(node))
+        name = NodeId.parse(node).name
+        return self.former.get(name, name)
 
-    def heard(self, kind: str, node: str, payload: Mapping[str, Any]) -> Mapping[str, Any]:
+    def authorized(
+        self, kind: str, node: str, payload: Mapping[str, object]
+    ) -> Mapping[str, object]:
         """Return the part of a payload that its sender is authorized to send.
 
         While all nodes share one key, this is all of it, since any node could sign as an edge.
@@ -92,14 +95,15 @@ class Senders:
         rows = payload.get("overrides")
         if not isinstance(rows, list):
             rows = []
+        own_names = {region, NodeId.parse(node).name}
         own_overrides = [
             row
             for row in rows
-            if isinstance(row, dict) and region_of(row.get("target")) in {region, name_of(node)}
+            if isinstance(row, dict) and region_of(row.get("target")) in own_names
         ]
         return {**authorized, "region": region, "overrides": own_overrides}
 
-    def _renamed(self, payload: Mapping[str, Any]) -> Mapping[str, Any]:
+    def _renamed(self, payload: Mapping[str, object]) -> Mapping[str, object]:
         """Replace the former names of regions. Overrides are renamed when they are merged."""
         renamed = dict(payload)
         region = payload.get("region")
@@ -111,8 +115,3 @@ class Senders:
                 self.former.get(name, name): state for name, state in states.items()
             }
         return renamed
-
-
-def name_of(node: str) -> str:
-    """Return the edge or the region that a node belongs to: `eu-west` for `eu-west/host-a`."""
-    return node.partition("/")[0]

@@ -18,7 +18,8 @@ from hashlib import blake2b
 from hmac import compare_digest
 from typing import TYPE_CHECKING
 
-from gslb.store.senders import Senders, name_of
+from gslb.model.identifiers import NodeId
+from gslb.store.senders import Senders
 
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
@@ -113,7 +114,8 @@ class Signer:
             return False
         key = key_and_signature[:_PUBLIC_BYTES]
         signature = key_and_signature[_PUBLIC_BYTES:]
-        if key not in self.senders.keys.get(name_of(name.partition(":")[2]), ()):
+        sender = NodeId.parse(name.partition(":")[2])
+        if key not in self.senders.keys.get(sender.name, ()):
             return False
         digest = self._node_digest(name, data[:field])
         cache_key = digest + key_and_signature

@@ -17,6 +17,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Protocol, TypeVar
 
+from gslb.common.json_documents import JsonObject
 from gslb.common.report_fields import ReportField, Validated
 from gslb.errors import StateError
 from gslb.store.signatures import Signer
@@ -53,7 +54,7 @@ class Report:
     node: str
     incarnation: int
     sequence: int
-    payload: Mapping[str, Any]
+    payload: Mapping[str, object]
     schema: int = SCHEMA
     signed: bool = field(default=False, compare=False)
     fields: Mapping[str, Validated[Any]] = field(default_factory=dict, compare=False, repr=False)
@@ -175,7 +176,7 @@ def _parse(data: bytes, kind: str, node: str, *, signed: bool) -> Report | str:
         return "json"
     if not isinstance(document, dict):
         return "shape"
-    envelope: dict[str, Any] = {key: document.get(key) for key in FIELDS}
+    envelope: JsonObject = {key: document.get(key) for key in FIELDS}
     report = Report(**envelope, signed=signed)
     if report.schema != SCHEMA:
         return "schema"

@@ -22,7 +22,7 @@ class UnreachableNodes:
         self._present: dict[tuple[str, str], float] = {}
         self._unreachable: dict[str, float] = {}
 
-    def hear(self, kind: str, node: str, now: float) -> None:
+    def record(self, kind: str, node: str, now: float) -> None:
         """Record a new report."""
         self._present[kind, node] = now
         self._unreachable.pop(node, None)

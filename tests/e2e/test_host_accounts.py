@@ -16,6 +16,7 @@ from pathlib import Path
 import pytest
 
 from gslb.admin import client, unix_socket
+from gslb.common.json_documents import to_json
 from gslb.runtime.sockets import open_unix
 from tests.support.accounts import NOBODY, as_account, gslb_as
 from tests.support.reference_proxies import nginx_at
@@ -108,7 +109,7 @@ def test_a_proxy_on_the_host_opens_nothing_to_the_world(edge, tmp_path):
 def test_the_socket_survives_the_end_of_control(edge):
     """And a restart in place: see test_restart.py."""
     box, cluster, path = edge
-    made = unix_socket.facts(path)
+    made = unix_socket.describe(path)
     (control,) = (one["pid"] for one in box.status()["processes"] if one["role"] == "control")
     os.kill(control, 9)
     until(
@@ -116,12 +117,12 @@ def test_the_socket_survives_the_end_of_control(edge):
         20,
         "the next control",
     )
-    assert unix_socket.facts(path) == made
+    assert unix_socket.describe(path) == made
     cluster.kill("edge-1")
     cluster.start("edge-1")  # the socket that was left behind is replaced
     until(lambda: box.status()["overrides"], 20, "the edge")
     assert box.gslb("undrain", "eu-west", "--node", box.admin).returncode == 0
-    assert unix_socket.facts(path) != made
+    assert unix_socket.describe(path) != made
 
 
 def test_a_node_whose_socket_was_removed_serves_on_and_has_one_after_a_restart(edge):
@@ -154,7 +155,9 @@ def test_while_a_node_is_down_another_account_can_not_take_its_orders(sandbox, m
 
         def do_GET(self):
             got.append((self.path, self.headers["Authorization"]))
-            body = json.dumps({"version": "0.2.0", "socket": unix_socket.facts(path)}).encode()
+            body = json.dumps(
+                {"version": "0.2.0", "socket": to_json(unix_socket.describe(path))}
+            ).encode()
             self.send_response(200)
             self.send_header("Content-Length", str(len(body)))
             self.end_headers()

@@ -88,7 +88,7 @@ def test_after_redis_was_added_the_edge_that_still_runs_without_it_is_named(smal
         found = problems(small)["node_missing"]
         assert (
             found["text"]
-            == "edge-2 isn't heard by edge-1: it doesn't run, or doesn't use their Redis"
+            == "no reports from edge-2 have reached edge-1: it isn't running, or doesn't use the same Redis"
         )
         assert found["command"] == f"gslb status --node {other}"
         # in place of the canary's end

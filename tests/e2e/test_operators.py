@@ -105,7 +105,7 @@ def test_a_page_signs_in_and_no_other_site_uses_its_cookie(edge):
     status, _, cookie = asked(box, "DELETE", "/v1/session", Cookie=value, **PAGE)
     assert (
         status == 200
-        and cookie.startswith(f'{COOKIE}=""; ')
+        and cookie.startswith(f"{COOKIE}=; ")
         and "Max-Age=0" in cookie
         and "Secure" in cookie
     )
@@ -115,7 +115,7 @@ def test_a_browser_that_would_not_keep_the_cookie_is_told_so(edge):
     box, tokens = edge
     plain = {"Host": "edge-1.example.com:9470", "Origin": "http://edge-1.example.com:9470"}
     status, said, cookie = asked(box, "POST", "/v1/session", {"token": tokens["ada"]}, **plain)
-    assert (status, "only over HTTPS" in said["error"], cookie) == (403, True, "")
+    assert (status, "requires HTTPS" in said["error"], cookie) == (403, True, "")
 
 
 @pytest.mark.needs("curl")

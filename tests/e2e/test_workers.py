@@ -172,9 +172,7 @@ def test_explain_names_a_worker_that_is_behind(sandbox):
         assert sandbox.gslb("reload").returncode == 0
         explain = "explain", "www.example.com", "--client", "81.2.69.142"
         until(
-            lambda: (
-                "DNS worker 1 answers by an older configuration" in sandbox.gslb(*explain).stdout
-            ),
+            lambda: "DNS worker 1 uses an outdated configuration" in sandbox.gslb(*explain).stdout,
             20,
             "explain",
         )

@@ -619,7 +619,7 @@ GUARDS = [
     Guard(
         13,
         "gslb/store/senders.py",
-        'and region_of(row.get("target")) in {region, name_of(node)}',
+        'and region_of(row.get("target")) in own_names',
         "",
         "tests/unit/store/test_senders.py",
     ),
@@ -633,8 +633,8 @@ GUARDS = [
     Guard(
         13,
         "gslb/control/zones/component.py",
-        "permitted(rows, self._keys, then_ms, self._context.unix_s())",
-        "rows",
+        "permitted(records, self._keys, then_ms, self._context.unix_s())",
+        "records",
         "tests/unit/control/zones/test_component.py",
     ),
     # 16. A client inside a fence is never sent outside.

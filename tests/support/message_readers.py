@@ -355,7 +355,7 @@ def read_report(data: bytes) -> None:
     session_records.decode(data, "pool", "key", SIGNER, 1)
     report = store.decode(SIGNER.sign("view:n", data), "view", "n", SIGNER)
     if isinstance(report, store.Report):
-        SENDERS.heard("region", "n", report.payload)
+        SENDERS.authorized("region", "n", report.payload)
         Overrides("edge").merge_entries(report.get(OVERRIDES), 1)
 
 

@@ -6,8 +6,13 @@ import math
 from collections.abc import Iterator, Sequence
 from typing import Any
 
+from gslb.common.json_documents import to_json
 from gslb.control.monitors import region_monitor
 from gslb.control.status.server_table import ServerRow, pack, table_of
+from gslb.edge.dns.transfers.agreement import Agreement
+from gslb.edge.dns.transfers.serials import ZoneSerials
+from gslb.edge.dns.updates import reports as dns_reports
+from gslb.edge.dns.updates.records import DynamicRecord
 from gslb.health.region_reports import RegionReport
 from gslb.health.services.reports import short_name
 from gslb.store.store import Report
@@ -77,6 +82,11 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
         0.02,
         0.05,
     )
+    record = DynamicRecord(
+        "example.com", "x.example.com.", 16, "AXg=", 60, now_ms, False, 1, 1, tuple(stamp)
+    ).row
+    serials = ZoneSerials()
+    serials.own["example.com"] = 1, int(unix_s)
     return {
         "region": region,
         "state": "up",
@@ -91,8 +101,8 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
         "name_servers": [["ns1.example.com", "192.0.2.53", "UDP", "no answer", "edge-1"]],
         "configuration": {"version": "0a1b", "since_ms": now_ms, "problem": "", "refused": ""},
         "withdrawn": ["", 0, ""],
-        "summary": {"release": "0.3.0", "files": "0a1b2c"},
-        "stops": "ada",
+        "summary": {"version": "0.3.0", "configuration": "0a1b2c"},
+        "stopped_by": "ada",
         "drained": False,
         "problems": [
             [
@@ -151,6 +161,10 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
                 "leaving": [["m1", f"{region}/a/web/1"]],
             }
         },
+        "updates": dns_reports.pack([record]),
+        "update_receipts": "AAAAAA==",
+        "serials": serials.report(unix_s),
+        "transfers": to_json(Agreement("edge-2", int(unix_s)).report(0.0)),
         "freshness": {
             "at_s": 100.0,
             "clock_s": unix_s,

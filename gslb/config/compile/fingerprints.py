@@ -48,7 +48,7 @@ def fingerprints(config: Config, *, edge: bool) -> dict[str, str]:
         return blake2b(data, digest_size=_DIGEST_BYTES, key=key, person=_PERSON).hexdigest()
 
     images = {origin: image.digest for origin, image in config.zone_images.items()}
-    result = {"files": fingerprint(config, images, tuple(config.regions))}
+    result = {"configuration": fingerprint(config, images, tuple(config.regions))}
     names = list(config.regions)
     result |= {f"region {name}": fingerprint(config.regions[name]) for name in names[:REGIONS_MAX]}
     if names[REGIONS_MAX:]:

@@ -30,6 +30,7 @@ from gslb.control.hooks import HookFailed, call
 from gslb.control.plans.pools import ServerKey
 from gslb.control.servers.component import ServerRegistry
 from gslb.control.servers.models import NewServer
+from gslb.control.sync.models import StoreEndpointStatus
 from gslb.errors import ChangeRefused, GslbError
 from gslb.model import MAINTENANCE, Balancer, Plan
 from gslb.model.problems import Problem
@@ -62,7 +63,7 @@ class Autoscaler(Component):
         context: NodeContext,
         registry: ServerRegistry,
         views: PoolViews,
-        endpoints: Callable[[], list[dict[str, Any]]],
+        endpoints: Callable[[], list[StoreEndpointStatus]],
     ) -> None:
         self._context = context
         self.registry = registry

@@ -13,6 +13,7 @@ from typing import Any
 
 from gslb.control.autoscaling.models import REPORTED_ROWS_MAX, SCALING, PeerPool, ScalingPeers
 from gslb.control.autoscaling.reconciler import Reconciler
+from gslb.control.sync.models import StoreEndpointStatus
 from gslb.health.region_reports import REGION
 from gslb.store.store import Report
 
@@ -37,7 +38,7 @@ class RegionPeers:
     """
 
     def __init__(
-        self, node: str, region: str, endpoints: Callable[[], list[dict[str, Any]]]
+        self, node: str, region: str, endpoints: Callable[[], list[StoreEndpointStatus]]
     ) -> None:
         self._node = node
         self.region = region
@@ -91,10 +92,10 @@ class RegionPeers:
         for name in [name for name, peer in self._peers.items() if now - peer.at > LOST_S]:
             del self._peers[name]
         endpoints = self._endpoints()
-        if all(endpoint["kind"] == "memory" for endpoint in endpoints):
+        if not any(endpoint.is_shared for endpoint in endpoints):
             self.known = ()
             return ""
-        if not any(endpoint["up"] for endpoint in endpoints):
+        if not any(endpoint.up for endpoint in endpoints):
             self._store_up_since = None
             if self.known:
                 return f"the shared store is away, and {', '.join(self.known)} may scale this pool"

@@ -43,12 +43,12 @@ def refuse_lost_certificates(old: Plan, new: Plan, directory: Path) -> None:
     hosts = https_hosts(old) & https_hosts(new)
     lost = covered(hosts, _read(before)) - covered(hosts, _read(after))
     problems = [
-        ConfigProblem(str(directory), 0, host, "no certificate any more for its HTTPS clients")
+        ConfigProblem(str(directory), 0, host, "no longer has a certificate for HTTPS")
         for host in lost
     ]
     problems += _expired(after - before, str(directory))
     if problems:
-        remedy = "if it is right, run `gslb reload --accept`"
+        remedy = "if this is intended, run `gslb reload --accept`"
         raise ConfigError(
             [
                 *problems,

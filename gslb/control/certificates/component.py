@@ -15,11 +15,12 @@ import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import TypeVar
 
 from gslb.common.events import emit
 from gslb.common.file_stamp import FileStamp, file_stamp
 from gslb.control.certificates.changes import covered, https_hosts
+from gslb.control.certificates.models import CertificateFile, CertificatesStatus
 from gslb.control.certificates.problems import DAY_S, CertificateUse, expiring_certificates
 from gslb.control.monitors.probes import Probes
 from gslb.control.plans.component import Plans
@@ -168,8 +169,8 @@ class CertificateWatcher(Component):
         lost = covered(self._hosts, [old.facts]) - covered(self._hosts, [new.facts, *others])
         if lost:
             names = ", ".join(sorted(lost)[:NAMES_SHOWN_MAX])
-            text = f"{pair.certificate} is no longer for {names}"
-            raise TlsError(text, "issue it again with all names")
+            text = f"{pair.certificate} is no longer valid for {names}"
+            raise TlsError(text, "reissue it with all names")
         return new
 
     def _reload(
@@ -187,14 +188,14 @@ class CertificateWatcher(Component):
         except TlsError as error:
             self.errors[key] = f"{error} ({error.remedy})"
             if previous is None:
-                text = f"{self.errors[key]}; there is no other one"
+                text = f"{self.errors[key]}; there is no previous one to use"
             else:
                 text = f"{self.errors[key]}; the previous one stays in use"
             emit(log, "certificate", name, "refused", text, level=logging.ERROR)
             return
         had_error = self.errors.pop(key, None) is not None
         if had_error or previous not in (None, loaded[key]):
-            emit(log, "certificate", name, "in use", f"{name} was read again", level=logging.INFO)
+            emit(log, "certificate", name, "in use", f"{name} was reloaded", level=logging.INFO)
 
     def _log_expiring(self, pairs: dict[KeyPair, CertifiedKey], now: float) -> None:
         """Logs the certificates that expire within two weeks, once a day."""
@@ -234,29 +235,32 @@ class CertificateWatcher(Component):
             put(metric, info.expires, listener=user, certificate=name)
         put("gslb_tls_certificates_ok", not self.errors)
 
-    def describe(self) -> Mapping[str, Any]:
+    def describe(self) -> CertificatesStatus:
         now = time.time()
-        rows = [self._describe_pair(pair, now) for pair in self._users]
-        unusable = [path for path in sorted(self._authorities) if path in self.errors]
-        rows += [{"authorities": path, "problem": self.errors[path]} for path in unusable]
-        return {"certificates": rows}
+        files = [self._describe_pair(pair, now) for pair in self._users]
+        files += [
+            CertificateFile(certificate=path, is_ca=True, problem=self.errors[path])
+            for path in sorted(self._authorities)
+            if path in self.errors
+        ]
+        return CertificatesStatus(files)
 
-    def _describe_pair(self, pair: KeyPair, now: float) -> dict[str, Any]:
-        row: dict[str, Any] = {
-            "certificate": pair.certificate,
-            "used_by": self._users[pair],
-            "names": [],
-            "expires_in_s": None,
-            "problem": self.errors.get(pair, ""),
-        }
+    def _describe_pair(self, pair: KeyPair, now: float) -> CertificateFile:
+        users = self._users[pair]
+        problem = self.errors.get(pair, "")
         key = self.keys.pairs.get(pair)
-        if key is not None:
-            left_s = key.facts.expires - now
-            row["names"] = list(key.facts.names)
-            row["expires_in_s"] = round(left_s)
-            if left_s < EXPIRES_SOON_S and not row["problem"]:
-                row["problem"] = f"{_describe_expiry(left_s)}: renew it"
-        return row
+        if key is None:
+            return CertificateFile(certificate=pair.certificate, used_by=users, problem=problem)
+        left_s = key.facts.expires - now
+        if left_s < EXPIRES_SOON_S and not problem:
+            problem = f"{_describe_expiry(left_s)}: renew it"
+        return CertificateFile(
+            certificate=pair.certificate,
+            used_by=users,
+            names=key.facts.names,
+            expires_in_s=round(left_s),
+            problem=problem,
+        )
 
 
 def _read_ahead(pairs: Iterable[KeyPair]) -> None:

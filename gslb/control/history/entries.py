@@ -20,7 +20,8 @@ from typing import Any
 from gslb.common.events import TEXT_MAX_CHARACTERS, Event
 from gslb.common.lww_map import HybridClock
 from gslb.control.problems.text import one_line
-from gslb.store.senders import Senders, name_of
+from gslb.model.identifiers import NodeId
+from gslb.store.senders import Senders
 from gslb.store.signatures import Signer
 from gslb.store.store import EVENTS, NODE_NAME, NUMBER_MAX
 
@@ -205,7 +206,9 @@ def may_send_for(node: str, origin: str, senders: Senders) -> bool:
     If the senders have their own keys, an edge may do so for any node, and a region node only
     for the nodes of its region.
     """
-    return not senders.keys or "/" not in node or name_of(node) == name_of(origin)
+    return (
+        not senders.keys or "/" not in node or NodeId.parse(node).name == NodeId.parse(origin).name
+    )
 
 
 def _parse_entry(node: str, row: Any, now_ms: int) -> Entry | None:

@@ -123,7 +123,7 @@ class RedisMessages(RedisEndpoint):
         Raises:
             StoreUnavailable: If Redis can't be used.
         """
-        return await self._bounded(self._read(node, after))
+        return await self._with_timeout(self._read(node, after))
 
     async def _read(self, node: str, after: int | None) -> Page:
         keys = [self._key, f"{self._key}:{node}"]
@@ -156,4 +156,4 @@ class RedisMessages(RedisEndpoint):
             before.encode("latin-1"),
             self._messages_max,
         ]
-        await self._bounded(self._add_script([self._key, f"{self._key}:{node}"], values))
+        await self._with_timeout(self._add_script([self._key, f"{self._key}:{node}"], values))

@@ -11,7 +11,8 @@ from typing import Any
 from gslb.control.history.entries import Entry
 from gslb.control.history.sums import FAILED, P95_US, REQUESTS, Sums, added
 from gslb.health.overrides import region_of
-from gslb.store.senders import Senders, name_of
+from gslb.model.identifiers import NodeId
+from gslb.store.senders import Senders
 
 # Clients notice failures if they reach both this share and this number in a minute or an hour.
 FAILED_SHARE = 0.01
@@ -182,7 +183,7 @@ def orders(
             senders
             and senders.keys
             and "/" in event.node
-            and region_of(event.subject) != name_of(event.node)
+            and region_of(event.subject) != NodeId.parse(event.node).name
         ):
             continue
         if previous := latest.pop(key, None):

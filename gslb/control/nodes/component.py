@@ -16,7 +16,7 @@ from gslb.config.schema.config import Config
 from gslb.control.alerts.rules import TEXT_MAX
 from gslb.control.nodes.differences import Difference, NodeComparison, comparable_entries
 from gslb.control.nodes.host_resources import HostMonitor
-from gslb.control.nodes.models import SUMMARY
+from gslb.control.nodes.models import SUMMARY, NodeMonitorStatus
 from gslb.control.nodes.problems import node_differences, resource_shortages
 from gslb.control.plans.component import Plans
 from gslb.health.resources import describe
@@ -36,7 +36,7 @@ class NodeMonitor(Component):
 
     Attributes:
         differences: What has differed between nodes for too long.
-        short: A description of each resource that runs out, by component.
+        shortages: A description of each resource that runs out, by component.
     """
 
     def __init__(
@@ -58,7 +58,7 @@ class NodeMonitor(Component):
         # By node: the time of its last report, and its summary.
         self._peer_summaries: dict[str, tuple[float, Mapping[str, str]]] = {}
         self.differences: list[Difference] = []
-        self.short: dict[str, str] = {}
+        self.shortages: dict[str, str] = {}
 
     async def run(self) -> None:
         while True:
@@ -77,7 +77,7 @@ class NodeMonitor(Component):
             "geo": _database_version(geo.locations.database),
             "asn": _database_version(geo.asns.database),
         }
-        self._summary = {**self._fingerprints, **databases, "release": __version__}
+        self._summary = {**self._fingerprints, **databases, "version": __version__}
 
     def compare(self, now: float) -> None:
         """Compares the last reports of all nodes."""
@@ -95,9 +95,9 @@ class NodeMonitor(Component):
         self.differences = self._comparison.update(
             summaries, silent, self._plans.config.reload.canary, now
         )
-        self.short = describe(self._context.node, self._host.running_out)
+        self.shortages = describe(self._context.node, self._host.running_out)
 
-    def report(self) -> Mapping[str, Any]:
+    def report(self) -> Mapping[str, object]:
         """Returns this node's summary.
 
         While that of a new configuration is computed, there is none: other nodes would compare the
@@ -112,11 +112,11 @@ class NodeMonitor(Component):
 
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
         yield from node_differences(self.differences)
-        yield from resource_shortages(self._context.node, self.short)
+        yield from resource_shortages(self._context.node, self.shortages)
 
-    def describe(self) -> Mapping[str, Any]:
-        texts = *(difference.text for difference in self.differences), *self.short.values()
-        return {"node_problems": [text[:TEXT_MAX] for text in texts]}
+    def describe(self) -> NodeMonitorStatus:
+        texts = *(difference.text for difference in self.differences), *self.shortages.values()
+        return NodeMonitorStatus([text[:TEXT_MAX] for text in texts])
 
 
 def _database_version(database: GeoFile[Any] | None) -> str:

@@ -18,7 +18,7 @@ UPGRADE_S = 3600.0
 UPDATE_S = 86_400.0  # hosts fetch new GeoIP data once a day
 # A new configuration reaches the last region node after two canaries (control/rollout/canary.py).
 CANARIES = 2
-_PLAIN = {"release", "geo", "asn"}  # these values aren't fingerprints, so they can be shown
+_PLAIN = {"version", "geo", "asn"}  # these values aren't fingerprints, so they can be shown
 _CLUSTER_KEY = "cluster_key"
 
 
@@ -29,7 +29,7 @@ class _Kind:
 
 
 KINDS = {
-    "files": _Kind("gslb.yaml", "copy it from another node, then run `gslb reload` there"),
+    "configuration": _Kind("gslb.yaml", "copy it from another node, then run `gslb reload` there"),
     "regions": _Kind("region files", "copy them from another node, then run `gslb reload` there"),
     "cluster_key": _Kind(
         "cluster key", "make `secrets.cluster` the same there, then run `gslb reload`"
@@ -45,8 +45,8 @@ KINDS = {
         "key for dynamic updates", "make `updates` the same there, then run `gslb reload`"
     ),
     "geo": _Kind("GeoIP database", "copy the newest file there"),
-    "asn": _Kind("database of AS numbers", "copy the newest file there"),
-    "release": _Kind("release", "upgrade the older ones"),
+    "asn": _Kind("ASN database", "copy the newest file there"),
+    "version": _Kind("version", "upgrade the older nodes"),
 }
 
 
@@ -55,12 +55,12 @@ class Difference:
     """An entry of the summary that differs between nodes.
 
     Attributes:
-        what: The key of the entry.
+        entry: The key of the entry.
         nodes: The nodes that differ from the majority; empty if there is no majority.
         text: The description, with a remedy.
     """
 
-    what: str
+    entry: str
     nodes: tuple[str, ...]
     text: str
 
@@ -97,15 +97,15 @@ class NodeComparison:
             canary_s: `reload.canary`.
             now: The time.
         """
-        allowed_s = {"release": UPGRADE_S, "geo": UPDATE_S, "asn": UPDATE_S}
+        allowed_s = {"version": UPGRADE_S, "geo": UPDATE_S, "asn": UPDATE_S}
         since = {}
         differences = []
         for entry, values in _values_by_entry(summaries).items():
             live_values = {node: value for node, value in values.items() if node not in silent}
-            usual, count = Counter(values.values()).most_common(1)[0]
+            majority, count = Counter(values.values()).most_common(1)[0]
             has_majority = 2 * count > len(values)
             if has_majority:
-                differing = [node for node, value in live_values.items() if value != usual]
+                differing = [node for node, value in live_values.items() if value != majority]
             else:
                 differing = [""] if len(set(live_values.values())) > 1 else []
             for node in differing:
@@ -117,7 +117,7 @@ class NodeComparison:
             if not lasting:
                 continue
             if has_majority:
-                text = _describe_minority(entry, lasting, values, usual)
+                text = _describe_minority(entry, lasting, values, majority)
                 differences.append(Difference(entry, lasting, text))
             else:
                 differences.append(Difference(entry, (), _describe_split(entry, live_values)))
@@ -145,12 +145,12 @@ def _comparison_group(entry: str, summary: Mapping[str, str]) -> str:
     """
     if entry in _PLAIN or entry == _CLUSTER_KEY:
         return ""
-    is_configuration = entry not in KINDS or entry in {"files", "regions"}
-    return f"{summary.get(_CLUSTER_KEY)} {summary.get('release') if is_configuration else ''}"
+    is_configuration = entry not in KINDS or entry in {"configuration", "regions"}
+    return f"{summary.get(_CLUSTER_KEY)} {summary.get('version') if is_configuration else ''}"
 
 
 def _kind(entry: str) -> _Kind:
-    return KINDS.get(entry) or _Kind(f"file of {entry}", KINDS["files"].remedy)
+    return KINDS.get(entry) or _Kind(f"file of {entry}", KINDS["configuration"].remedy)
 
 
 def _list_names(nodes: Collection[str]) -> str:
@@ -161,13 +161,13 @@ def _list_names(nodes: Collection[str]) -> str:
 
 
 def _describe_minority(
-    entry: str, nodes: tuple[str, ...], values: Mapping[str, str], usual: str
+    entry: str, nodes: tuple[str, ...], values: Mapping[str, str], majority: str
 ) -> str:
     kind = _kind(entry)
-    count = sum(value == usual for value in values.values())
+    count = sum(value == majority for value in values.values())
     detail = ""
     if entry in _PLAIN:
-        detail = f" ({_list_names({values[node] for node in nodes})}, not {usual})"
+        detail = f" ({_list_names({values[node] for node in nodes})}, not {majority})"
     return (
         f"the {kind.title} of {_list_names(nodes)} differs from that of {count} other nodes"
         f"{detail}; {kind.remedy}"

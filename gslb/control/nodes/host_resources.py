@@ -8,10 +8,9 @@ import os
 import resource
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
 from gslb.control.plans.component import Plans
-from gslb.health.resources import Supply, running_out
+from gslb.health.resources import Shortage, Supply, running_out
 from gslb.model import Plan
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
@@ -23,12 +22,12 @@ PROC = Path("/proc")
 
 
 class HostMonitor(Component):
-    """Periodically measures this host. `running_out` has the shortages, as rows for a report."""
+    """Periodically measures this host. `running_out` has the shortages."""
 
     def __init__(self, context: NodeContext, plans: Plans) -> None:
         self._context = context
         self._plans = plans
-        self.running_out: list[list[Any]] = []
+        self.running_out: list[Shortage] = []
 
     async def run(self) -> None:
         while True:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Any
+from typing import NamedTuple
 
 from gslb.admin.client import admin_url
 from gslb.config.compile.plan import edge_settings
@@ -15,14 +15,21 @@ from gslb.control.nodes.models import STOPPED_BY
 from gslb.control.nodes.problems import Absence, absent_nodes, lost_nodes
 from gslb.control.plans.component import Plans
 from gslb.control.sync.store_sync import StoreSync
+from gslb.model.identifiers import NodeId
 from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
-from gslb.store.senders import name_of
 from gslb.store.store import KINDS, NODES_MAX, Report
 
 SETTLED_S = 10.0  # the time for nodes to find each other in a new cluster, or after a Redis outage
 SURE_S = 3.0  # a report can be missing briefly if one of several Redis servers has lost it
+
+
+class _Site(NamedTuple):
+    """An edge or a region. Both may have the same name."""
+
+    name: str
+    is_edge: bool
 
 
 class NodePresence(Component):
@@ -36,16 +43,16 @@ class NodePresence(Component):
         # By node: when it announced its stop, and who requested that.
         self._left: dict[str, tuple[float, str]] = {}
         # By edge or region: since when none of its nodes has reported.
-        self._missing: dict[str, float] = {}
+        self._missing: dict[_Site, float] = {}
         self._shared_since: float | None = None  # when the store began to answer
 
     # ------------------------------------------------------------ reports between nodes
-    def leave(self, by: str = "") -> None:
-        """Announces at once that this node is stopping at the request of `by`."""
-        self._stopped_by = self._stopped_by or by
+    def leave(self, author: str = "") -> None:
+        """Announces at once that this node is stopping at the request of `author`."""
+        self._stopped_by = self._stopped_by or author
         self.sync.hurry()
 
-    def report(self) -> Mapping[str, Any]:
+    def report(self) -> Mapping[str, object]:
         return {} if self._stopped_by is None else {STOPPED_BY.name: self._stopped_by}
 
     def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
@@ -65,11 +72,11 @@ class NodePresence(Component):
     # ------------------------------------------------------------ problems
     def stopped(self) -> set[str]:
         """Returns the edges that were stopped on purpose while others run. They cause no page."""
-        return {node for node in self._left if "/" not in node} if self._running_edges() else set()
+        return set(filter(_is_edge, self._left)) if self._running_edges() else set()
 
     def _running_edges(self) -> set[str]:
         nodes = self.sync.lost.present() | {self._context.node}
-        return {node for node in nodes if "/" not in node and node not in self._left}
+        return {node for node in nodes if _is_edge(node) and node not in self._left}
 
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
         yield from lost_nodes(
@@ -94,38 +101,42 @@ class NodePresence(Component):
             return ()
         self._shared_since = self._shared_since or now
         present = {
-            self._component(node)
+            self._site(node)
             for node in lost.may_run(now) | {self._context.node}
             if node not in self._left
         }
         stopped = {
-            self._component(node): (at, by)
-            for node, (at, by) in sorted(self._left.items(), key=lambda item: item[1])
+            self._site(node): stop
+            for node, stop in sorted(self._left.items(), key=lambda item: item[1])
         }
-        expected = [*config.edges, *(f"{name}/" for name in config.balancers)]
+        expected = [_Site(name, is_edge=True) for name in config.edges]
+        expected += [_Site(name, is_edge=False) for name in config.balancers]
         self._missing = {
-            component: self._missing.get(component, now)
-            for component in expected
-            if component not in present
+            site: self._missing.get(site, now) for site in expected if site not in present
         }
         is_settled = now >= self._shared_since + SETTLED_S
         absences = [
-            self._absence(component, stopped.get(component))
-            for component, since in self._missing.items()
-            if component in stopped or (is_settled and now >= since + SURE_S)
+            self._absence(site, stopped.get(site))
+            for site, since in self._missing.items()
+            if site in stopped or (is_settled and now >= since + SURE_S)
         ]
         return absent_nodes(absences, self._running_edges())
 
-    def _component(self, node: str) -> str:
-        """Returns the name of an edge, or of a region with a slash: both may have the same name."""
-        name = name_of(node)
-        return f"{self._plans.plan.former.get(name, name)}/" if "/" in node else name
+    def _site(self, node: str) -> _Site:
+        """Returns the edge or the region of a node, under its current name."""
+        if _is_edge(node):
+            return _Site(node, is_edge=True)
+        name = NodeId.parse(node).name
+        return _Site(self._plans.plan.former.get(name, name), is_edge=False)
 
-    def _absence(self, component: str, stop: tuple[float, str] | None) -> Absence:
+    def _absence(self, site: _Site, stop: tuple[float, str] | None) -> Absence:
         """Describes a missing edge or region; `stop` is its entry in `_left`, if any."""
         config = self._plans.config
-        name = component.removesuffix("/")
-        is_edge = name == component
+        name, is_edge = site
         address = edge_settings(config, name).admin if is_edge else config.balancers[name].admin
-        since, by = stop or (0.0, "")
-        return Absence(name, is_edge, stop is not None, by, since, admin_url(config, address))
+        since, author = stop or (0.0, "")
+        return Absence(name, is_edge, stop is not None, author, since, admin_url(config, address))
+
+
+def _is_edge(node: str) -> bool:
+    return not NodeId.parse(node).instance

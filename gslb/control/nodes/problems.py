@@ -7,8 +7,8 @@ from datetime import UTC, datetime
 from typing import NamedTuple
 
 from gslb.control.nodes.differences import Difference
+from gslb.model.identifiers import NodeId
 from gslb.model.problems import Level, Problem
-from gslb.store.senders import name_of
 
 
 class Absence(NamedTuple):
@@ -18,7 +18,7 @@ class Absence(NamedTuple):
         name: The name of the edge or region.
         is_edge: Whether it is an edge.
         stopped: Whether its nodes have announced their stop. Otherwise, none has reported.
-        by: Who stopped them; "" if unknown.
+        author: Who stopped them; "" if unknown.
         since: When they stopped, on the monotonic clock; 0 if unknown.
         url: Its admin address.
     """
@@ -26,7 +26,7 @@ class Absence(NamedTuple):
     name: str
     is_edge: bool
     stopped: bool
-    by: str = ""
+    author: str = ""
     since: float = 0.0
     url: str = ""
 
@@ -45,12 +45,13 @@ def absent_nodes(absent: Iterable[Absence], edges: Collection[str]) -> Iterator[
     for absence in absent:
         name = absence.name
         if not absence.stopped:
-            subject = name if absence.is_edge else f"no node of {name}"
-            verb = "isn't heard" if absence.is_edge else "is heard"
-            text = f"{subject} {verb} by {{nodes}}: it doesn't run, or doesn't use their Redis"
+            text = (
+                f"no reports from {name} have reached {{nodes}}: "
+                "it isn't running, or doesn't use the same Redis"
+            )
             yield Problem("node_missing", name, text, command=f"gslb status --node {absence.url}")
             continue
-        by = f" by {absence.by}" if absence.by else ""
+        by = f" by {absence.author}" if absence.author else ""
         command = f"gslb history --of {name}"
         if absence.is_edge:
             clients = "DNS answers take longer" if edges else "DNS queries get no answer"
@@ -63,7 +64,7 @@ def absent_nodes(absent: Iterable[Absence], edges: Collection[str]) -> Iterator[
 
 
 def lost_nodes(
-    last_heard: Mapping[str, float],
+    last_seen: Mapping[str, float],
     running: Collection[str],
     *,
     region_count: int,
@@ -74,7 +75,7 @@ def lost_nodes(
     """Reports nodes that died or lost their network. Pages if one more loss would hurt clients.
 
     Args:
-        last_heard: When the last report of each lost node came, on the monotonic clock.
+        last_seen: When the last report of each lost node came, on the monotonic clock.
         running: The nodes that run, including this one.
         region_count: The number of regions in the cluster.
         has_store: Whether the shared store answers. Without it, a lost node may be running again.
@@ -82,35 +83,36 @@ def lost_nodes(
         unix_s: The same moment as Unix time.
     """
     running_regions = [_region_of(node) for node in running]
-    for node, heard_at in last_heard.items():
-        clock = datetime.fromtimestamp(unix_s - (now - heard_at), UTC).strftime("%H:%M:%S")
+    for node, seen_at in last_seen.items():
+        clock = datetime.fromtimestamp(unix_s - (now - seen_at), UTC).strftime("%H:%M:%S")
         command = f"gslb history --of {node}"
         if not has_store:
             text = (
                 f"node {node} was lost at {clock} UTC; "
-                "without Redis, {nodes} can't know whether it runs again"
+                "without Redis, {nodes} can't detect whether it is running again"
             )
-            yield Problem("node_lost", node, text, command=command, since=heard_at)
+            yield Problem("node_lost", node, text, command=command, since=seen_at)
             continue
 
         region = _region_of(node)
         peers = running_regions.count(region)
-        text = f"node {node} died or lost its network; last heard at {clock} UTC"
+        text = f"node {node} died or lost its network; last seen at {clock} UTC"
         level: Level = ""
         if peers < 2:
             kind = f"node of {region}" if region else "edge"
-            text += f"; {peers or 'no'} other {kind} runs"
+            text += f"; {peers or 'no'} other {kind} is running"
             if not region or region_count == 1:
                 level = "page"
         clients = ""
         if not region:
             clients = "DNS answers take longer" if peers else "DNS queries get no answer"
-        yield Problem("node_lost", node, text, level, clients, command, since=heard_at)
+        yield Problem("node_lost", node, text, level, clients, command, since=seen_at)
 
 
 def _region_of(node: str) -> str:
     """Returns the region of a region node, and "" for an edge."""
-    return name_of(node) if "/" in node else ""
+    node_id = NodeId.parse(node)
+    return node_id.name if node_id.instance else ""
 
 
 def node_differences(differences: Iterable[Difference]) -> Iterator[Problem]:
@@ -118,11 +120,11 @@ def node_differences(differences: Iterable[Difference]) -> Iterator[Problem]:
     for difference in differences:
         level: Level = ""
         clients = ""
-        if difference.what == "cookie":
+        if difference.entry == "cookie":
             level = "page"
             clients = "clients are logged out when they change nodes"
         yield Problem(
-            "node_differs", difference.what, difference.text, level, clients, "gslb reload"
+            "node_differs", difference.entry, difference.text, level, clients, "gslb reload"
         )
 
 

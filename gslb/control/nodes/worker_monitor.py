@@ -9,10 +9,10 @@ import asyncio
 import time
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
-from typing import Any
 
 from gslb.common.tasks import RECENT_S, TaskFailures
 from gslb.common.telemetry import Counters, total
+from gslb.control.nodes.models import FailedTask, WorkerStatus
 from gslb.control.nodes.worker_problems import (
     FAILURE_WINDOW_S,
     OVERLOAD_EFFECTS,
@@ -26,14 +26,14 @@ from gslb.runtime.context import NodeContext
 from gslb.runtime.messages import FailedTasks
 from gslb.runtime.shared_memory import PLAN_GENERATION, READY, behind
 
-LOOK_INTERVAL_S = 0.5
+CHECK_INTERVAL_S = 0.5
 REPORTED_AFTER_S = 3.0
 LIMITED_S = 60.0  # the problem is over if no connection was closed or refused for this time
 OVER_LIMIT = "gslb_frontdoor_over_limit_total"
 # By the label `bound` of gslb_client_connections_limited_total.
 _LIMIT_TEXTS = {
-    "worker": "has as many client connections as fit; the log names the key that raises the limit",
-    "client": "has as many connections of one client as it may have; the log names the client",
+    "worker": "has reached its limit of client connections; the log names the setting to raise",
+    "client": "has reached the connection limit for one client; the log names the client",
 }
 
 
@@ -56,10 +56,10 @@ class WorkerMonitor(Component):
 
     async def run(self) -> None:
         while True:
-            self.look(time.monotonic())
-            await asyncio.sleep(LOOK_INTERVAL_S)
+            self.check(time.monotonic())
+            await asyncio.sleep(CHECK_INTERVAL_S)
 
-    def look(self, now: float) -> None:
+    def check(self, now: float) -> None:
         """Checks which workers are behind control, and which have reached a connection limit."""
         for slot, row in enumerate(self._workers, 1):
             lag = behind(self._control, row)
@@ -82,17 +82,17 @@ class WorkerMonitor(Component):
         texts = {}
         for slot, ((cell, value), since) in self._behind.items():
             if now - since > REPORTED_AFTER_S:
-                outdated = "state"
+                outdated = "health state"
                 if cell == PLAN_GENERATION:
                     outdated = f"configuration (plan {value}, not {self._control.header[cell]})"
-                fault = "does not answer" if cell == READY else f"answers by an older {outdated}"
+                fault = "is not responding" if cell == READY else f"uses an outdated {outdated}"
                 texts[slot] = f"{self._workers[slot - 1].title} {fault}, for {now - since:.0f} s"
         return texts
 
     def take_failures(self, slot: int, message: FailedTasks) -> None:
         self._failures[slot] = message.tasks
 
-    def failed_tasks(self, within_s: float = RECENT_S) -> list[dict[str, Any]]:
+    def failed_tasks(self, within_s: float = RECENT_S) -> list[FailedTask]:
         """Returns the tasks of control and the workers that recently failed and were restarted."""
         now = time.time()
         processes = {
@@ -100,14 +100,14 @@ class WorkerMonitor(Component):
         }
         processes["control"] = self._context.tasks.failures.recent()
         return [
-            {
-                "process": process,
-                "task": failure.task,
-                "failures": failure.count,
-                "error": failure.error,
-                "since_s": round(now - failure.since, 1),
-                "age_s": round(now - failure.last, 1),
-            }
+            FailedTask(
+                process=process,
+                task=failure.task,
+                failures=failure.count,
+                error=failure.error,
+                since_s=round(now - failure.since, 1),
+                age_s=round(now - failure.last, 1),
+            )
             for process, failures in processes.items()
             for failure in failures
             if now - failure.last < within_s
@@ -130,11 +130,11 @@ class WorkerMonitor(Component):
     def gauge(self, put: Callable[..., None]) -> None:
         put("gslb_failed_tasks", len(self.failed_tasks()))
 
-    def describe(self) -> Mapping[str, Any]:
+    def describe(self) -> WorkerStatus:
         now = time.monotonic()
         limited = [
             f"{self._workers[slot - 1].title} {_LIMIT_TEXTS[limit]}"
             for (slot, limit), (_, at) in self._limited.items()
             if now - at < LIMITED_S
         ]
-        return {"problems": [*self.problems(now).values(), *limited]}
+        return WorkerStatus([*self.problems(now).values(), *limited])

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import islice
-from typing import Any
 
+from gslb.control.nodes.models import FailedTask
 from gslb.control.problems.counters import CounterChanges
 from gslb.model.problems import Problem
 
@@ -60,18 +60,16 @@ class WorkerProblems:
         if not effects:
             return
         node = self._node
-        text = f"{node} gets more requests to forward than its workers can: add workers or edges"
+        text = f"{node} gets more requests than its workers can forward: add workers or edges"
         if max_rate:
-            text += f", or raise edge.frontdoor.max_rate ({max_rate}) if their cores have time"
+            text += f", or raise edge.frontdoor.max_rate ({max_rate}) if they have spare CPU time"
         clients = "; ".join(effects)
         yield Problem("frontdoor_full", node, text, clients=clients, command="gslb status")
 
 
-def failed_task_problems(tasks: Iterable[Mapping[str, Any]]) -> Iterator[Problem]:
-    """Reports the first TASKS_MAX rows of WorkerMonitor.failed_tasks."""
+def failed_task_problems(tasks: Iterable[FailedTask]) -> Iterator[Problem]:
+    """Reports the first TASKS_MAX tasks."""
     for task in islice(tasks, TASKS_MAX):
-        text = (
-            f"{task['task']} failed {task['failures']} times in {task['process']} of {{nodes}}: "
-            f"{task['error']}"
-        )
-        yield Problem("task_failed", task["task"], text, command="gslb status")
+        process = f"{task.process} of {{nodes}}"
+        text = f"{task.task} failed {task.failures} times in {process}: {task.error}"
+        yield Problem("task_failed", task.task, text, command="gslb status")

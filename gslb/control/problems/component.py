@@ -23,11 +23,11 @@ from gslb.control.problems.reports import PROBLEMS, TEXT_MAX, ProblemRow
 from gslb.control.problems.symptoms import joined, without_symptoms
 from gslb.control.problems.text import one_line
 from gslb.model.alerts import AlertRule
+from gslb.model.identifiers import NodeId
 from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
 from gslb.runtime.publisher import Publisher
-from gslb.store.senders import name_of as region_name
 from gslb.store.store import Report
 from gslb.store.unreachable_nodes import UnreachableNodes
 
@@ -203,5 +203,5 @@ class ProblemList(Component):
         for report in reports:
             has_room = report.node in self._received or len(self._received) < NODES_MAX
             if report.node != self._context.node and has_room:
-                region = region_name(report.node) if kind == "region" else ""
+                region = NodeId.parse(report.node).name if kind == "region" else ""
                 self._received[report.node] = _Received(now, region, report.get(PROBLEMS))

@@ -13,7 +13,7 @@ import logging
 import time
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from gslb.balancer.limits.quota import QuotaGrant, QuotaRequest
 from gslb.balancer.limits.quota_bounds import QuotaBounds
@@ -21,6 +21,7 @@ from gslb.balancer.limits.rate import meter_of
 from gslb.common.events import emit
 from gslb.common.tasks import run_once
 from gslb.control.plans.component import Plans
+from gslb.control.quotas.models import QuotasStatus, RateLimitStatus
 from gslb.errors import StateError, StoreUnavailable
 from gslb.health.region_reports import REGION
 from gslb.model import Plan, RateLimit
@@ -211,22 +212,20 @@ class Quotas(Component):
             return
         self._redis_ok = ok
         if ok:
-            text = "limits are shared again: Redis is back"
+            text = "rate limits are shared again: Redis is available"
             emit(log, "limits", "shared", "shared", text, level=logging.INFO)
         else:
-            text = "shared limits are counted by this node alone"
+            text = "shared rate limits are counted locally"
             emit(log, "limits", "shared", "local", text, reason=reason)
 
     # ------------------------------------------------------------ status and metrics
-    def describe(self) -> Mapping[str, Any]:
+    def describe(self) -> QuotasStatus:
         """Returns the scope of each limit, and whether it is currently shared."""
-        limits = self._limits.items()
-        return {
-            "limits": {
-                name: {"scope": limit.scope, "shared": self._is_shared(limit)}
-                for name, limit in limits
-            }
+        limits = {
+            name: RateLimitStatus(limit.scope, self._is_shared(limit))
+            for name, limit in self._limits.items()
         }
+        return QuotasStatus(limits)
 
     def _is_shared(self, limit: RateLimit) -> bool:
         return (

@@ -102,7 +102,7 @@ class RedisQuotas(RedisEndpoint):
         Raises:
             StoreUnavailable: Redis has failed, or didn't answer in time.
         """
-        return await self._bounded(self._grant(requests))
+        return await self._with_timeout(self._grant(requests))
 
     async def _grant(
         self, requests: Sequence[tuple[RateLimit, QuotaRequest]]

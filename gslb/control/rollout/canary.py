@@ -13,7 +13,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum
 
-from gslb.store.senders import name_of
+from gslb.model.identifiers import NodeId
 
 BEGIN_MAX_MS = 600_000  # the first edge must apply the configuration within this time
 
@@ -165,13 +165,13 @@ def before(node: str, order: Sequence[str], running: Collection[str] | None) -> 
         order: The edges or the regions, in the order of the configuration.
         running: The other running nodes; None if they aren't known.
     """
-    group = name_of(node)  # its edge or region
+    group = NodeId.parse(node).name  # its edge or region
     if running is None:
         first = next(iter(order), group)
         return node if first == group else first
     first_of_group: dict[str, str] = {}
     for name in sorted({node, *running}):
-        first_of_group.setdefault(name_of(name), name)
+        first_of_group.setdefault(NodeId.parse(name).name, name)
     if first_of_group[group] != node:
         return first_of_group[group]
     for name in order or sorted(first_of_group):

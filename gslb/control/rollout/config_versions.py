@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Mapping, Sequence
-from typing import Any
+from collections.abc import Callable, Sequence
 
 from gslb.control.rollout.canary import Use, before
 from gslb.control.rollout.models import CONFIGURATION
+from gslb.control.sync.models import StoreEndpointStatus
 from gslb.runtime.context import NodeContext
 from gslb.store.store import Report
 
@@ -24,7 +24,7 @@ class ConfigVersions:
     """
 
     def __init__(
-        self, context: NodeContext, endpoints: Callable[[], Sequence[Mapping[str, Any]]]
+        self, context: NodeContext, endpoints: Callable[[], Sequence[StoreEndpointStatus]]
     ) -> None:
         self._kind = "view" if context.role == "edge" else "region"
         self._context = context
@@ -35,7 +35,7 @@ class ConfigVersions:
     @property
     def shared(self) -> bool:
         """Whether a shared store is configured, even if it is unreachable."""
-        return any(endpoint["kind"] != "memory" for endpoint in self._endpoints())
+        return any(endpoint.is_shared for endpoint in self._endpoints())
 
     def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
         for report in reports if kind == self._kind else ():
@@ -51,9 +51,7 @@ class ConfigVersions:
 
     def look(self) -> None:
         """Records since when the shared store has been reachable."""
-        if not any(
-            endpoint["up"] and endpoint["kind"] != "memory" for endpoint in self._endpoints()
-        ):
+        if not any(endpoint.up and endpoint.is_shared for endpoint in self._endpoints()):
             self._store_since = None
         elif self._store_since is None:
             self._store_since = time.monotonic()

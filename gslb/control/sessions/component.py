@@ -14,9 +14,11 @@ import logging
 import math
 from collections import deque
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
 from gslb.balancer.sessions.stickiness import StickTable
+from gslb.common.json_documents import JsonObject, from_json, json_fields
 from gslb.common.tasks import run_once
 from gslb.control.plans.component import Plans
 from gslb.errors import StateError, StoreUnavailable
@@ -42,6 +44,21 @@ READ_MAX = 200  # keys in one batch
 log = logging.getLogger("gslb.control")
 
 
+@dataclass(frozen=True, slots=True)
+class SavedSessions:
+    """The state file with the sessions for the next control process.
+
+    Attributes:
+        at: When it was saved, as Unix time.
+        pools: The sessions of each pool, oldest first: the key in hexadecimal, and the server.
+        renewed: The Unix time at which each of these sessions was last renewed.
+    """
+
+    at: int
+    pools: Mapping[str, Sequence[tuple[str, str]]]
+    renewed: Mapping[str, Sequence[int]]
+
+
 class SessionSync(Component):
     """The sessions of one region node."""
 
@@ -58,7 +75,7 @@ class SessionSync(Component):
         publisher.on(WantSessions, self._queue_lookup)
         publisher.greet_with(self._initial_sessions)
         self._store: SessionStore | None = None
-        self._settings: tuple[Any, ...] = ()  # the settings of the store
+        self._settings: tuple[object, ...] = ()  # the settings of the store
         self._lookups: deque[tuple[int, str, bytes]] = deque()  # slot, pool, key
         self._reading: asyncio.Task[None] | None = None
 
@@ -109,7 +126,7 @@ class SessionSync(Component):
 
         records_max = OWN_MAX if is_dedicated else SHARED_MAX
         try:
-            endpoints = [RedisSessions(url, signer, most=records_max) for url in urls]
+            endpoints = [RedisSessions(url, signer, records_max=records_max) for url in urls]
             return SessionStore(endpoints, self._all_records)
         except StateError as error:
             log.error("sessions are not recorded: %s", error)
@@ -163,24 +180,23 @@ class SessionSync(Component):
                 for name, rows in newest.items()
             }
             renewed = {name: [at for *_, at in rows[::-1]] for name, rows in newest.items()}
-            self._directory.save(
-                "sessions", {"at": int(self._unix_s()), "pools": pools, "renewed": renewed}
-            )
+            saved = SavedSessions(int(self._unix_s()), pools, renewed)
+            self._directory.save("sessions", json_fields(saved))
 
-    def _restore(self, saved: Mapping[str, Any]) -> None:
+    def _restore(self, document: JsonObject) -> None:
         """Restores the sessions that the previous control process has saved.
 
         The saved copy is then cleared, because it soon becomes outdated.
         """
-        if not saved:
+        if not document:
             return
-        saved_at = saved["at"]
-        age_s = self._unix_s() - saved_at
+        saved = from_json(SavedSessions, document)
+        age_s = self._unix_s() - saved.at
         age_max_s = RESTART_MAX_S if self._plans.plan.session_records else math.inf
-        for name, entries in saved["pools"].items():
+        for name, entries in saved.pools.items():
             table = self._tables.get(name)
             if table is not None and age_s <= min(table.sticky.ttl_s, age_max_s):
-                for (key, server), at in zip(entries, saved["renewed"][name], strict=True):
+                for (key, server), at in zip(entries, saved.renewed[name], strict=True):
                     table.remember(bytes.fromhex(key), server, at)
         self._directory.save("sessions", {})
 

@@ -25,7 +25,7 @@ RECORD_MAX_BYTES = 1024  # longer records are ignored
 # Writes records without overwriting newer ones. Beyond the limit, it then removes those that expire
 # first. SET is the first write, because a full Redis refuses only the first write of a script.
 _WRITE = f"""
-local index, most, last = KEYS[1], tonumber(ARGV[1]), 0
+local index, limit, last = KEYS[1], tonumber(ARGV[1]), 0
 for position = 2, #KEYS do
     local key, value, ttl_s, at = KEYS[position], unpack(ARGV, position * 3 - 4, position * 3 - 2)
     local there = redis.pcall('GETRANGE', key, 0, {RECORD_MAX_BYTES - 1})
@@ -44,7 +44,7 @@ for position = 2, #KEYS do
     last = math.max(last, ttl_s)
 end
 if redis.call('PTTL', index) < last * 1000 then redis.call('PEXPIRE', index, last * 1000) end
-for _, key in ipairs(redis.call('ZREVRANGE', index, most, most + {TRIM_MAX - 1})) do
+for _, key in ipairs(redis.call('ZREVRANGE', index, limit, limit + {TRIM_MAX - 1})) do
     redis.call('DEL', key)
     redis.call('ZREM', index, key)
 end
@@ -82,17 +82,17 @@ class RedisSessions(RedisEndpoint):
     Args:
         url: The URL of the Redis.
         signer: Signs and verifies the records.
-        most: The limit for the records of all regions in this Redis.
+        records_max: The limit for the records of all regions in this Redis.
 
     Raises:
         StateError: The URL is invalid.
     """
 
-    def __init__(self, url: str, signer: Signer, *, most: int = SHARED_MAX) -> None:
+    def __init__(self, url: str, signer: Signer, *, records_max: int = SHARED_MAX) -> None:
         super().__init__(url, signer.cluster, TIMEOUT_S)
         self._index = f"{self._prefix}:{SESSIONS}"
         self._signer = signer
-        self._records_max = most
+        self._records_max = records_max
         self._write = self._client.register_script(_WRITE)
         self._read = self._client.register_script(_READ)
 
@@ -112,7 +112,7 @@ class RedisSessions(RedisEndpoint):
             keys.append(f"{self._index}:{name}")
             signed = self._signer.sign(f"{SESSIONS}:{name}", json.dumps(value).encode())
             arguments += [signed, str(ttl_s).encode(), str(record.at).encode()]
-        await self._bounded(self._write(keys, arguments))
+        await self._with_timeout(self._write(keys, arguments))
 
     async def read(self, names: Sequence[tuple[str, str]], now: int) -> list[SessionRecord | None]:
         """Reads records in one round trip.
@@ -128,7 +128,7 @@ class RedisSessions(RedisEndpoint):
             StoreUnavailable: Redis has failed, or didn't answer in time.
         """
         keys = [self._index, *(f"{self._index}:{pool}:{key}" for pool, key in names)]
-        return await self._bounded(self._read_records(keys, names, now))
+        return await self._with_timeout(self._read_records(keys, names, now))
 
     async def _read_records(
         self, keys: list[str], names: Sequence[tuple[str, str]], now: int

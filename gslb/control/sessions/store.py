@@ -94,7 +94,8 @@ class SessionEndpoint:
             self.round_trip_s = math.inf
             if self._up:
                 log.warning(
-                    "sessions are not recorded, but they go on", extra={"reason": str(error)}
+                    "sessions are not recorded in Redis, but continue to work",
+                    extra={"reason": str(error)},
                 )
             self._up = False
             return

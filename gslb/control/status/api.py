@@ -13,12 +13,14 @@ from typing import Any, get_type_hints
 
 from gslb import __version__
 from gslb.admin.api import FilesPreview
+from gslb.admin.responses import Readiness
 from gslb.common.events import emit
-from gslb.common.json_documents import json_fields
+from gslb.common.json_documents import JsonObject, json_fields
 from gslb.common.metrics import Labels
 from gslb.common.tasks import Contained
 from gslb.common.telemetry import Collector, Gauges
 from gslb.control.monitors.region_monitor import RegionMonitor
+from gslb.control.nodes.models import NodeStatus, ProcessStatus, ServiceStateSummary
 from gslb.control.nodes.worker_monitor import WorkerMonitor
 from gslb.control.rollout.component import Reloads
 from gslb.control.rollout.decisions import ReloadRequest
@@ -85,29 +87,9 @@ class AdminView:
         )
 
     # ------------------------------------------------------------ endpoints
-    def status(self) -> dict[str, Any]:
-        """Return the state of this node, including the fields of all components."""
-        status = self._publisher.status
-        response: dict[str, Any] = {
-            "node": self._context.node,
-            "role": self._context.role,
-            "version": __version__,
-            "uptime_s": round(time.monotonic() - self._started, 3),
-            "status_generation": status.generation,
-            "stale": status.stale,
-            "draining": status.draining,
-            "services": {
-                key: {"state": service.state.value, "reason": service.reason}
-                for key, service in status.services.items()
-                # Other services have the state of their region.
-                if service.forced or service.share < 1.0 or service.state is State.DOWN
-            },
-            "admin_socket": self._context.sockets.admin_path or None,
-            "processes": self._processes(),
-            "old_workers": self._context.scoreboard.old_workers.describe(time.monotonic()),
-            "failed_tasks": self._workers.failed_tasks(),
-            "restarts_refused": self._context.scoreboard.rows[0].header[REFUSED],
-        }
+    def status(self) -> JsonObject:
+        """Return the state of this node: the fields of all `status_sections`."""
+        response = json_fields(self._node_status())
         for component in self._components:
             with Contained(f"the status of {type(component).__name__}"):
                 section = component.describe()
@@ -118,27 +100,53 @@ class AdminView:
         return response
 
     def status_sections(self) -> list[type]:
-        """Return the types of the components' fields in the status."""
+        """Return the dataclasses that make up the status: the node's, and the components'."""
         types = (get_type_hints(component.describe)["return"] for component in self._components)
-        return [section for section in types if isinstance(section, type) and is_dataclass(section)]
+        sections = (section for section in types if isinstance(section, type))
+        return [NodeStatus, *filter(is_dataclass, sections)]
 
-    def _processes(self) -> list[dict[str, Any]]:
-        rows = []
+    def _node_status(self) -> NodeStatus:
+        context = self._context
+        status = self._publisher.status
+        now = time.monotonic()
+        return NodeStatus(
+            node=context.node,
+            role=context.role,
+            version=__version__,
+            uptime_s=round(now - self._started, 3),
+            status_generation=status.generation,
+            stale=status.stale,
+            draining=status.draining,
+            services={
+                key: ServiceStateSummary(service.state, service.reason)
+                for key, service in status.services.items()
+                # Other services have the state of their region.
+                if service.forced or service.share < 1.0 or service.state is State.DOWN
+            },
+            admin_socket=context.sockets.admin_path or None,
+            processes=self._processes(),
+            old_workers=context.scoreboard.old_workers.describe(now),
+            failed_tasks=self._workers.failed_tasks(),
+            restarts_refused=context.scoreboard.rows[0].header[REFUSED],
+        )
+
+    def _processes(self) -> list[ProcessStatus]:
+        processes = []
         for slot, row in enumerate(self._context.scoreboard.rows):
             # The prober has no Plan or Status, so it shows the generations of the first row.
             generation_row = self._context.scoreboard.rows[0] if row.serves == PROBER else row
-            rows.append(
-                {
-                    "role": _role(row),
-                    "index": slot,
-                    "title": row.title,
-                    "pid": row.header[PID],
-                    "ready": bool(row.header[READY]),
-                    "plan_generation": generation_row.header[PLAN_GENERATION],
-                    "status_generation": generation_row.header[STATUS_GENERATION],
-                }
+            processes.append(
+                ProcessStatus(
+                    role=_role(row),
+                    index=slot,
+                    title=row.title,
+                    pid=row.header[PID],
+                    ready=bool(row.header[READY]),
+                    plan_generation=generation_row.header[PLAN_GENERATION],
+                    status_generation=generation_row.header[STATUS_GENERATION],
+                )
             )
-        return rows
+        return processes
 
     def explain(self, name: str, client: str, without: str = "") -> dict[str, Any]:
         """Explain the answer that a client gets for a name.
@@ -161,7 +169,7 @@ class AdminView:
         )
         explanation = explain(inputs, name, client, time.time())
         # A worker with a problem may answer differently, so include the state of the workers.
-        return {**explanation, **self._workers.describe()}
+        return {**explanation, **json_fields(self._workers.describe())}
 
     async def answers(self) -> dict[str, Any]:
         """Return the answers that a sample of clients gets under the current Plan."""
@@ -216,10 +224,10 @@ class AdminView:
         status = self.status()
         return {key: status[key] for key in ("node", "incarnation", "restarts_refused", "version")}
 
-    def health(self) -> dict[str, Any]:
-        """Return the health of this node. It is healthy if every worker is ready."""
-        ready = [process["ready"] for process in self._processes() if process["role"] == "worker"]
-        return {"ok": bool(ready) and all(ready), "workers": len(ready), "ready": sum(ready)}
+    def health(self) -> Readiness:
+        """Return whether this node is serving: it is if every worker is ready."""
+        ready = [process.ready for process in self._processes() if process.role == "worker"]
+        return Readiness(ok=bool(ready) and all(ready), workers=len(ready), ready=sum(ready))
 
     # ------------------------------------------------------------ metrics
     def metrics(self) -> bytes:

@@ -38,10 +38,10 @@ from gslb.health.overrides import Overrides
 from gslb.health.quorum import SelfReportState
 from gslb.health.region_reports import REGION_STATE
 from gslb.model import State
+from gslb.model.identifiers import NodeId
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
 from gslb.runtime.publisher import Publisher
-from gslb.store.senders import name_of
 from gslb.store.store import KINDS, NODES_MAX, Report
 from gslb.store.unreachable_nodes import LOST_S
 
@@ -161,7 +161,8 @@ class ClusterMonitor(Component):
         may_run = self._sync.lost.may_run(now)
         for (kind, node), (received_at, report) in self._reports.items():
             age_s = now - received_at
-            region = renamed.get(name_of(node), name_of(node)) if kind == "region" else ""
+            name = NodeId.parse(node).name
+            region = renamed.get(name, name) if kind == "region" else ""
             if self._regions.health.judged.get(region) is State.DOWN:
                 timeout_s = HEARD_IF_DOWN_S
             else:
@@ -272,7 +273,7 @@ class ClusterMonitor(Component):
 def node_report(report: Report) -> NodeReport:
     """Return the fields of a report that the status of the cluster needs."""
     return NodeReport(
-        version=report.get(SUMMARY).get("release"),
+        version=report.get(SUMMARY).get("version"),
         queries_per_s=report.get(QUERY_RATE),
         traffic=report.get(TRAFFIC),
         unusual=report.get(UNUSUAL),

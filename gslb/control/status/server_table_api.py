@@ -38,9 +38,9 @@ from gslb.control.sync.store_sync import StoreSync
 from gslb.control.traffic.latency import percentile
 from gslb.errors import ChangeRefused
 from gslb.model import Plan
+from gslb.model.identifiers import NodeId
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
-from gslb.store.senders import name_of
 from gslb.store.store import Report
 
 SUBSCRIPTION_S = 15.0  # how long a region's tables are requested after the last API request
@@ -157,7 +157,7 @@ class ServerTables(Component):
             if self._context.region in report.get(LOOKED_AT):
                 self._wanted_until = now + SUBSCRIPTION_S
                 self._is_wanted.set()
-            region = name_of(report.node) if kind == "region" else ""
+            region = NodeId.parse(report.node).name if kind == "region" else ""
             packed = report.get(SERVER_TABLE)
             # Don't unpack here: each table may take 20 ms.
             if region in self._subscriptions and packed is not None:
@@ -347,7 +347,7 @@ class ServerTables(Component):
         return {
             node: table
             for node, (received_at, table) in self._received.items()
-            if name_of(node) == region and received_at > oldest
+            if NodeId.parse(node).name == region and received_at > oldest
         }
 
     async def _tables_of(self, region: str) -> dict[str, ServerRows]:

@@ -7,15 +7,15 @@ import logging
 import math
 import time
 from base64 import b64decode
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import Any
+from collections.abc import Callable, Iterator, Sequence
 
 from gslb.common.metrics import IGNORED
 from gslb.common.report_fields import DECLARED_FIELDS
 from gslb.common.tasks import Contained
 from gslb.control.plans.component import Plans
+from gslb.control.sync.models import StoreStatus
 from gslb.control.sync.problems import StoreProblems, duplicate_name
-from gslb.control.sync.store_sync import DOUBLED_S, INTERVAL_S, MEET_S, StoreSync, open_store
+from gslb.control.sync.store_sync import DUPLICATE_S, INTERVAL_S, MEET_S, StoreSync, open_store
 from gslb.control.sync.validation import ReportValidator
 from gslb.model import Plan
 from gslb.model.problems import Problem
@@ -26,7 +26,9 @@ from gslb.store.senders import Senders
 from gslb.store.signatures import Signer
 from gslb.store.store import REPORT_MAX_BYTES, Report
 
-ALONE_S = 1.0  # the interval without Redis, where only the node itself reads its reports
+STANDALONE_INTERVAL_S = (
+    1.0  # the interval without Redis, where only the node itself reads its reports
+)
 CLOCK_MAX_S = 10.0  # a clock that differs more from those of the other nodes is wrong
 # The rest is for the envelope, the signatures and the proof that a report is new.
 PAYLOAD_MAX_BYTES = REPORT_MAX_BYTES - 4096
@@ -39,13 +41,13 @@ log = logging.getLogger("gslb.state")
 class ReportSync(Component):
     """Connects the components to the shared store. Each adds its fields to the report."""
 
-    def __init__(self, context: NodeContext, plans: Plans, parts: Sequence[Component]) -> None:
-        """`parts` may still grow until `run`. Raises StateError for an invalid Redis URL."""
+    def __init__(self, context: NodeContext, plans: Plans, components: Sequence[Component]) -> None:
+        """`components` may grow until `run`. Raises StateError for an invalid Redis URL."""
         self._context = context
-        self._components = parts
+        self._components = components
         self._plans = plans
         self._risk = ""  # the risk that was logged last
-        self.own_key_problem = ""  # why the others can't hear this node
+        self.own_key_problem = ""  # why other nodes ignore this one
         self._problems = StoreProblems(context.node)
         self.farewell = True  # whether `stop` removes this node's report
         self._was_too_large = False  # the last report
@@ -64,7 +66,7 @@ class ReportSync(Component):
             payload=self._report,
             on_reports=self._receive,
             clock=time.monotonic,
-            interval_s=INTERVAL_S if config.state.redis else ALONE_S,
+            interval_s=INTERVAL_S if config.state.redis else STANDALONE_INTERVAL_S,
             raise_incarnation=context.directory.raise_incarnation,
         )
         self.sync.now_ms = context.now_ms
@@ -92,7 +94,7 @@ class ReportSync(Component):
             error_s if abs(error_s) > CLOCK_MAX_S else 0.0
             for error_s in self.sync.replays.clock_ahead_s(now, clock_s)
         )
-        if self.sync.replays.heard(now):
+        if self.sync.replays.recent_senders(now):
             self._known_until = math.inf if wrong_s else now
         elif now < self._known_until:
             return  # a clock that was wrong when the others became unreachable is still wrong
@@ -100,16 +102,16 @@ class ReportSync(Component):
         wrong_ms = self._context.now_ms() - int((clock_s - wrong_s) * 1000)
         self._context.scoreboard.rows[0].header[CLOCK_WRONG_MS] = wrong_ms
 
-    def _report(self) -> dict[str, Any]:
+    def _report(self) -> dict[str, object]:
         self._compare_clocks()  # at least once a second, even while the store is down
-        payload: dict[str, Any] = {}
+        payload: dict[str, object] = {}
         for component in self._components:
             with Contained(f"the report of {type(component).__name__}"):
                 payload |= component.report()
         self._drop_optional_fields(payload)
         return payload
 
-    def _drop_optional_fields(self, payload: dict[str, Any]) -> None:
+    def _drop_optional_fields(self, payload: dict[str, object]) -> None:
         """Removes dynamic DNS records from a report that the store would refuse for its size."""
         is_too_large = False
         for name in OPTIONAL_FIELDS:
@@ -148,14 +150,13 @@ class ReportSync(Component):
         if not self.signer.required:
             self._risk = (
                 "reports in the shared store need no signature: "
-                "whoever can write there can steer clients"
+                "anyone with write access to it can redirect clients"
             )
             if self._risk != previous:
                 log.warning(self._risk, extra={"remedy": "set secrets.cluster, see docs/state.md"})
         elif not senders.keys:
             self._risk = (
-                "all nodes sign with the same key: "
-                "whoever takes over one host can sign for all of them"
+                "all nodes sign with the same key: a compromised host can impersonate all of them"
             )
             if self._risk != previous:
                 remedy = "give each node a key of its own, see gslb keys --help"
@@ -199,36 +200,29 @@ class ReportSync(Component):
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
         node = self._context.node
         now = snapshot.now
-        heard = self.sync.replays.heard(now)
-        yield from self._problems.update(self.sync.endpoints(), heard, self.own_key_problem, now)
-        if now - self.sync.doubled_at < DOUBLED_S:
+        senders = self.sync.replays.recent_senders(now)
+        yield from self._problems.update(self.sync.endpoints(), senders, self.own_key_problem, now)
+        if now - self.sync.duplicate_at < DUPLICATE_S:
             yield duplicate_name(node)
         if self._context.clock_problem:
             yield Problem("wrong_clock", node, self._context.clock_problem, command="gslb status")
 
-    def describe(self) -> Mapping[str, Any]:
-        return {"incarnation": self.sync.incarnation, "store": self.sync.endpoints()}
+    def describe(self) -> StoreStatus:
+        return StoreStatus(self.sync.incarnation, self.sync.endpoints())
 
     def gauge(self, put: Callable[..., None]) -> None:
         for name in DECLARED_FIELDS:
             put("gslb_report_entries_dropped_total", self._validator.dropped[name], field=name)
         for endpoint in self.sync.endpoints():
-            labels = {"endpoint": endpoint["endpoint"]}
-            put("gslb_store_up", endpoint["up"], **labels)
-            for metric, key in (
-                ("gslb_store_lag_seconds", "age_s"),
-                ("gslb_store_round_trip_seconds", "round_trip_s"),
-                ("gslb_store_failures_total", "failures"),
-            ):
-                if endpoint.get(key) is not None:
-                    put(metric, endpoint[key], **labels)
+            labels = {"endpoint": endpoint.endpoint}
+            put("gslb_store_up", endpoint.up, **labels)
+            if endpoint.age_s is not None:
+                put("gslb_store_lag_seconds", endpoint.age_s, **labels)
+            put("gslb_store_round_trip_seconds", endpoint.round_trip_s, **labels)
+            put("gslb_store_failures_total", endpoint.failures, **labels)
             for reason in IGNORED:
-                put(
-                    "gslb_store_ignored_total",
-                    endpoint["ignored"].get(reason, 0),
-                    reason=reason,
-                    **labels,
-                )
+                count = endpoint.ignored.get(reason, 0)
+                put("gslb_store_ignored_total", count, reason=reason, **labels)
 
 
 def _clock_problem(node: str, ahead_s: float, wrong_s: float) -> str:

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from typing import Any
+from collections.abc import Collection, Iterable, Iterator, Sequence
 
 from gslb.control.problems.counters import CounterChanges
+from gslb.control.sync.models import StoreEndpointStatus
 from gslb.model.problems import Problem
 
 NODES_MAX = 5  # nodes that have a problem of their own
@@ -13,15 +13,15 @@ WRONG_SIGNATURE_WINDOW_S = 60.0  # a value with a wrong signature is reported fo
 REMEDY = "make `secrets.cluster` the same there, then run `gslb reload`"
 
 
-def store_trouble(endpoint: Mapping[str, Any]) -> str:
-    """Return why a Redis server is unusable or full, else "". See StoreSync.endpoints."""
-    name = endpoint["endpoint"]
-    reason = endpoint["reason"]
-    if not endpoint["up"] and endpoint["failures"]:
+def store_trouble(endpoint: StoreEndpointStatus) -> str:
+    """Return why a Redis server is unusable or full, else ""."""
+    name = endpoint.endpoint
+    reason = endpoint.reason
+    if not endpoint.up and endpoint.failures:
         if reason.startswith((f"{name} is ", f"{name} refuses ")):  # see redis_client.py
             return f"the shared store {reason}"
         return f"the shared store can't be reached from {{nodes}}: {reason}"
-    if endpoint["full"]:
+    if endpoint.full:
         return (
             f"the shared store {name} is full, and sessions are removed to make room: "
             "raise its `maxmemory`"
@@ -30,18 +30,18 @@ def store_trouble(endpoint: Mapping[str, Any]) -> str:
 
 
 def wrong_keys(
-    node: str, ignored: Sequence[str], heard: Collection[str], where: str
+    node: str, ignored: Sequence[str], accepted: Collection[str], endpoint: str
 ) -> Iterator[Problem]:
     """Report whose cluster key differs. If this node is in the minority, it is its own.
 
     Args:
         node: This node.
         ignored: The nodes whose reports it ignores because of a wrong signature.
-        heard: The nodes whose reports it has accepted recently.
-        where: The endpoint of the store.
+        accepted: The nodes whose reports it has accepted recently.
+        endpoint: The endpoint of the store.
     """
-    agreeing = len({node, *heard} - {*ignored})
-    advice = f"{REMEDY}; if it is the same, somebody else writes to {where}"
+    agreeing = len({node, *accepted} - {*ignored})
+    advice = f"{REMEDY}; if it is the same, another program is writing to {endpoint}"
 
     def key_differs(subject: str, others: int) -> Problem:
         text = f"the cluster key of {subject} differs from that of {others} other nodes: {advice}"
@@ -54,7 +54,9 @@ def wrong_keys(
         yield key_differs(other, agreeing)
     if not ignored:
         yield Problem(
-            "wrong_signature", where, f"somebody writes to {where} with another key than {node}"
+            "wrong_signature",
+            endpoint,
+            f"{endpoint} has values that are signed with a key unknown to {node}",
         )
 
 
@@ -67,28 +69,28 @@ class StoreProblems:
 
     def update(
         self,
-        endpoints: Iterable[Mapping[str, Any]],
-        heard: Collection[str],
+        endpoints: Iterable[StoreEndpointStatus],
+        accepted: Collection[str],
         own_key_problem: str,
         now: float,
     ) -> Iterator[Problem]:
         """Reports endpoints that can't be used, and recent values with a wrong signature.
 
         Args:
-            endpoints: See StoreSync.endpoints.
-            heard: The nodes whose reports this node has accepted recently.
+            endpoints: The health of each endpoint.
+            accepted: The nodes whose reports this node has accepted recently.
             own_key_problem: Why the other nodes ignore this one; "" if they don't.
             now: The time on the monotonic clock.
         """
         for endpoint in endpoints:
-            name = endpoint["endpoint"]
+            name = endpoint.endpoint
             if trouble := store_trouble(endpoint):
                 yield Problem("store_lost", name, trouble, command="gslb status")
             if own_key_problem:
                 continue  # this node's own reports are among those with a wrong signature
-            count = endpoint["ignored"].get("signature", 0)
+            count = endpoint.ignored.get("signature", 0)
             if self._counters.changed_within(name, count, WRONG_SIGNATURE_WINDOW_S, now):
-                yield from wrong_keys(self._node, endpoint["unsigned"], heard, name)
+                yield from wrong_keys(self._node, endpoint.unsigned, accepted, name)
         if own_key_problem:
             yield Problem("wrong_signature", self._node, own_key_problem, command="gslb keys")
 
@@ -96,7 +98,7 @@ class StoreProblems:
 def duplicate_name(node: str) -> Problem:
     """Returns the problem of a node whose name another node uses, too."""
     text = (
-        f"two nodes are called {node}, and replace each other's reports: "
-        "give one of them another --node-id"
+        f"two nodes are named {node}, and overwrite each other's reports: "
+        "give one of them a different --node-id"
     )
     return Problem("node_differs", node, text, command="gslb status")

@@ -18,14 +18,15 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import Any
 
 from gslb.common.events import emit
+from gslb.common.json_documents import json_fields
 from gslb.common.tasks import keep_running
+from gslb.control.sync.models import StoreEndpointStatus
 from gslb.errors import StateError, StoreUnavailable
+from gslb.model.identifiers import NodeId
 from gslb.store.memory import MemoryStore
 from gslb.store.replay import FRESHNESS, ReplayGuard
-from gslb.store.senders import name_of
 from gslb.store.signatures import Signer
 from gslb.store.store import KINDS, NUMBER_MAX, Order, Report, Store
 from gslb.store.unreachable_nodes import UnreachableNodes
@@ -53,7 +54,7 @@ FULL_S = 60.0  # a store that had no room for a report counts as full for this t
 UNSIGNED_S = 60.0  # a node whose report had no valid signature is listed for this time
 REASON_MAX = 200
 # If the store has a newer report of this node twice within this time, another node uses its name.
-DOUBLED_S = 60.0
+DUPLICATE_S = 60.0
 
 log = logging.getLogger("gslb.state")
 
@@ -79,8 +80,8 @@ class StoreEndpoint:
 
     store: Store
     up: bool | None = None  # None: not tried yet
-    reason: str = "not asked yet"
-    answered_at: float | None = None
+    reason: str = "not connected yet"
+    responded_at: float | None = None
     round_trip_s: float = 0.0
     failures: int = 0
     hinted: asyncio.Event = field(default_factory=asyncio.Event)
@@ -92,7 +93,7 @@ class StoreSync:
 
     Attributes:
         now_ms: The clock for the times in this node's reports.
-        doubled_at: When another node was last found to use this node's name.
+        duplicate_at: When another node was last found to use this node's name.
     """
 
     def __init__(
@@ -103,7 +104,7 @@ class StoreSync:
         kind: str,
         node: str,
         incarnation: int,
-        payload: Callable[[], Mapping[str, Any]],
+        payload: Callable[[], Mapping[str, object]],
         on_reports: Callable[[str, tuple[Report, ...], float], None],
         clock: Callable[[], float],
         interval_s: float = INTERVAL_S,
@@ -146,7 +147,7 @@ class StoreSync:
         self._reported_at = 0.0
         self._sequence = itertools.count(1)
         self._raised_at = -math.inf  # when the store last had a newer report of this node
-        self.doubled_at = -math.inf
+        self.duplicate_at = -math.inf
 
         # By region and node: when its last report arrived.
         self._nodes: dict[str, dict[str, float]] = {}
@@ -175,14 +176,14 @@ class StoreSync:
                 async with asyncio.timeout(EXCHANGE_MAX_S):
                     await self._exchange(endpoint)
             except TimeoutError:
-                self._failed(endpoint, f"no answer within {EXCHANGE_MAX_S:g} s")
+                self._failed(endpoint, f"no response within {EXCHANGE_MAX_S:g} s")
             except StateError as error:
                 self._failed(endpoint, str(error))
             except Exception as error:
                 log.debug("an exchange with %s failed", endpoint.store.endpoint, exc_info=error)
                 self._failed(endpoint, f"a report can't be used: {error!r}"[:REASON_MAX])
             else:
-                self._answered(endpoint, started)
+                self._succeeded(endpoint, started)
             pause_s = self._interval_s if endpoint.up else min(pause_s * 2, BACKOFF_MAX_S)
             await asyncio.sleep(min(pause_s, HINTS_APART_S))
             left_s = pause_s - (self._clock() - started)
@@ -224,13 +225,13 @@ class StoreSync:
         """Return this node's report, and a text that changes whenever others should read it."""
         now = self._clock()
         payload = self._payload()
-        freshness = self.replays.field(now, self.wall_clock()) | {"now_ms": self.now_ms()}
-        content = repr((self.incarnation, payload, freshness["challenge"], freshness["answers"]))
+        freshness = self.replays.freshness(now, self.wall_clock(), self.now_ms())
+        content = repr((self.incarnation, payload, freshness.challenge, freshness.answers))
         is_old = now - self._reported_at >= SAME_REPORT * self._interval_s
         if self._report is None or content != self._content or is_old:
             self._content = content
             self._reported_at = now
-            payload = {**payload, FRESHNESS.name: freshness}
+            payload = {**payload, FRESHNESS.name: json_fields(freshness)}
             self._report = Report(
                 self._kind, self._node, self.incarnation, next(self._sequence), payload
             )
@@ -262,11 +263,11 @@ class StoreSync:
                 continue
             is_new = report.node == self._node or self.replays.accept(report, now)
             if is_new and report.node != self._node:
-                self.lost.hear(report.kind, report.node, now)
+                self.lost.record(report.kind, report.node, now)
             if is_new is False and self._signer.required:
                 store.ignored["unproven"] += 1
             elif self._is_newer(report):
-                payload = senders.heard(report.kind, report.node, report.payload)
+                payload = senders.authorized(report.kind, report.node, report.payload)
                 accepted.append(replace(report, payload=payload))
         return tuple(accepted)
 
@@ -285,7 +286,7 @@ class StoreSync:
 
     def _has_room(self, node: str, now: float) -> bool:
         """Whether a node is among the first NODES_OF_REGION_MAX live nodes of its region."""
-        nodes = self._nodes.setdefault(name_of(node), {})
+        nodes = self._nodes.setdefault(NodeId.parse(node).name, {})
         if node not in nodes and len(nodes) >= NODES_OF_REGION_MAX:
             for other, received_at in list(nodes.items()):
                 if now - received_at > REPORT_TTL_S:
@@ -302,10 +303,10 @@ class StoreSync:
             return
         self.incarnation = self._raise_incarnation(incarnation)
         now = self._clock()
-        if now - self._raised_at < DOUBLED_S:
-            self.doubled_at = now
+        if now - self._raised_at < DUPLICATE_S:
+            self.duplicate_at = now
         self._raised_at = now
-        if self.doubled_at == now:
+        if self.duplicate_at == now:
             return  # it is reported as a problem instead
         log.warning(
             "%s had a newer report of %s than this process; the incarnation is raised to %d",
@@ -317,20 +318,20 @@ class StoreSync:
 
     def _failed(self, endpoint: StoreEndpoint, reason: str) -> None:
         if endpoint.up is not False:
-            text = "the shared store can't be used; going on without it"
+            text = "the shared store can't be used; continuing without it"
             emit(log, "store", endpoint.store.endpoint, "down", text, reason=reason)
         endpoint.up = False
         endpoint.reason = reason
         endpoint.failures += 1
 
-    def _answered(self, endpoint: StoreEndpoint, started: float) -> None:
+    def _succeeded(self, endpoint: StoreEndpoint, started: float) -> None:
         if endpoint.up is False:
-            text = f"the shared store {endpoint.store.endpoint} is back"
+            text = f"the shared store {endpoint.store.endpoint} is available again"
             emit(log, "store", endpoint.store.endpoint, "up", text)
         endpoint.up = True
         endpoint.reason = ""
-        endpoint.answered_at = self._clock()
-        endpoint.round_trip_s = endpoint.answered_at - started
+        endpoint.responded_at = self._clock()
+        endpoint.round_trip_s = endpoint.responded_at - started
 
     @property
     def is_shared(self) -> bool:
@@ -338,11 +339,11 @@ class StoreSync:
         return any(endpoint.up and endpoint.store.kind != "memory" for endpoint in self._endpoints)
 
     @property
-    def last_payload(self) -> Mapping[str, Any]:
+    def last_payload(self) -> Mapping[str, object]:
         """The payload of this node's last report, even if no store has accepted it."""
         return {} if self._report is None else self._report.payload
 
-    def endpoints(self) -> list[dict[str, Any]]:
+    def endpoints(self) -> list[StoreEndpointStatus]:
         """Return the health of each endpoint, for `/status` and the metrics."""
         now = self._clock()
         return [_describe(endpoint, now) for endpoint in self._endpoints]
@@ -365,18 +366,18 @@ class StoreSync:
         await asyncio.gather(*(leave(endpoint) for endpoint in self._endpoints))
 
 
-def _describe(endpoint: StoreEndpoint, now: float) -> dict[str, Any]:
+def _describe(endpoint: StoreEndpoint, now: float) -> StoreEndpointStatus:
     store = endpoint.store
-    age_s = None if endpoint.answered_at is None else round(now - endpoint.answered_at, 3)
-    return {
-        "endpoint": store.endpoint,
-        "kind": store.kind,
-        "up": bool(endpoint.up),
-        "reason": endpoint.reason,
-        "age_s": age_s,
-        "round_trip_s": round(endpoint.round_trip_s, 6),
-        "failures": endpoint.failures,
-        "full": now - store.full_at < FULL_S,
-        "ignored": dict(store.ignored),
-        "unsigned": sorted(node for node, at in store.unsigned.items() if now - at < UNSIGNED_S),
-    }
+    age_s = None if endpoint.responded_at is None else round(now - endpoint.responded_at, 3)
+    return StoreEndpointStatus(
+        endpoint=store.endpoint,
+        kind=store.kind,
+        up=bool(endpoint.up),
+        reason=endpoint.reason,
+        age_s=age_s,
+        round_trip_s=round(endpoint.round_trip_s, 6),
+        failures=endpoint.failures,
+        full=now - store.full_at < FULL_S,
+        ignored=dict(store.ignored),
+        unsigned=sorted(node for node, at in store.unsigned.items() if now - at < UNSIGNED_S),
+    )

@@ -21,10 +21,12 @@ from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from gslb.common.events import emit
+from gslb.common.json_documents import JsonObject, from_json, json_fields
 from gslb.common.resolver.client import query_over_tcp
 from gslb.common.resolver.names import ResolvedName
 from gslb.common.tasks import run_once
 from gslb.control.plans.component import Plans
+from gslb.control.zones.models import SERIALS, TRANSFERS, UPDATE_RECEIPTS, UPDATES, SavedZones
 from gslb.control.zones.notifier import Notifier
 from gslb.control.zones.update_queue import Outcome, UpdateQueue
 from gslb.edge.dns.transfers.agreement import Agreement, decode, encode
@@ -33,7 +35,13 @@ from gslb.edge.dns.transfers.secondary_views import SecondaryViews
 from gslb.edge.dns.transfers.serials import ZoneSerials
 from gslb.edge.dns.updates.changes import UpdateReader
 from gslb.edge.dns.updates.records import RECORDS_MAX, DynamicRecord, DynamicRecords
-from gslb.edge.dns.updates.reports import FRESH_S, EdgeReports, permitted, unpack
+from gslb.edge.dns.updates.reports import (
+    FRESH_S,
+    EdgeReports,
+    PackedRecords,
+    permitted,
+    unpack_records,
+)
 from gslb.edge.dns.updates.tsig import BADTIME
 from gslb.edge.dns.wire import NOERROR, RCODES, REFUSED, SERVFAIL
 from gslb.errors import NodeError, WireError
@@ -69,8 +77,7 @@ class _Unread(NamedTuple):
     `then_ms` and `now_ms` are the same moment, on that edge's clock and on ours.
     """
 
-    text: object
-    receipts: object
+    packed: PackedRecords
     then_ms: int
     now_ms: int
 
@@ -85,7 +92,7 @@ class UpdateControl(Component):
         publisher: Publisher,
         evaluate: Callable[[], None],
         report_soon: Callable[[], None],
-        endpoints: Callable[[], Sequence[Mapping[str, Any]]],
+        has_store: Callable[[], bool],
     ) -> None:
         """Start without records. `prepare` restores the saved ones.
 
@@ -95,14 +102,14 @@ class UpdateControl(Component):
             publisher: Exchanges messages with the workers.
             evaluate: Computes a new Status at once.
             report_soon: Requests an early report to the other nodes.
-            endpoints: Returns the health of the store's endpoints; see `StoreSync.endpoints`.
+            has_store: Returns whether a shared store is up.
         """
         self._context = context
         self._plans = plans
         self._publisher = publisher
         self._evaluate = evaluate
         self._report_soon = report_soon
-        self._endpoints = endpoints
+        self._has_store = has_store
         # The components that this feature adds to an edge's control.
         self.components: tuple[Component, ...] = self, Notifier(context, publisher)
         self._started_at = time.monotonic()
@@ -120,7 +127,7 @@ class UpdateControl(Component):
         self._expires_ms = math.inf
         self._edges = EdgeReports()
         self._unread: dict[str, _Unread] = {}  # by edge
-        self._report: Mapping[str, str] = {}  # the records that all workers serve
+        self._report = PackedRecords("")  # the records that all workers serve
         self._unreachable: set[tuple[str, int]] = set()  # edges that didn't answer when forwarding
         self._changed = asyncio.Event()  # `_report` is older than the records
         self._merged = asyncio.Event()  # wakes the updates that wait for other edges
@@ -138,13 +145,11 @@ class UpdateControl(Component):
         self._publisher.on(DnsUpdate, self._take)
         self._publisher.on(LostUpdates, self._lost)
 
-    def _restore(self, saved: Mapping[str, Any]) -> None:
-        rows = saved.get("records", [])
-        self._serials.restore(saved.get("serials"))
-        self._records.restore(
-            rows if isinstance(rows, list) else [], *self._context.clock.resume(saved)
-        )
-        self._damper = Damper(decode(saved.get("transfer_inputs")))
+    def _restore(self, document: JsonObject) -> None:
+        saved = from_json(SavedZones, document)
+        self._serials.restore(saved.serials)
+        self._records.restore(saved.records, *self._context.clock.resume(document))
+        self._damper = Damper(decode(saved.transfer_inputs))
         self._agreement.offer(self._damper.inputs, is_isolated=False)
         self._renew()
         self._changed.set()
@@ -171,9 +176,9 @@ class UpdateControl(Component):
         """
         config = self._plans.config
         serials = self._serials
-        is_alone = not config.state.redis or config.edges.keys() <= {self._context.node}
+        is_standalone = not config.state.redis or config.edges.keys() <= {self._context.node}
         is_saved = self._numbered_zones.keys() <= serials.own.keys() and not self._views.zones
-        return is_alone or (serials.has_heard and self._agreement.is_complete) or is_saved
+        return is_standalone or (serials.has_received and self._agreement.is_complete) or is_saved
 
     def observe(
         self, status: Status, names: Mapping[str, ResolvedName], now: float, *, is_isolated: bool
@@ -370,13 +375,13 @@ class UpdateControl(Component):
         return changed
 
     def _save(self) -> bool:
-        state = {
-            "records": [record.row for record in self._records.entries.values()],
-            "serials": self._serials.own,
-            **self._context.clock.mark(),
-            "transfer_inputs": encode(self._damper.inputs),
-        }
-        return self._context.directory.save("dns-updates", state)
+        saved = SavedZones(
+            records=[record.row for record in self._records.entries.values()],
+            serials=self._serials.own,
+            transfer_inputs=encode(self._damper.inputs),
+        )
+        document = json_fields(saved) | self._context.clock.mark()
+        return self._context.directory.save("dns-updates", document)
 
     def _serve(self) -> None:
         """Publish the records to the workers, and then to the other edges."""
@@ -418,10 +423,7 @@ class UpdateControl(Component):
     def _all_edges_report(self) -> bool:
         """Whether all edges of the configuration learn of changes through the store."""
         alive = {self._context.node, *self._edges.alive(time.monotonic())}
-        has_store = any(
-            endpoint["up"] and endpoint["kind"] != "memory" for endpoint in self._endpoints()
-        )
-        return has_store and alive >= self._plans.config.edges.keys()
+        return self._has_store() and alive >= self._plans.config.edges.keys()
 
     async def _forward(self, update: DnsUpdate) -> None:
         """Send an update to the other edges. Raises WireError if one refuses it."""
@@ -441,13 +443,16 @@ class UpdateControl(Component):
             rcode = answers.get(edge)
             if rcode is None:
                 if edge not in self._unreachable:
-                    log.warning("edge %s doesn't answer: it gets updates later", host_port(*edge))
+                    log.warning(
+                        "edge %s doesn't respond: forwarding updates to it will be retried",
+                        host_port(*edge),
+                    )
                 self._unreachable.add(edge)
                 if len(self._tasks) < RETRY_TASKS_MAX:
                     self._start(self._forward_later(update, edge))
             elif rcode:
                 raise WireError(
-                    f"edge {host_port(*edge)} answered {RCODES.get(rcode, rcode)}", SERVFAIL
+                    f"edge {host_port(*edge)} responded with {RCODES.get(rcode, rcode)}", SERVFAIL
                 )
 
     async def _forward_later(self, update: DnsUpdate, edge: tuple[str, int]) -> None:
@@ -469,12 +474,16 @@ class UpdateControl(Component):
                 self._report = self._edges.report(records, self._context.now_ms(), time.monotonic())
             self._report_soon()
 
-    def report(self) -> Mapping[str, Any]:
-        report: dict[str, Any] = dict(self._report)
+    def report(self) -> Mapping[str, object]:
+        report: dict[str, object] = {}
+        if self._report.rows:
+            report[UPDATES.name] = self._report.rows
+        if self._report.receipts:
+            report[UPDATE_RECEIPTS.name] = self._report.receipts
         if self._views.zones:
-            report["transfers"] = self._agreement.report(time.monotonic())
+            report[TRANSFERS.name] = json_fields(self._agreement.report(time.monotonic()))
         if self._serials.own:
-            report["serials"] = self._serials.report(self._context.unix_s())
+            report[SERIALS.name] = self._serials.report(self._context.unix_s())
         return report
 
     def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
@@ -488,18 +497,17 @@ class UpdateControl(Component):
         for report in reports:
             if kind != "view" or report.node == self._context.node:
                 continue
-            if self._serials.hear(report.node, report.payload.get("serials"), now):
+            if self._serials.receive(report.node, report.get(SERIALS), now):
                 needs_renewal = True
             if not report.signed:
                 continue
-            if self._agreement.hear(report.node, report.payload.get("transfers"), now):
+            if self._agreement.receive(report.node, report.get(TRANSFERS), now):
                 needs_renewal = True
                 self._log_disputed(report.node)
-            text = report.payload.get("updates")
-            receipts = report.payload.get("update_receipts")
-            if self._edges.take(report.node, (text, receipts), now):
+            packed = PackedRecords(report.get(UPDATES), report.get(UPDATE_RECEIPTS))
+            if self._edges.receive(report.node, packed, now):
                 self._unread[report.node] = _Unread(
-                    text, receipts, self._context.sent_ms(report), self._context.now_ms()
+                    packed, self._context.sent_ms(report), self._context.now_ms()
                 )
         if self._unread or needs_renewal:
             self._queue.merge_soon(self._merge)
@@ -508,13 +516,13 @@ class UpdateControl(Component):
         """Merge the latest reports, and serve what has changed. This costs as much as a batch."""
         changed = False
         while self._unread:
-            edge, (text, receipts, then_ms, now_ms) = self._unread.popitem()
-            rows = unpack(text)
-            self._edges.serves(edge, rows, receipts)
+            edge, (packed, then_ms, now_ms) = self._unread.popitem()
+            records = unpack_records(packed.rows)
+            self._edges.serves(edge, records, packed.receipts)
             if self._edges.is_partial:
                 self._changed.set()  # the next report has what this edge lacks now
-            permitted_rows = permitted(rows, self._keys, then_ms, self._context.unix_s())
-            changed = self._records.merge(permitted_rows, now_ms, then_ms) or changed
+            accepted = permitted(records, self._keys, then_ms, self._context.unix_s())
+            changed = self._records.merge_entries(accepted, now_ms, then_ms) or changed
             self._merged.set()
             self._merged.clear()
         before = self._zones

@@ -68,7 +68,7 @@ class Notifier(Component):
                     self._sending += 1
                     pending.due = time.monotonic() + PAUSE_S * 2**pending.tries
                     pending.tries += 1
-                    run_once("a notice to a secondary", self._send(target, pending))
+                    run_once("a NOTIFY to a secondary", self._send(target, pending))
 
     def _is_served(self) -> bool:
         """Whether all DNS workers have the current Plan and Status. Secondaries query at once."""
@@ -110,19 +110,19 @@ class Notifier(Component):
         del self._notices[target]
         if rcode != 0:
             if rcode is None:
-                outcome = "doesn't answer"
+                outcome = "doesn't respond"
             else:
-                outcome = f"answers {RCODES.get(rcode, rcode)}"
+                outcome = f"responds with {RCODES.get(rcode, rcode)}"
             if secondary.key is None:
                 how = "from each edge"
             else:
                 how = f"with the key {secondary.key.name}"
             log.warning(
-                "the secondary %s %s to a notice of %s",
+                "the secondary %s %s to a NOTIFY for %s",
                 host_port(*address),
                 outcome,
                 zone,
-                extra={"remedy": f"let it take them {how}"},
+                extra={"remedy": f"configure it to accept NOTIFY messages {how}"},
             )
 
 

@@ -25,7 +25,9 @@ from gslb.admin import api as admin
 from gslb.admin import operators, unix_socket
 from gslb.admin import server as admin_server
 from gslb.admin.api import FilesPreview, make_app
+from gslb.admin.responses import Readiness
 from gslb.admin.server import AdminServer
+from gslb.common.json_documents import to_json
 from gslb.control.status import dashboard_feed as page_feed
 from gslb.errors import ConfigError, ConfigProblem, GslbError
 from gslb.model import AdminAccess, Operator
@@ -56,7 +58,7 @@ class Node:
         return []
 
     def health(self):
-        return {"ok": self.ok, "workers": 1}
+        return Readiness(self.ok, workers=1, ready=int(self.ok))
 
     def explain(self, name, client, without=""):
         if name != "www.example.com":
@@ -170,13 +172,16 @@ async def test_the_answers_are_json(own):
     assert (await said(own, "/version"))[1] == {
         "node": "edge-1",
         "version": __version__,
-        "socket": unix_socket.facts(own.path),
+        "socket": to_json(unix_socket.describe(own.path)),
     }
     assert "POST /v1/reload" in (await said(own, "/"))[1]["routes"]
     assert await said(own, "/v1/reload", method="POST") == (200, {"plan_generation": 1})
     assert await said(own, "/v1/restart", method="POST") == (202, {"incarnation": 7})
     own.node.problem = GslbError("workers: 0")
-    assert await said(own, "/v1/restart", method="POST") == (400, {"error": "workers: 0"})
+    assert await said(own, "/v1/restart", method="POST") == (
+        400,
+        {"error": "workers: 0", "field": None, "remedy": None, "problems": []},
+    )
 
 
 async def test_only_health_metrics_and_version_have_paths_without_v1(own):
@@ -215,7 +220,7 @@ async def test_curl_gets_the_metrics_and_health(serve):
     api.node.ok = False
     head, body = await curl("/healthz")
     assert head.startswith("HTTP/1.1 503")
-    assert json.loads(body) == {"ok": False, "workers": 1}
+    assert json.loads(body) == {"ok": False, "workers": 1, "ready": 0}
     assert (await curl("/healthz", "-I"))[0].startswith("HTTP/1.1 503")
 
 
@@ -223,8 +228,8 @@ async def test_curl_gets_the_metrics_and_health(serve):
 @pytest.mark.parametrize(
     ("method", "path", "status", "says"),
     [
-        ("GET", "/nothing", 404, "there is no /nothing"),
-        ("GET", "/nothing/../../etc/passwd", 404, "there is no"),
+        ("GET", "/nothing", 404, "/nothing was not found"),
+        ("GET", "/nothing/../../etc/passwd", 404, "was not found"),
         ("POST", "/v1/status", 405, "use GET or HEAD"),
         ("GET", "/v1/reload", 405, "use POST"),
         ("DELETE", "/metrics", 405, "use GET"),
@@ -232,7 +237,7 @@ async def test_curl_gets_the_metrics_and_health(serve):
         ("GET", "/v1/explain?name=www.example.com", 400, "client= is missing"),
         ("GET", "/v1/explain?name=nobody&client=1.2.3.4", 400, "'nobody' is not a service"),
         ("GET", f"/v1/explain?name={'x' * 300}&client=1.2.3.4", 400, "at most 256"),
-        ("GET", "/%ff%00", 404, "there is no"),
+        ("GET", "/%ff%00", 404, "was not found"),
     ],
 )
 async def test_a_wrong_question_is_told_what_is_right(own, method, path, status, says):
@@ -255,7 +260,6 @@ async def test_a_refused_configuration_lists_every_problem_and_changes_nothing(o
             "path": "zones.x",
             "message": "is wrong",
             "remedy": "write y",
-            "kind": "invalid",
             "text": "gslb.yaml:7: zones.x: is wrong (write y)",
         }
     ]
@@ -509,7 +513,7 @@ async def test_a_request_through_a_proxy_is_not_from_here(serve):
     status, said, _ = await api.ask("/healthz", headers={"Via": "1.1 other, 1.1 gslb"})
     assert (status, said["error"]) == (
         403,
-        "this is the admin address of a node: no pool can have it as a server",
+        "this is the admin address of a node: it can't be a server of a pool",
     )
     api = await serve("sesame")
     assert (await api.ask("/v1/status", headers={"Via": "1.1 gslb", **TOKEN}))[0] == 200

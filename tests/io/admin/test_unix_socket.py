@@ -8,11 +8,17 @@ from pathlib import Path
 import pytest
 
 from gslb.admin import unix_socket
+from gslb.common.json_documents import to_json
 from gslb.runtime.handover import Inherited
 from gslb.runtime.sockets import open_admin_socket, open_unix
 from tests.support.accounts import NOBODY, as_account
 
 NAME = f"{unix_socket.PREFIX}edge-1.sock"
+
+
+def socket_info(path):
+    """A socket as `/version` describes it."""
+    return to_json(unix_socket.describe(path))
 
 
 @pytest.fixture
@@ -44,50 +50,50 @@ def test_another_accounts_socket_is_believed_only_where_root_has_made_its_folder
 ):
     monkeypatch.delenv("SUDO_UID", raising=False)
     real = listen("/run", "gslb-edge-")  # as systemd makes it
-    with unix_socket.connect(unix_socket.facts(real), 1) as sock:
+    with unix_socket.connect(socket_info(real), 1) as sock:
         assert unix_socket.peer_uid(sock) == NOBODY
     for parent, prefix in (("/tmp", "gslb-edge-"), ("/run", "other-")):
-        facts = unix_socket.facts(listen(parent, prefix))
+        info = socket_info(listen(parent, prefix))
         with pytest.raises(
             unix_socket.NotTheNode, match="may not be the node: no command was sent"
         ):
-            unix_socket.connect(facts, 1)
-    around = f"{Path(real).parent}/../..{facts['path']}"
+            unix_socket.connect(info, 1)
+    around = f"{Path(real).parent}/../..{info['path']}"
     with pytest.raises(unix_socket.NotTheNode):
-        unix_socket.connect({**facts, "path": around}, 1)
+        unix_socket.connect({**info, "path": around}, 1)
     monkeypatch.setenv("SUDO_UID", str(NOBODY))  # the person who runs the node, with sudo
-    unix_socket.connect(facts, 1).close()
+    unix_socket.connect(info, 1).close()
 
 
 @pytest.mark.needs("root")
 def test_its_own_user_and_nobody_else_may_connect(listen):
-    facts = unix_socket.facts(listen("/tmp", "gslb-edge-"))
-    connect = lambda: print(unix_socket.connect(facts, 1) is not None)  # noqa: E731 - the call for another account
+    info = socket_info(listen("/tmp", "gslb-edge-"))
+    connect = lambda: print(unix_socket.connect(info, 1) is not None)  # noqa: E731 - the call for another account
     assert as_account(NOBODY, NOBODY, connect) == (0, "True\n")
     assert as_account(1234, 1234, connect) == (0, "False\n")
 
 
-def test_what_is_not_the_nodes_socket_gets_no_orders(tmp_path):
+def test_what_is_not_the_nodes_socket_gets_no_commands(tmp_path):
     path = str(tmp_path / NAME)
     with open_unix(path, unix_socket.MODE):
-        facts = unix_socket.facts(path)
-        unix_socket.connect(facts, 1).close()
-        for told in (
+        info = socket_info(path)
+        unix_socket.connect(info, 1).close()
+        for invalid in (
             None,
             1,
             "x",
             {},
             {"path": path},
-            {**facts, "mark": "1-1"},
-            {**facts, "path": 1},
-            {**facts, "path": "\0"},
-            {**facts, "path": f"{path}x"},
+            {**info, "mark": "1-1"},
+            {**info, "path": 1},
+            {**info, "path": "\0"},
+            {**info, "path": f"{path}x"},
         ):
-            assert unix_socket.connect(told, 1) is None
-    assert unix_socket.connect(facts, 1) is None  # the node is down
+            assert unix_socket.connect(invalid, 1) is None
+    assert unix_socket.connect(info, 1) is None  # the node is down
     other = str(tmp_path / "docker.sock")
     with open_unix(other, unix_socket.MODE):
-        assert unix_socket.connect(unix_socket.facts(other), 1) is None
+        assert unix_socket.connect(socket_info(other), 1) is None
 
 
 @pytest.mark.parametrize("runtime", [False, True])
@@ -99,11 +105,11 @@ def test_the_socket_is_opened_however_long_its_path_is(tmp_path, runtime):
     assert path == str((tmp_path if runtime else state) / NAME)
     with opened[0]:
         assert Path(path).stat().st_mode & 0o777 == 0o660
-        unix_socket.connect(unix_socket.facts(path), 1).close()
+        unix_socket.connect(socket_info(path), 1).close()
         assert open_admin_socket(state, environment, Inherited()) == ([], "")  # another node has it
     opened, _ = open_admin_socket(state, environment, Inherited())  # a dead one's is replaced
     with opened[0]:
-        unix_socket.connect(unix_socket.facts(path), 1).close()
+        unix_socket.connect(socket_info(path), 1).close()
 
 
 def test_a_node_whose_folder_takes_no_socket_says_so(tmp_path, caplog):

@@ -17,7 +17,7 @@ from gslb.runtime import old_worker_table
 from gslb.runtime.context import Sockets
 from gslb.runtime.handover import VARIABLE, descriptors, pack, unpack
 from gslb.runtime.local_addresses import local_addresses
-from gslb.runtime.old_worker_table import BEATS, CONNECTIONS, ENDS_MS, OldWorkerTable
+from gslb.runtime.old_worker_table import BEATS, CONNECTIONS, ENDS_MS, OldWorker, OldWorkerTable
 from gslb.runtime.shared_memory import Scoreboard
 from gslb.runtime.sockets import open_group, open_socket, open_unix
 from gslb.store.directory import StateDirectory
@@ -241,7 +241,7 @@ def test_an_elder_has_the_same_time_after_another_restart_and_is_killed_after_it
     again = OldWorkers([pid], OldWorkerTable(os.dup(table.descriptor)), workers=1, serve_s=3600.0)
     again.check(60.0, relieved=True)
     assert again.pids == [pid]
-    assert table.describe(60.0) == [{"pid": pid, "connections": None, "ends_in_s": 1.0}]
+    assert table.describe(60.0) == [OldWorker(pid, connections=None, ends_in_s=1.0)]
     assert ended(again, now=67.0, relieved=True)
     assert table.rows() == []
 

@@ -330,21 +330,19 @@ async def test_sync_outlives_the_loss_of_redis_and_says_it_once(server, loss, ca
     ):
         await news(one, "edge-2")
         getattr(server, loss)()
-        await until(
-            lambda: not any(node.sync.endpoints()[0]["up"] for node in (one, two)), "noticing"
-        )
-        failures, before, started = one.sync.endpoints()[0]["failures"], ticks, own_clock_s()
-        await until(lambda: one.sync.endpoints()[0]["failures"] >= failures + 2, "trying again")
+        await until(lambda: not any(node.sync.endpoints()[0].up for node in (one, two)), "noticing")
+        failures, before, started = one.sync.endpoints()[0].failures, ticks, own_clock_s()
+        await until(lambda: one.sync.endpoints()[0].failures >= failures + 2, "trying again")
         waited = own_clock_s() - started
         assert waited < 2 * EXCHANGE_MAX_S + 1
         assert ticks - before > waited * 20  # the rest of the process goes on
         server.start() if loss == "stop" else server.resume()
         await news(one, "edge-2")
         await until(
-            lambda: all(node.sync.endpoints()[0]["up"] for node in (one, two)), "both nodes back"
+            lambda: all(node.sync.endpoints()[0].up for node in (one, two)), "both nodes back"
         )
-        assert one.sync.endpoints()[0]["age_s"] < 5
-        failed = sum(node.sync.endpoints()[0]["failures"] for node in (one, two))
+        assert one.sync.endpoints()[0].age_s < 5
+        failed = sum(node.sync.endpoints()[0].failures for node in (one, two))
     beating.cancel()
     said = [record.message for record in caplog.records if record.name == "gslb.state"]
     away, back = (sum(word in line for line in said) for word in ("can't be used", "is back"))
@@ -360,23 +358,23 @@ async def test_one_store_alive_is_enough_and_a_frozen_one_slows_nobody(server):
             Node("edge-2", other.url, server.url),
         ):
             await until(
-                lambda: all(endpoint["up"] for endpoint in one.sync.endpoints()), "both stores"
+                lambda: all(endpoint.up for endpoint in one.sync.endpoints()), "both stores"
             )
             await news(one, "edge-2")
             server.pause()
             try:
-                await until(lambda: not one.sync.endpoints()[0]["up"], "noticing")
-                failures = one.sync.endpoints()[0]["failures"]
+                await until(lambda: not one.sync.endpoints()[0].up, "noticing")
+                failures = one.sync.endpoints()[0].failures
                 for _ in range(5):
                     await news(one, "edge-2")
-                assert one.sync.endpoints()[0]["failures"] < failures + 3, (
+                assert one.sync.endpoints()[0].failures < failures + 3, (
                     "the other store waits for this one"
                 )
-                assert [one["up"] for one in one.sync.endpoints()] == [False, True]
+                assert [endpoint.up for endpoint in one.sync.endpoints()] == [False, True]
             finally:
                 server.resume()
             other.stop()
-            await until(lambda: one.sync.endpoints()[0]["up"], "the other's return")
+            await until(lambda: one.sync.endpoints()[0].up, "the other's return")
             await news(one, "edge-2")
 
 
@@ -485,8 +483,8 @@ async def test_who_can_write_to_redis_can_at_most_take_redis_away(server, raw):
             await news(two, "edge-1")
             assert (one.sync.incarnation, two.sync.incarnation) == (1, 1)
         assert set(one.heard) == set(two.heard) == {"edge-1", "edge-2"}
-        assert one.sync.endpoints()[0]["ignored"]["signature"]
-        assert one.sync.endpoints()[0]["up"]
+        assert one.sync.endpoints()[0].ignored["signature"]
+        assert one.sync.endpoints()[0].up
     async with (
         Node("edge-1", server.url, incarnation=2) as again,
         Node("edge-4", server.url) as other,
@@ -494,9 +492,9 @@ async def test_who_can_write_to_redis_can_at_most_take_redis_away(server, raw):
         await news(again, "edge-4")
         for found in recorded:
             plant(raw, "edge-2", found)
-            before = again.sync.endpoints()[0]["ignored"]["unproven"]
+            before = again.sync.endpoints()[0].ignored["unproven"]
             await until(
-                lambda before=before: again.sync.endpoints()[0]["ignored"]["unproven"] > before,
+                lambda before=before: again.sync.endpoints()[0].ignored["unproven"] > before,
                 "reading it",
             )
         assert "edge-2" not in {**again.heard, **other.heard}
@@ -565,7 +563,7 @@ async def test_an_odd_answer_makes_that_redis_unavailable_and_nothing_else(serve
     ):
         await news(one, "edge-1")
         await until(
-            lambda: one.sync.endpoints()[0]["failures"] > 1 or one.sync.endpoints()[0]["up"],
+            lambda: one.sync.endpoints()[0].failures > 1 or one.sync.endpoints()[0].up,
             "an exchange",
         )
         assert not one.task.done()
@@ -605,7 +603,7 @@ def session(number, size=0):
 
 @pytest.mark.needs("redis-server")
 async def test_session_records_are_bounded_and_signed_for_their_key(server, raw, patient_redis):
-    sessions = RedisSessions(server.url, SIGNER, most=100)
+    sessions = RedisSessions(server.url, SIGNER, records_max=100)
     for first in range(0, 300, 50):
         await sessions.write([session(number) for number in range(first, first + 50)])
         assert len(raw.keys(f"{PREFIX}session:web:*")) <= 100

@@ -4,7 +4,15 @@ import pytest
 from multidict import CIMultiDict
 
 from gslb.admin import operators
-from gslb.admin.operators import SHARED, Asked, Identity, WrongTokens, denial, fingerprint, identify
+from gslb.admin.operators import (
+    SHARED,
+    AccessRequest,
+    Identity,
+    WrongTokens,
+    denial,
+    fingerprint,
+    identify,
+)
 from gslb.model import Operator
 
 ADA, BOB = Identity("ada", "operate"), Identity("bob", "read")
@@ -20,8 +28,8 @@ def refused(
 ):
     """Why it is refused, "" if it isn't; "sign in: " comes first if that would help."""
     fields = CIMultiDict({"Host": "edge-1.example.com:9470", **dict(headers)})
-    asked = Asked(method, path, fields, here=here, cookie=cookie)
-    found = denial(asked, who, metrics=metrics, socket=socket, permission="use sudo")
+    request = AccessRequest(method, path, fields, is_local=here, cookie=cookie)
+    found = denial(request, who, metrics=metrics, socket=socket, permission="use sudo")
     return "" if found is None else "sign in: " * found.sign_in + found.text
 
 

@@ -18,7 +18,7 @@ def test_texts_become_what_the_fields_are():
     [
         (ReloadQuery, "dryrun=yes", "dryrun= is unknown; known: dry_run, author, accept, now"),
         (ReloadQuery, "dry_run=true", "dry_run= should be 'yes' or 'no'"),
-        (ReloadQuery, "dry_run=yes&dry_run=yes", "dry_run= stands twice in the URL"),
+        (ReloadQuery, "dry_run=yes&dry_run=yes", "dry_run= appears more than once in the URL"),
         (EventsQuery, "begin=2h", "begin= is unknown; known: from, to, of, most, grouped"),
         (EventsQuery, "most=0", "most= should be greater than or equal to 1"),
         (EventsQuery, "most=9999", "most= should be less than or equal to 5000"),

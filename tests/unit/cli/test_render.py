@@ -1,6 +1,8 @@
 """What people read of a node's answers."""
 
 from gslb.cli import render
+from gslb.cli.answers import Responses
+from gslb.control.nodes.models import NodeStatus
 
 STORE = {
     "endpoint": "redis://127.0.0.1:6379",
@@ -13,19 +15,28 @@ STORE = {
 }
 
 
+def print_status(*sections):
+    """Prints the status of edge-1, edge-2 and so on, each with some additional fields."""
+    responses = Responses()
+    for number, fields in enumerate(sections, 1):
+        name = f"edge-{number}"
+        responses.add(
+            name, {"node": name, "role": "edge", "plan_generation": 1, **fields}, NodeStatus
+        )
+    render.status(responses)
+
+
+def test_a_problem_of_a_worker_is_the_first_line_of_the_status(capsys):
+    print_status({}, {"problems": ["worker 2 is not responding, for 4 s"]})
+    assert capsys.readouterr().out.startswith("edge-2: worker 2 is not responding, for 4 s\n")
+
+
 def test_the_first_reports_of_nodes_are_no_fault_of_the_store(capsys):
-    node = {
-        "node": "edge-1",
-        "role": "edge",
-        "uptime_s": 9,
-        "plan_generation": 1,
-        "status_generation": 1,
-    }
     for ignored, shown in (
         ({"unproven": 3}, ""),
         ({"unproven": 3, "signature": 2}, "2 values ignored (signature)"),
     ):
-        render.status({"edge-1": {**node, "store": [STORE | {"ignored": ignored}]}})
+        print_status({"store": [STORE | {"ignored": ignored}]})
         text = capsys.readouterr().out
         assert shown in text
         assert text.count("ignored") == bool(shown)
@@ -44,25 +55,12 @@ def test_an_order_is_named_once(capsys):
 
 
 def test_the_status_shows_certificates_that_are_not_used(capsys):
-    node = {
-        "node": "edge-1",
-        "role": "edge",
-        "uptime_s": 9,
-        "plan_generation": 1,
-        "status_generation": 1,
-    }
-    rows = [
+    files = [
         {"certificate": "good.crt", "problem": ""},
         {"certificate": "b.pem", "problem": "another key"},
+        {"certificate": "ca.pem", "is_ca": True, "problem": "no file"},
     ]
-    render.status(
-        {
-            "edge-1": {
-                **node,
-                "certificates": [*rows, {"authorities": "ca.pem", "problem": "no file"}],
-            }
-        }
-    )
+    print_status({"certificates": files})
     text = capsys.readouterr().out
     assert "good.crt" not in text
     assert all(one in text for one in ("b.pem", "another key", "ca.pem", "no file"))

@@ -5,9 +5,11 @@ from dataclasses import asdict, dataclass
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gslb.common.lww_map import AHEAD_MAX_MS, TOMBSTONES_PER_ENTRY, LwwMap, Stamp, read_stamp
+from gslb.common.lww_map import AHEAD_MAX_MS, TOMBSTONES_PER_ENTRY, LwwMap, Stamp
+from gslb.common.report_fields import EntryStamp, ReportField
 
 NOW = 1_800_000_000_000
+STAMP = ReportField("stamp", EntryStamp, default=None)
 
 
 @dataclass(frozen=True)
@@ -21,12 +23,12 @@ class Entry:
 
 
 def read(row):
-    stamp = read_stamp(row)
+    stamp = STAMP.read(row)
     return None if stamp is None else Entry(row["key"], row["what"], stamp)
 
 
-def table(node="a", most=8):
-    return LwwMap(node, most, read)
+def table(node="a", capacity=8):
+    return LwwMap(node, capacity, read)
 
 
 def say(words, key, what, now=NOW):
@@ -96,12 +98,12 @@ def test_nobody_can_write_an_entry_that_stays_the_newest_for_ever():
 
 
 def test_the_newest_entries_are_kept_the_same_ones_on_every_node():
-    other, third = table("b", most=5), table("c", most=9)
+    other, third = table("b", capacity=5), table("c", capacity=9)
     for number, key in enumerate("xyz"):
         say(other, key, "there", NOW + number)
     rows = [*other.rows(), *say(third, "old", "x", NOW - 1), *say(third, "new", "x", NOW + 9)]
     for order in (rows, rows[::-1]):
-        words = table(most=2)
+        words = table(capacity=2)
         for row in order:
             words.merge([row], NOW)
         assert words.entries.keys() == {"z", "new"}
@@ -111,7 +113,7 @@ def test_the_newest_entries_are_kept_the_same_ones_on_every_node():
 
 
 def test_tombstones_take_no_room_and_are_bounded_too():
-    words = table(most=2)
+    words = table(capacity=2)
     for number in range(50):
         words.merge(say(table("b"), f"k{number}", "gone", NOW + number), NOW)
     assert words.entries.keys() == {

@@ -959,7 +959,6 @@ def test_a_mistake_is_told_with_file_line_and_remedy(case, tmp_path):
     )
     assert message in found[0].message
     assert remedy in found[0].remedy
-    assert found[0].kind == "invalid"
 
 
 def test_reports_have_room_for_the_checks_of_so_many_services(tmp_path):

@@ -411,14 +411,14 @@ class Shop:
                 self.lost.compare("view", {"edge-1", "edge-3"}, now - STEP)
             else:
                 health.take_view(edge, region_report({"regions": view(edge)}), now)
-                self.lost.hear("view", edge, now)
+                self.lost.record("view", edge, now)
         for name in REGIONS.keys() - {dead}:
             health.take_self_report(
                 f"{name}/a",
                 region_report({"region": name, "state": "up", "regions": view(name)}),
                 now,
             )
-            self.lost.hear("region", f"{name}/a", now)
+            self.lost.record("region", f"{name}/a", now)
         self.publisher.status = Status(regions=health.judge(now, self.out))
 
 

@@ -47,12 +47,12 @@ def test_while_the_host_was_off_only_its_clock_went_on(wall, monkeypatch, tmp_pa
         assert found_ms == pytest.approx(wanted_ms, abs=MINUTE_MS)
 
 
-def test_a_file_of_an_older_release_has_unix_time():
+def test_a_file_of_an_older_version_has_unix_time():
     ends_ms = int(time.time() * 1000) + 10 * MINUTE_MS
     assert left_ms(NodeClock().resume({}), ends_ms) == pytest.approx(10 * MINUTE_MS, abs=MINUTE_MS)
 
 
 @pytest.mark.parametrize("mark", [7, {}, {"boot": "x"}, {"boot": "x", "unix_s": "1"}])
-def test_what_is_no_mark_is_refused(mark):
-    with pytest.raises((LookupError, TypeError)):
+def test_an_invalid_mark_is_rejected(mark):
+    with pytest.raises(ValueError, match="ClockMark"):
         NodeClock().resume({"clock": mark})

@@ -4,6 +4,7 @@ import itertools
 
 import pytest
 
+from gslb.common.json_documents import to_json
 from gslb.store.replay import CHALLENGE_MAX_S, FRESHNESS, LAG_MAX_S, ReplayGuard
 from gslb.store.store import Report
 
@@ -22,7 +23,7 @@ class Node:
         self.sequence = itertools.count(1)
 
     def report(self, now):
-        field = self.guard.field(now + self.monotonic, now + self.wall)
+        field = to_json(self.guard.freshness(now + self.monotonic, now + self.wall))
         return Report(
             "view", self.name, self.incarnation, next(self.sequence), {FRESHNESS.name: field}
         )
@@ -154,4 +155,4 @@ def test_a_challenge_that_would_inflate_the_reports_of_others_is_not_answered():
     sender = Node("b")
     sender.guard = ReplayGuard(lambda: "\N{GRINNING FACE}" * 32)
     assert not receiver.accepts(sender.report(0.0), 0.0)
-    assert receiver.guard.field(0.1, 0.1)["answers"] == []
+    assert receiver.guard.freshness(0.1, 0.1).answers == ()

@@ -63,14 +63,14 @@ def test_a_region_is_no_edge_where_only_regions_have_keys():
 
 
 def test_a_region_gives_no_orders_to_others():
-    heard = Senders(keys=KEYS, home="us").heard("region", "eu/a", SAID)
-    assert [one["target"] for one in heard["overrides"]] == [
+    authorized = Senders(keys=KEYS, home="us").authorized("region", "eu/a", SAID)
+    assert [one["target"] for one in authorized["overrides"]] == [
         "eu",
         "eu/web",
         "eu/web/1",
         "www.test@eu",
     ]
-    assert heard.keys() == {"region", "state", "regions", "overrides", "configuration"}
+    assert authorized.keys() == {"region", "state", "regions", "overrides", "configuration"}
 
 
 @pytest.mark.parametrize(
@@ -78,17 +78,19 @@ def test_a_region_gives_no_orders_to_others():
     [SERVER_TABLE.name, LOOKED_AT.name, FAILURES.name, "traffic", "unusual", "ordered", "summary"],
 )
 def test_what_the_dashboard_shows_of_a_region_is_heard_everywhere(field):
-    assert field in Senders(keys=KEYS).heard("region", "eu/a", {field: "x"})
+    assert field in Senders(keys=KEYS).authorized("region", "eu/a", {field: "x"})
 
 
 def test_the_nodes_of_a_region_hear_the_rest_from_each_other():
-    heard = Senders(keys=KEYS, home="eu").heard("region", "eu/a", SAID)
-    assert heard.keys() == SAID.keys()
-    assert len(heard["overrides"]) == 4
+    authorized = Senders(keys=KEYS, home="eu").authorized("region", "eu/a", SAID)
+    assert authorized.keys() == SAID.keys()
+    assert len(authorized["overrides"]) == 4
 
 
 def test_a_region_reports_for_itself_whatever_it_calls_itself():
-    assert Senders(keys=KEYS).heard("region", "eu/a", {**SAID, "region": "us"})["region"] == "eu"
+    assert (
+        Senders(keys=KEYS).authorized("region", "eu/a", {**SAID, "region": "us"})["region"] == "eu"
+    )
 
 
 @pytest.mark.parametrize(
@@ -96,13 +98,14 @@ def test_a_region_reports_for_itself_whatever_it_calls_itself():
 )
 def test_orders_of_any_shape(orders):
     assert (
-        Senders(keys=KEYS).heard("region", "eu/a", {**SAID, "overrides": orders})["overrides"] == []
+        Senders(keys=KEYS).authorized("region", "eu/a", {**SAID, "overrides": orders})["overrides"]
+        == []
     )
 
 
 def test_an_edge_speaks_for_the_cluster_and_with_a_shared_key_so_does_everybody():
-    assert Senders(keys=KEYS).heard("view", "edge-1", SAID) is SAID
-    assert Senders().heard("region", "eu/a", SAID) is SAID
+    assert Senders(keys=KEYS).authorized("view", "edge-1", SAID) is SAID
+    assert Senders().authorized("region", "eu/a", SAID) is SAID
 
 
 def test_a_region_with_a_new_name_is_heard_by_both():
@@ -115,16 +118,18 @@ def test_a_region_with_a_new_name_is_heard_by_both():
     }
     senders = Senders(None, frozenset({"dublin", "us"}), keys, former={"eu": "dublin"})
     assert senders.lists("region", "eu/a") and senders.lists("region", "dublin/a")
-    assert senders.heard("region", "eu/a", said) == {
+    assert senders.authorized("region", "eu/a", said) == {
         **said,
         "region": "dublin",
         "overrides": [{"target": "eu"}],
     }
-    assert senders.heard("view", "edge-1", {"regions": {"eu": "up"}}) == {
+    assert senders.authorized("view", "edge-1", {"regions": {"eu": "up"}}) == {
         "regions": {"dublin": "up"}
     }
 
 
 def test_what_a_region_sees_of_the_name_servers_is_heard_everywhere():
     """An edge can't see its own firewall; and a region that hears no other one takes its own fault for the edge's."""
-    assert NAME_SERVERS.name in Senders(keys=KEYS).heard("region", "eu/a", {NAME_SERVERS.name: []})
+    assert NAME_SERVERS.name in Senders(keys=KEYS).authorized(
+        "region", "eu/a", {NAME_SERVERS.name: []}
+    )

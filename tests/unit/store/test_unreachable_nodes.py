@@ -8,7 +8,7 @@ TTL_S = 15.0
 def heard(*at, node="edge-2"):
     nodes = UnreachableNodes(TTL_S)
     for now in at:
-        nodes.hear("view", node, now)
+        nodes.record("view", node, now)
     return nodes
 
 
@@ -18,7 +18,7 @@ def test_a_node_whose_report_expires_is_lost_until_it_reports_again():
     assert nodes.since(15.9) == {}
     nodes.compare("view", set(), 16.0)
     assert nodes.since(16.0) == {"edge-2": 1.0}
-    nodes.hear("view", "edge-2", 20.0)
+    nodes.record("view", "edge-2", 20.0)
     assert nodes.since(20.0) == {}
 
 

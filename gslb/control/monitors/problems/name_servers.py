@@ -7,8 +7,8 @@ from typing import NamedTuple
 
 from gslb.control.monitors.problems.observers import observers_differ
 from gslb.model import State
+from gslb.model.identifiers import NodeId
 from gslb.model.problems import Problem
-from gslb.store.senders import name_of
 
 TRANSPORTS = ("UDP", "TCP")
 
@@ -76,7 +76,7 @@ def _is_silent(views: Mapping[str, NameServerView]) -> bool:
     """
     failures: dict[str, list[bool]] = {}
     for observer, view in views.items():
-        failures.setdefault(name_of(observer), []).append(bool(view.reason))
+        failures.setdefault(NodeId.parse(observer).name, []).append(bool(view.reason))
     return _is_majority([_is_majority(votes) for votes in failures.values()])
 
 

@@ -14,13 +14,24 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Annotated, Literal, NamedTuple
 
+from annotated_types import Ge, Le, MaxLen, Predicate
+from pydantic import Strict, StrictBool, StrictStr
+
+from gslb.common.report_fields import Count, ReportType, Row
 from gslb.edge.dns.transfers.damper import AliasTarget, TransferInputs
-from gslb.edge.dns.transfers.report_parts import PART_BYTES, PARTS_MAX, PartReceiver, PartSender
-from gslb.edge.dns.transfers.serials import EDGES_MAX, GONE_S
+from gslb.edge.dns.transfers.report_parts import (
+    PART_BYTES,
+    PARTS_MAX,
+    PartReceiver,
+    PartSender,
+    TextPart,
+)
+from gslb.edge.dns.transfers.serials import EDGES_MAX, SILENT_S
 from gslb.edge.dns.updates.reports import pack, unpack
 from gslb.model import TTL_MAX_S, Region, RegionAddresses, State
+from gslb.model.identifiers import OverrideTarget
 
 # The compressed sizes of the two sections of the inputs, which have a comma between them.
 HEALTH_BYTES_MAX = 2 * PART_BYTES - 1
@@ -28,6 +39,20 @@ HEALTH_BYTES_MAX = 2 * PART_BYTES - 1
 ALIASES_BYTES_MAX = (PARTS_MAX - 2) * PART_BYTES
 ROWS_MAX = 5_000  # in each section
 ADDRESSES_MAX = 64  # of one family in one row
+KEY_MAX = 1024  # characters of a host name, a region's name or `service@region`
+
+
+@dataclass(frozen=True, slots=True)
+class TransferReport(TextPart):
+    """What an edge reports for zone transfers: a part of its encoded inputs, and its rank.
+
+    Attributes:
+        isolated: Whether it reaches no region.
+        started_s: When it started, as Unix time.
+    """
+
+    isolated: StrictBool
+    started_s: Count
 
 
 @dataclass(slots=True)
@@ -37,7 +62,7 @@ class _Edge:
     rank: tuple[bool, int, str]  # whether it reaches no region, when it started, and its name
     text: str | None = None
     inputs: TransferInputs = field(default_factory=TransferInputs)
-    heard_at: float = 0.0
+    received_at: float = 0.0
     receiver: PartReceiver = field(default_factory=PartReceiver)
 
 
@@ -82,33 +107,30 @@ class Agreement:
         addresses = len(observed.addresses) - len(reported.addresses)
         return len(observed.aliases) - len(reported.aliases), states + addresses
 
-    def report(self, now: float) -> dict[str, Any]:
-        """Return the fields for this edge's next report."""
+    def report(self, now: float) -> TransferReport:
+        """Return the field for this edge's next report."""
         is_isolated, started_s, _ = self._own.rank
-        return {"isolated": is_isolated, "started_s": started_s, **self._sender.report(now)}
+        part = self._sender.report(now)
+        return TransferReport(part.digests, part.part, is_isolated, started_s)
 
-    def hear(self, node: str, report: object, now: float) -> bool:
-        """Take the signed report of another edge; return whether its rank or inputs changed."""
+    def receive(self, node: str, report: TransferReport | None, now: float) -> bool:
+        """Record the signed report of another edge; return whether its rank or inputs changed.
+
+        An edge whose `report` is None no longer counts.
+        """
         previous = self._others.pop(node, None)
-        match report:
-            case {"isolated": bool(is_isolated), "started_s": int(started_s)} if (
-                len(self._others) < EDGES_MAX
-            ):
-                rank = is_isolated, started_s, node
-            case _:
-                return previous is not None
-        edge = previous or _Edge(rank)
-        try:
-            text = edge.receiver.receive(report)
-        except ValueError:
+        if report is None or len(self._others) >= EDGES_MAX:
             return previous is not None
+        rank = report.isolated, report.started_s, node
+        edge = previous or _Edge(rank)
+        text = edge.receiver.receive(report)
         has_changed = edge.rank != rank
         if text is not None and text != edge.text:
             edge.text = text
             edge.inputs = decode(text)
             has_changed = True
         edge.rank = rank
-        edge.heard_at = now
+        edge.received_at = now
         self._others[node] = edge
         return has_changed
 
@@ -116,7 +138,7 @@ class Agreement:
         """Forget the edges that have stopped reporting; return whether there were any."""
         count = len(self._others)
         self._others = {
-            node: edge for node, edge in self._others.items() if now - edge.heard_at <= GONE_S
+            node: edge for node, edge in self._others.items() if now - edge.received_at <= SILENT_S
         }
         return len(self._others) < count
 
@@ -166,56 +188,85 @@ def encode(inputs: TransferInputs) -> str:
     return f"{aliases},{health}"
 
 
-def _health_rows(inputs: TransferInputs) -> Iterator[list[Any]]:
+def _health_rows(inputs: TransferInputs) -> Iterator[list[object]]:
     """Yield the states and the addresses of regions, the most important first."""
     states = sorted(inputs.states.items())
     for key, state in states:
-        if "@" not in key:
+        if not OverrideTarget.parse(key).service:
             yield ["state", key, state.value]
     for name, addresses in sorted(inputs.addresses.items()):
         yield ["region", name, addresses.ipv4, addresses.ipv6, addresses.lost]
     for key, state in states:
-        if "@" in key:
+        if OverrideTarget.parse(key).service:
             yield ["state", key, state.value]
 
 
-def _alias_rows(inputs: TransferInputs) -> Iterator[list[Any]]:
+def _alias_rows(inputs: TransferInputs) -> Iterator[list[object]]:
     for name, target in sorted(inputs.aliases.items()):
         addresses = target.addresses
         yield ["alias", name, addresses.ipv4, addresses.ipv6, addresses.ttl_s, target.is_stale]
 
 
-def decode(text: object) -> TransferInputs:
-    """Decode the result of `encode`, ignoring everything that is invalid."""
+def _is_ipv4(address: str) -> bool:
+    return ipaddress.ip_address(address).version == 4
+
+
+def _is_ipv6(address: str) -> bool:
+    return ipaddress.ip_address(address).version == 6
+
+
+_Key = Annotated[StrictStr, MaxLen(KEY_MAX)]
+_Ipv4s = Annotated[tuple[Annotated[StrictStr, Predicate(_is_ipv4)], ...], MaxLen(ADDRESSES_MAX)]
+_Ipv6s = Annotated[tuple[Annotated[StrictStr, Predicate(_is_ipv6)], ...], MaxLen(ADDRESSES_MAX)]
+
+
+# The columns of the encoded rows, after the first one, which names their type.
+class _StateRow(NamedTuple):
+    key: _Key
+    state: Literal["down", "draining"]
+
+
+class _RegionRow(NamedTuple):
+    name: _Key
+    ipv4: _Ipv4s
+    ipv6: _Ipv6s
+    lost: Literal[0, 4, 6]
+
+
+class _AliasRow(NamedTuple):
+    name: _Key
+    ipv4: _Ipv4s
+    ipv6: _Ipv6s
+    ttl_s: Annotated[int, Strict(), Ge(0), Le(TTL_MAX_S)]
+    is_stale: StrictBool
+
+
+_STATE_ROW: ReportType[_StateRow | None] = ReportType(Row[_StateRow], default=None)
+_REGION_ROW: ReportType[_RegionRow | None] = ReportType(Row[_RegionRow], default=None)
+_ALIAS_ROW: ReportType[_AliasRow | None] = ReportType(Row[_AliasRow], default=None)
+
+
+def decode(text: str) -> TransferInputs:
+    """Decode the result of `encode`, ignoring invalid rows and those without any address."""
     states: dict[str, State] = {}
     addresses: dict[str, RegionAddresses] = {}
     aliases: dict[str, AliasTarget] = {}
-    sections = text.split(",", 1) if isinstance(text, str) else []
-    rows = [row for section in sections for row in unpack(section)[:ROWS_MAX]]
+    rows = [row for section in text.split(",", 1) for row in unpack(section)[:ROWS_MAX]]
     for row in rows:
         match row:
-            case ["state", str(key), "down" | "draining" as state]:
-                states[key] = State(state)
-            case ["region", str(name), list(ipv4), list(ipv6), 0 | 4 | 6 as lost]:
-                if _are_valid({4: ipv4, 6: ipv6}):
-                    addresses[name] = RegionAddresses(tuple(ipv4), tuple(ipv6), lost=int(lost))
-            case ["alias", str(name), list(ipv4), list(ipv6), int(ttl_s), bool(is_stale)]:
-                if _are_valid({4: ipv4, 6: ipv6}) and 0 <= ttl_s <= TTL_MAX_S:
-                    aliases[name] = AliasTarget(
-                        RegionAddresses(tuple(ipv4), tuple(ipv6), ttl_s), is_stale
+            case ["state", *columns]:
+                health = _STATE_ROW.parse(columns)
+                if health is not None:
+                    states[health.key] = State(health.state)
+            case ["region", *columns]:
+                region = _REGION_ROW.parse(columns)
+                if region is not None and (region.ipv4 or region.ipv6):
+                    addresses[region.name] = RegionAddresses(
+                        region.ipv4, region.ipv6, lost=region.lost
                     )
+            case ["alias", *columns]:
+                alias = _ALIAS_ROW.parse(columns)
+                if alias is not None and (alias.ipv4 or alias.ipv6):
+                    resolved = RegionAddresses(alias.ipv4, alias.ipv6, alias.ttl_s)
+                    aliases[alias.name] = AliasTarget(resolved, alias.is_stale)
     return TransferInputs(states, addresses, aliases)
-
-
-def _are_valid(by_family: Mapping[int, list[Any]]) -> bool:
-    """Whether there are some addresses, not too many, and each is of its family."""
-    try:
-        return any(by_family.values()) and all(
-            len(addresses) <= ADDRESSES_MAX
-            and isinstance(address, str)
-            and ipaddress.ip_address(address).version == family
-            for family, addresses in by_family.items()
-            for address in addresses
-        )
-    except ValueError:
-        return False

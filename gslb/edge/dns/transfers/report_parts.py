@@ -9,12 +9,26 @@ from __future__ import annotations
 
 import zlib
 from collections import deque
-from typing import Any
+from dataclasses import dataclass
+from typing import Annotated
+
+from annotated_types import MaxLen
+from pydantic import Strict
+
+from gslb.common.report_fields import Count
 
 # An edge's report has 6 kB for a part and the digests; other fields may need the rest of it.
 PART_BYTES = 5_700
 PARTS_MAX = 16
 PART_S = 1.0  # how long a part stays in the report; nodes write and read twice a second
+
+
+@dataclass(frozen=True, slots=True)
+class TextPart:
+    """One part of a text, with the digests of all its parts in their order."""
+
+    digests: Annotated[tuple[Count, ...], MaxLen(PARTS_MAX)]
+    part: Annotated[str, Strict(), MaxLen(PART_BYTES)]
 
 
 def _digest(part: str) -> int:
@@ -38,14 +52,14 @@ class PartSender:
         if new:
             self._sent_since = None
 
-    def report(self, now: float) -> dict[str, Any]:
-        """Return the fields for the next report."""
+    def report(self, now: float) -> TextPart:
+        """Return the part for the next report."""
         if self._sent_since is None:
             self._sent_since = now
         elif now - self._sent_since >= PART_S:
             self._queue.rotate(-1)
             self._sent_since = now
-        return {"digests": [_digest(part) for part in self._parts], "part": self._queue[0]}
+        return TextPart(tuple(map(_digest, self._parts)), self._queue[0])
 
 
 class PartReceiver:
@@ -54,21 +68,10 @@ class PartReceiver:
     def __init__(self) -> None:
         self._parts: dict[int, str] = {}  # by digest; only those of the newest text
 
-    def receive(self, report: object) -> str | None:
-        """Take the fields of a report; return the text, or None while parts are missing.
-
-        Raises:
-            ValueError: The fields are invalid, or exceed the limits.
-        """
-        match report:
-            case {"digests": list(digests), "part": str(part)} if (
-                len(digests) <= PARTS_MAX
-                and len(part) <= PART_BYTES
-                and all(isinstance(digest, int) for digest in digests)
-            ):
-                parts = self._parts | {_digest(part): part}
-            case _:
-                raise ValueError("invalid part of a report")
+    def receive(self, received: TextPart) -> str | None:
+        """Add a part. Return the text, or None while parts are missing."""
+        digests = received.digests
+        parts = self._parts | {_digest(received.part): received.part}
         self._parts = {digest: parts[digest] for digest in digests if digest in parts}
         if not self._parts.keys() >= set(digests):
             return None

@@ -18,6 +18,7 @@ from gslb.edge.dns.zone_builder import wire_name
 from gslb.edge.dns.zone_image import Sets
 from gslb.edge.dns.zones import Zones
 from gslb.model import Plan, SecondaryView, Service, Zone, ZoneUpdates
+from gslb.model.identifiers import service_key
 
 
 class SecondaryViews:
@@ -89,7 +90,7 @@ class SecondaryViews:
             key
             for service in services
             for region in service.regions
-            for key in (region.name, f"{service.name}@{region.name}")
+            for key in (region.name, service_key(service.name, region.name))
         }
         states = {key: inputs.states[key] for key in sorted(keys & inputs.states.keys())}
         addresses = {

@@ -31,7 +31,7 @@ BEHIND_MAX_S = 1 << 29  # 17 years: the oldest serial that an edge without one t
 # zones that are remembered, also if the configuration doesn't have them any more
 ZONES_MAX = 20_000
 EDGES_MAX = 64
-GONE_S = 10.0  # an edge without a report for this time doesn't count any more
+SILENT_S = 10.0  # an edge without a report for this time doesn't count any more
 REPORTED_MAX = 400  # zones in one report: at most 6 kB
 # with more zones, a report has the newest half of REPORTED_MAX, and the others by turns
 WINDOW_S = 30.0
@@ -54,24 +54,16 @@ class ZoneSerials:
         self._names: dict[int, str] = {}  # the zones by a digest of their names
         self._numbered: dict[str, ZoneUpdates] = {}
         # by edge, and by a digest of the zone's name
-        self._heard: dict[str, dict[int, Entry]] = {}
-        self._news = set[int]()  # the zones with new entries since the last `number`
-        self._texts: dict[str, object] = {}
+        self._received: dict[str, dict[int, Entry]] = {}
+        self._changed = set[int]()  # the zones with new entries since the last `number`
+        self._texts: dict[str, str] = {}
         # the last report of each edge that still reports, on the monotonic clock
-        self._heard_at: dict[str, float] = {}
+        self._received_at: dict[str, float] = {}
         self._reported: tuple[int, str] = -1, ""
 
-    def restore(self, saved: object) -> None:
-        """Restore `own` as it was saved before a restart.
-
-        Raises:
-            ValueError, TypeError: The saved value is invalid.
-        """
-        rows = dict(saved) if isinstance(saved, Mapping) else {}
-        self.own = {
-            str(zone): (int(content), int(serial) % MODULUS)
-            for zone, (content, serial) in rows.items()
-        }
+    def restore(self, saved: Mapping[str, Entry]) -> None:
+        """Restore `own` as it was saved before a restart."""
+        self.own = {zone: (content, serial % MODULUS) for zone, (content, serial) in saved.items()}
 
     def number(
         self, zones: Mapping[str, Zone], updates: Mapping[str, ZoneUpdates], now_s: int
@@ -86,12 +78,12 @@ class ZoneSerials:
             self._zones = zones
             self._names = {_name_digest(name): name for name in zones}
             self._numbered = {}
-        reported = {self._names[digest] for digest in self._news & self._names.keys()}
+        reported = {self._names[digest] for digest in self._changed & self._names.keys()}
         had_updates = {name for name, previous in self._numbered.items() if previous.names}
         outdated = had_updates if self._numbered else zones.keys()
         numbered = dict(self._numbered)
         changed = False
-        self._news = set()
+        self._changed = set()
         for name in zones.keys() & {*reported, *outdated, *updates}:
             served = updates.get(name) or ZoneUpdates()
             entry = self._entry(zones[name], _digest(zones[name], served), now_s)
@@ -116,7 +108,7 @@ class ZoneSerials:
         oldest = last or present - BEHIND_MAX_S
         others = {
             edge: entries[name]
-            for edge, entries in self._heard.items()
+            for edge, entries in self._received.items()
             if name in entries and _is_credible(entries[name][1], oldest, present)
         }
         shared = _highest(
@@ -136,14 +128,16 @@ class ZoneSerials:
         for edge, (other_content, other_serial) in others.items():
             if other_content == content or is_newer(serial, other_serial):
                 continue
-            if edge not in self._heard_at or (other_serial == serial and content < other_content):
+            if edge not in self._received_at or (
+                other_serial == serial and content < other_content
+            ):
                 return True
         return False
 
     # ------------------------------------------------------------ among edges
     @property
-    def has_heard(self) -> bool:
-        return bool(self._heard)
+    def has_received(self) -> bool:
+        return bool(self._received)
 
     def report(self, now_s: float) -> str:
         """Encode the serials for the other edges.
@@ -167,31 +161,33 @@ class ZoneSerials:
             self._reported = window, base64.b64encode(packed).decode()
         return self._reported[1]
 
-    def hear(self, edge: str, text: object, now: float = 0.0) -> bool:
-        """Take the report of another edge; return whether it has new entries."""
-        if not isinstance(text, str):
+    def receive(self, edge: str, text: str | None, now: float = 0.0) -> bool:
+        """Record the report of another edge; return whether it has new entries."""
+        if text is None:
             return False
-        self._heard_at[edge] = now
+        self._received_at[edge] = now
         if self._texts.get(edge) == text:
             return False
-        entries = self._heard.pop(edge, {})
+        entries = self._received.pop(edge, {})
         if len(entries) > ZONES_MAX:
             entries = {}
-        while len(self._heard) >= EDGES_MAX:
-            oldest = next(iter(self._heard))
-            del self._heard[oldest], self._texts[oldest]
-            self._heard_at.pop(oldest, None)
+        while len(self._received) >= EDGES_MAX:
+            oldest = next(iter(self._received))
+            del self._received[oldest], self._texts[oldest]
+            self._received_at.pop(oldest, None)
         new = {name: entry for name, entry in _unpacked(text) if entries.get(name) != entry}
-        self._heard[edge] = {**entries, **new}
+        self._received[edge] = {**entries, **new}
         self._texts[edge] = text
-        self._news |= new.keys()
+        self._changed |= new.keys()
         return bool(new)
 
     def expire(self, now: float) -> bool:
         """Note the edges that have stopped reporting; return whether there were any."""
-        count = len(self._heard_at)
-        self._heard_at = {edge: at for edge, at in self._heard_at.items() if now - at <= GONE_S}
-        return len(self._heard_at) < count
+        count = len(self._received_at)
+        self._received_at = {
+            edge: at for edge, at in self._received_at.items() if now - at <= SILENT_S
+        }
+        return len(self._received_at) < count
 
 
 def _unpacked(text: str) -> Iterator[tuple[int, Entry]]:

@@ -24,6 +24,7 @@ from gslb.model import (
     Service,
     Status,
 )
+from gslb.model.identifiers import OverrideTarget
 from gslb.steering.engine import ADDRESSES_MAX, decide, shared_addresses, views
 
 SAMPLES = 8  # an answer has at most ADDRESSES_MAX addresses anyway
@@ -32,8 +33,13 @@ _ANY_ADDRESS = ("192.0.2.1",)
 
 def status_of(view: SecondaryView) -> Status:
     """Return the Status that steers the records of a view."""
-    regions = {key: RegionStatus(state) for key, state in view.states.items() if "@" not in key}
-    services = {key: RegionStatus(state) for key, state in view.states.items() if "@" in key}
+    regions = {}
+    services = {}
+    for key, state in view.states.items():
+        if OverrideTarget.parse(key).service:
+            services[key] = RegionStatus(state)
+        else:
+            regions[key] = RegionStatus(state)
     return Status(regions=regions, services=services, addresses=view.addresses)
 
 

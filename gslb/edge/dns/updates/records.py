@@ -10,13 +10,18 @@ from __future__ import annotations
 import base64
 import math
 from collections.abc import Hashable, Iterable, Mapping
-from dataclasses import dataclass, fields
+from dataclasses import dataclass
 from functools import cached_property
 from hashlib import blake2b
 from operator import attrgetter
-from typing import Any, NamedTuple
+from typing import Annotated, NamedTuple
 
-from gslb.common.lww_map import LwwMap, Stamp, read_stamp
+from annotated_types import Ge, Lt, MaxLen, Predicate
+from pydantic import Strict, StrictBool, StrictStr
+
+from gslb.common.json_documents import json_fields
+from gslb.common.lww_map import LwwMap
+from gslb.common.report_fields import Count, Entries, EntryStamp, ReportType
 from gslb.edge.dns.wire import decode_name, encode_name
 from gslb.model import ZoneUpdates
 
@@ -34,6 +39,8 @@ IPV6_LABELS_MAX = 32  # the same limit in a reverse zone for IPv6
 # An entry is kept this long after it expires, because other edges may have received it later.
 LATE_MS = 600_000
 
+# As text, in which each of the 255 bytes of a name may be an escape of four characters.
+_DomainName = Annotated[StrictStr, MaxLen(4 * 255)]
 # The records of one name: the TTL and the data, by type.
 RecordSets = dict[int, tuple[int, tuple[bytes, ...]]]
 
@@ -59,16 +66,16 @@ class DynamicRecord:
         signed_s: The time in the signature of the update that set or deleted the value.
     """
 
-    zone: str
-    owner: str
-    type: int
-    data: str
-    ttl_s: int
-    expires_ms: int
-    deleted: bool
-    signed_s: int
-    revision: int
-    stamp: Stamp
+    zone: _DomainName
+    owner: _DomainName
+    type: Annotated[int, Strict(), Ge(0), Lt(1 << 16)]
+    data: StrictStr
+    ttl_s: Annotated[int, Strict(), Ge(0), Lt(1 << 31)]
+    expires_ms: Count
+    deleted: StrictBool
+    signed_s: Count
+    revision: Count
+    stamp: EntryStamp
 
     @cached_property
     def key(self) -> tuple[str, str, int, str]:
@@ -88,9 +95,9 @@ class DynamicRecord:
         return len(self.owner) + len(self.data)
 
     @cached_property
-    def row(self) -> Mapping[str, Any]:
-        """The form in reports and on disk; see `read_record`."""
-        return {field.name: getattr(self, field.name) for field in fields(self)}
+    def row(self) -> Mapping[str, object]:
+        """The JSON in reports and on disk."""
+        return json_fields(self)
 
     @cached_property
     def receipt(self) -> bytes:
@@ -99,6 +106,20 @@ class DynamicRecord:
 
     def is_active(self, now_ms: int) -> bool:
         return not self.deleted and self.expires_ms > now_ms
+
+
+def _is_well_formed(record: DynamicRecord) -> bool:
+    """Whether a record is in its zone, and its data isn't too long. May raise ValueError."""
+    is_in_zone = record.wire_owner.endswith(encode_name(record.zone + "."))
+    return is_in_zone and len(base64.b64decode(record.data, validate=True)) <= RDATA_MAX
+
+
+_ValidRecord = Annotated[DynamicRecord, Predicate(_is_well_formed)]
+_RECORD: ReportType[DynamicRecord | None] = ReportType(_ValidRecord, default=None)
+# The rows of another edge. It has no more than this.
+RECORD_ROWS: ReportType[tuple[DynamicRecord, ...]] = ReportType(
+    Annotated[tuple[_ValidRecord, ...], Entries(RECORDS_MAX + TOMBSTONES_MAX)], default=()
+)
 
 
 class _Index:
@@ -157,7 +178,7 @@ class DynamicRecords(LwwMap[DynamicRecord]):
     """All values, of all zones. Call `purge` after a batch of changes."""
 
     def __init__(self, node: str) -> None:
-        super().__init__(node, RECORDS_MAX, read_record, ("expires_ms",))
+        super().__init__(node, RECORDS_MAX, _RECORD.parse, ("expires_ms",))
         self._cached_index: _Index | None = None
 
     def _index(self, now_ms: int) -> _Index:
@@ -234,8 +255,10 @@ class DynamicRecords(LwwMap[DynamicRecord]):
         self.entries = entries
         self._cached_index = None
 
-    def merge(self, rows: Iterable[Any], now_ms: int, then_ms: int | None = None) -> bool:
-        has_changed = super().merge(rows, now_ms, then_ms)
+    def merge_entries(
+        self, entries: Iterable[DynamicRecord], now_ms: int, then_ms: int | None = None
+    ) -> bool:
+        has_changed = super().merge_entries(entries, now_ms, then_ms)
         if has_changed:
             self._cached_index = None
         return has_changed
@@ -298,29 +321,3 @@ def is_too_deep(owner: str, zone: str) -> bool:
 
 def _key(zone: str, change: Change) -> tuple[str, str, int, str]:
     return zone, decode_name(change.owner), change.type, base64.b64encode(change.rdata).decode()
-
-
-def read_record(row: Mapping[str, Any]) -> DynamicRecord | None:
-    """Parses a row from another edge or from disk. Returns None if it is invalid."""
-    stamp = read_stamp(row)
-    if stamp is None:
-        return None
-    try:
-        record = DynamicRecord(**{**row, "stamp": stamp})
-        return record if _is_valid(record) else None
-    except (TypeError, ValueError, AttributeError):
-        return None
-
-
-def _is_valid(record: DynamicRecord) -> bool:
-    """Checks untrusted fields. May raise TypeError, ValueError or AttributeError instead."""
-    numbers = record.type, record.ttl_s, record.expires_ms, record.signed_s, record.revision
-    return (
-        all(type(number) is int and 0 <= number < 2**53 for number in numbers)
-        and type(record.deleted) is bool
-        and record.type < 1 << 16
-        and record.ttl_s < 1 << 31
-        and isinstance(record.zone, str)
-        and record.wire_owner.endswith(encode_name(record.zone + "."))
-        and len(base64.b64decode(record.data, validate=True)) <= RDATA_MAX
-    )

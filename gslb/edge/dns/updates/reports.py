@@ -11,18 +11,19 @@ import base64
 import json
 import zlib
 from collections.abc import Hashable, Iterable, Mapping, Sequence
+from dataclasses import replace
 from operator import attrgetter
-from typing import Any
+from typing import NamedTuple
 
 from gslb.common.lww_map import Stamp
 from gslb.common.patterns import wildcard_matcher
 from gslb.edge.dns.updates.records import (
     LATE_MS,
     RECEIPT_BYTES,
+    RECORD_ROWS,
     RECORDS_MAX,
     DynamicRecord,
     is_too_deep,
-    read_record,
 )
 from gslb.model import UpdateKey
 
@@ -36,6 +37,18 @@ FRESH_S = 3.0  # updates don't wait for an edge that has been silent for this ti
 _json = json.JSONEncoder(separators=(",", ":")).encode
 
 
+class PackedRecords(NamedTuple):
+    """The dynamic records in one report.
+
+    Attributes:
+        rows: The result of `pack`.
+        receipts: The concatenated receipts in base64; "" if `rows` has all records.
+    """
+
+    rows: str
+    receipts: str = ""
+
+
 def pack(rows: Sequence[object], bytes_max: int = REPORT_BYTES_MAX) -> str:
     """Encodes as many of the first rows as fit into `bytes_max`: JSON, zlib, then base64."""
     while True:
@@ -46,42 +59,49 @@ def pack(rows: Sequence[object], bytes_max: int = REPORT_BYTES_MAX) -> str:
         rows = rows[: min(len(rows) * 9 // 10, estimate)]
 
 
-def unpack(text: object) -> list[Any]:
+def unpack(text: str) -> list[object]:
     """Decodes the result of another edge's `pack`. Returns [] if it is invalid."""
     try:
-        packed = base64.b64decode(text if isinstance(text, str) else "", validate=True)
+        packed = base64.b64decode(text, validate=True)
         rows = json.loads(zlib.decompressobj().decompress(packed, UNPACKED_BYTES_MAX))
     except (ValueError, RecursionError, zlib.error):
         return []
     return rows if isinstance(rows, list) else []
 
 
+def unpack_records(text: str) -> tuple[DynamicRecord, ...]:
+    """Returns the valid records in the packed rows of another edge."""
+    return RECORD_ROWS.parse(unpack(text))
+
+
 def permitted(
-    rows: Iterable[Any], keys: Mapping[str, Sequence[UpdateKey]], then_ms: int, unix_s: float
-) -> list[Any]:
-    """Selects the rows of another edge that an update could have made.
+    records: Iterable[DynamicRecord],
+    keys: Mapping[str, Sequence[UpdateKey]],
+    then_ms: int,
+    unix_s: float,
+) -> list[DynamicRecord]:
+    """Selects the records of another edge that an update could have made.
 
     A compromised edge can therefore set no other records, and none that later updates couldn't
     change.
 
     Args:
-        rows: The result of `unpack`.
+        records: The result of `unpack_records`.
         keys: The update keys in our configuration, by zone.
-        then_ms: The time on the other edge's clock when it wrote the rows.
+        then_ms: The time on the other edge's clock when it reported them.
         unix_s: Our time. It may be behind; signing times are then capped to a time after which
             no message is valid here yet.
     """
     accepted = []
     latest_s = int(unix_s) + LATE_MS // 1000
-    for row in rows:
-        record = read_record(row) if isinstance(row, Mapping) else None
+    for record in records:
         # A higher revision would mean more than one change a second since 1970.
-        if record is None or record.revision > latest_s:
+        if record.revision > latest_s:
             continue
         if is_too_deep(record.owner, record.zone):
             continue
         if any(_may_set(key, record, then_ms) for key in keys.get(record.zone, ())):
-            accepted.append({**row, "signed_s": min(record.signed_s, latest_s)})
+            accepted.append(replace(record, signed_s=min(record.signed_s, latest_s)))
     return accepted
 
 
@@ -104,38 +124,37 @@ class EdgeReports:
 
     def __init__(self) -> None:
         self._received_at: dict[str, float] = {}
-        self._texts: dict[str, object] = {}
+        self._packed: dict[str, PackedRecords] = {}
         self._served: dict[str, dict[Hashable, Stamp]] = {}
         self._receipts: dict[str, set[bytes]] = {}
         self.is_partial = False
 
-    def take(self, node: str, text: object, now: float) -> bool:
-        """Notes a report. Returns whether `text`, its records and receipts, has changed."""
+    def receive(self, node: str, packed: PackedRecords, now: float) -> bool:
+        """Notes a report. Returns whether its records or receipts have changed."""
         self._received_at[node] = now
         for silent_node in self._received_at.keys() - self.alive(now):
             del self._received_at[silent_node]
-            self._texts.pop(silent_node, None)
+            self._packed.pop(silent_node, None)
             self._served.pop(silent_node, None)
             self._receipts.pop(silent_node, None)
-        is_new = node not in self._texts or self._texts[node] != text
-        self._texts[node] = text
+        is_new = self._packed.get(node) != packed
+        self._packed[node] = packed
         return is_new
 
     def read_again(self) -> None:
         """Treats the next report of each edge as changed: new keys may permit more of its rows."""
-        self._texts = dict.fromkeys(self._texts, b"")
+        self._packed.clear()
 
-    def serves(self, node: str, rows: Iterable[Any], receipts: object = None) -> None:
-        """Notes the rows and the receipts of an edge's last report."""
+    def serves(self, node: str, records: Iterable[DynamicRecord], receipts: str = "") -> None:
+        """Notes the records and the receipts of an edge's last report."""
         try:
-            data = base64.b64decode(receipts if isinstance(receipts, str) else "", validate=True)
+            data = base64.b64decode(receipts, validate=True)
         except ValueError:
             data = b""
         self._receipts[node] = {
             data[at : at + RECEIPT_BYTES] for at in range(0, len(data), RECEIPT_BYTES)
         }
-        records = (read_record(row) for row in rows if isinstance(row, Mapping))
-        self._served[node] = {record.key: record.stamp for record in records if record is not None}
+        self._served[node] = {record.key: record.stamp for record in records}
 
     def alive(self, now: float) -> list[str]:
         """Returns the edges that have reported within FRESH_S."""
@@ -152,8 +171,8 @@ class EdgeReports:
             return False
         return record.receipt not in self._receipts.get(node, ())
 
-    def report(self, records: Iterable[DynamicRecord], now_ms: int, now: float) -> dict[str, str]:
-        """Returns the fields of our own report, given the records that our workers serve."""
+    def report(self, records: Iterable[DynamicRecord], now_ms: int, now: float) -> PackedRecords:
+        """Packs the records that our workers serve, for our own report."""
         newest = sorted(records, key=attrgetter("stamp"), reverse=True)
         shared = self._select(newest, now_ms)
         lacking: set[Hashable] = set()
@@ -163,9 +182,9 @@ class EdgeReports:
         text = pack([record.row for record in lacking_first[:ROWS_MAX]])
         self.is_partial = len(shared) < len(newest) or len(unpack(text)) < len(shared)
         if not self.is_partial:
-            return {"updates": text}
+            return PackedRecords(text)
         receipts = b"".join(record.receipt for record in shared[:RECEIPTS_MAX])
-        return {"updates": text, "update_receipts": base64.b64encode(receipts).decode()}
+        return PackedRecords(text, base64.b64encode(receipts).decode())
 
     def _select(self, newest: Sequence[DynamicRecord], now_ms: int) -> list[DynamicRecord]:
         """Selects the records to share, newest first, and then the overdue tombstones.

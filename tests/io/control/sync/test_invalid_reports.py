@@ -127,7 +127,7 @@ async def edge(tmp_path, monkeypatch):
 def payload_of(region):
     payload = full_payload(region, REGIONS, time.time())
     if region == HONEST:
-        del payload["stops"]
+        del payload["stopped_by"]
     return payload
 
 
@@ -201,8 +201,8 @@ def hostile_payloads(value):
     """Payloads that together have `value` at every path; each changes one path in every field."""
     payload = payload_of(HOSTILE)
     # Nothing else counts of a node that stops.
-    yield payload | {"stops": value}
-    del payload["stops"]
+    yield payload | {"stopped_by": value}
+    del payload["stopped_by"]
     for name in ENVELOPE:
         for path in paths(payload[name]):
             yield mutated(payload, (name, *path), value)

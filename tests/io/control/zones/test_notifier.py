@@ -64,4 +64,4 @@ async def test_a_notice_comes_again_until_it_is_answered(monkeypatch, caplog, ke
             await asyncio.sleep(0.01)
         task.cancel()
     [line] = caplog.records
-    assert line.getMessage().endswith("answers REFUSED to a notice of example.com")
+    assert line.getMessage().endswith("responds with REFUSED to a NOTIFY for example.com")

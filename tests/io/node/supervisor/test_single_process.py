@@ -63,7 +63,7 @@ def box(tmp_path, monkeypatch):
 
 
 def failed_tasks(control):
-    return {task["error"] for task in control.components.view.status()["failed_tasks"]}
+    return {task.error for task in control.components.view.status()["failed_tasks"]}
 
 
 def reported_tasks(control):

@@ -27,8 +27,8 @@ def found(box, **secrets):
         ("gslb.yaml", "ttl: 1h", "ttl: 60m  # the same", set()),
         ("gslb.yaml", "redis: []", "redis: ['redis://near:6379/0']", set()),
         ("gslb.yaml", "edge-1: {}", "edge-1: {workers: 2}", set()),
-        ("gslb.yaml", "ttl: 1h", "ttl: 2h", {"files"}),
-        ("gslb.yaml", "10 mail", "20 mail", {"files"}),
+        ("gslb.yaml", "ttl: 1h", "ttl: 2h", {"configuration"}),
+        ("gslb.yaml", "10 mail", "20 mail", {"configuration"}),
         ("eu-west.yaml", "weight: 2", "weight: 3", {"region eu-west"}),
     ],
 )
@@ -44,7 +44,12 @@ def test_keys_are_hashed_with_the_cluster_key_and_left_out_without_it(box):
     assert {what for what in before if before[what] != other[what]} == {"cookie"}
     assert not set(before.values()) & set(found(box, CLUSTER=SECRETS["CLUSTER"][::-1]).values())
     box.edit("gslb.yaml", "cluster: {env: CLUSTER}, ", "")
-    assert set(found(box)) == {"files", "region eu-west", "region us-east", "region ap-south"}
+    assert set(found(box)) == {
+        "configuration",
+        "region eu-west",
+        "region us-east",
+        "region ap-south",
+    }
 
 
 def test_every_value_of_the_configuration_counts(box, monkeypatch):

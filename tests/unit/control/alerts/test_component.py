@@ -172,7 +172,7 @@ async def test_a_problem_stays_while_the_node_that_saw_it_restarts_or_is_lost(ma
     node.found = []
     row = ["error_rate", "eu web", "page", 1.0, "8 % fail at {nodes}", "", ""]
     lost = node.problems._lost
-    lost.hear("region", "eu/a", node.began)
+    lost.record("region", "eu/a", node.began)
 
     def say(now, rows):
         node.hear("eu/a", now, "region", problems=rows)

@@ -5,6 +5,7 @@ import json
 from gslb.control.autoscaling.models import REPORTED_ROWS_MAX, OfferedServer
 from gslb.control.autoscaling.reconciler import Reconciler
 from gslb.control.autoscaling.region_peers import LOST_S, MEET_S, RegionPeers
+from gslb.control.sync.models import StoreEndpointStatus
 from gslb.model import ScalingDriver, ScalingRule, Thresholds
 from gslb.store.store import Report
 
@@ -17,7 +18,7 @@ class Store:
     up = True
 
     def __call__(self):
-        return [{"kind": "single", "up": self.up}]
+        return [StoreEndpointStatus(kind="single", up=self.up)]
 
 
 def report(node, sequence=1, region="eu", **payload):

@@ -36,8 +36,8 @@ def test_a_host_keeps_its_certificate_and_gets_no_expired_one(tmp_path):
     refuse_lost_certificates(plan(both), plan(www, services=("www.example.com",)), tmp_path)
     refuse_lost_certificates(plan(), plan(www), tmp_path)
     for new, what in (
-        (plan(www), "api.example.com: no certificate any more"),
-        (plan(), "no certificate any more"),
+        (plan(www), "api.example.com: no longer has a certificate"),
+        (plan(), "no longer has a certificate"),
         (plan(www, late), "has|expired on"),
     ):
         with pytest.raises(ConfigError, match=what) as refused:
@@ -52,6 +52,6 @@ def test_the_hosts_of_https_urls_count():
 def test_a_public_name_keeps_its_certificate(tmp_path):
     authority, aliases = Authority(tmp_path), ["www.shop.test"]
     both, one = authority.issue("www.example.com", *aliases), authority.issue("www.example.com")
-    with pytest.raises(ConfigError, match=r"www\.shop\.test: no certificate any more"):
+    with pytest.raises(ConfigError, match=r"www\.shop\.test: no longer has a certificate"):
         refuse_lost_certificates(plan(both, aliases=aliases), plan(one, aliases=aliases), tmp_path)
     assert https_hosts(plan(services=())) == set()

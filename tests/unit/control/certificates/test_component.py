@@ -1,4 +1,4 @@
-"""The certificates of a node are reported as read again only if they have changed."""
+"""The certificates of a node are reported as reloaded only if they have changed."""
 
 import os
 from types import SimpleNamespace
@@ -30,7 +30,7 @@ def test_a_touched_file_is_no_new_certificate(tmp_path, caplog):
             )
         )
         return [
-            record.getMessage() for record in caplog.records if "read again" in record.getMessage()
+            record.getMessage() for record in caplog.records if "reloaded" in record.getMessage()
         ]
 
     assert reads() == []
@@ -41,7 +41,7 @@ def test_a_touched_file_is_no_new_certificate(tmp_path, caplog):
     renewed = authority.issue("www.example.com")
     renewed.certificate.replace(issued.certificate)
     renewed.key.replace(issued.key)
-    assert reads() == [f"{issued.certificate} was read again"]
+    assert reads() == [f"{issued.certificate} was reloaded"]
     assert len(sent) == 2
 
 
@@ -69,7 +69,7 @@ def test_a_renewed_certificate_without_a_name_in_use_is_refused_until_another_ha
         watcher._reload_changed()
 
     renew(both, "www.example.com")
-    assert "is no longer for api.example.com" in watcher.errors[pairs[0]]
+    assert "is no longer valid for api.example.com" in watcher.errors[pairs[0]]
     assert watcher.keys.pairs[pairs[0]].facts.names == ("www.example.com", "api.example.com")
     renew(spare, "*.example.com")
     watcher._reload_changed()

@@ -3,6 +3,7 @@
 from types import SimpleNamespace
 
 from gslb.control.nodes.component import LEFT_S, LIVE_S, NodeMonitor
+from gslb.health.resources import Shortage
 from gslb.store.store import Report
 
 
@@ -11,24 +12,21 @@ def test_a_lost_node_still_has_a_vote_and_a_stopped_one_has_none():
     plans = SimpleNamespace(
         plan=SimpleNamespace(regions={}), config=SimpleNamespace(reload=SimpleNamespace(canary=0.0))
     )
-    host = SimpleNamespace(running_out=[["disk", "/", 3]])
+    host = SimpleNamespace(running_out=[Shortage("disk", "/", 3)])
     monitor = NodeMonitor(SimpleNamespace(node="a"), plans, host, lambda _: lost)
 
-    def hear(now, **keys):
-        payloads = {
-            node: {"summary": {"cookie": key}, "running_out": [["memory", "\n", 1]]}
-            for node, key in keys.items()
-        }
+    def receive(now, **keys):
+        payloads = {node: {"summary": {"cookie": key}} for node, key in keys.items()}
         monitor.receive(
-            "view", [Report("view", node, 1, 1, said) for node, said in payloads.items()], now
+            "view", [Report("view", node, 1, 1, payload) for node, payload in payloads.items()], now
         )
         monitor.compare(now)
         return [one.nodes for one in monitor.differences]
 
-    assert hear(0.0, b="x", c="x", d="y") == [("d",)]
-    assert list(monitor.short) == ["a disk /"], "what isn't printable is ignored"
-    assert hear(LIVE_S + 1, d="y") == [("d",)], "b and c are silent"
+    assert receive(0.0, b="x", c="x", d="y") == [("d",)]
+    assert list(monitor.shortages) == ["a disk /"]
+    assert receive(LIVE_S + 1, d="y") == [("d",)], "b and c are silent"
     lost.update({"b", "c"})
-    assert hear(LEFT_S + 1, d="y") == [("d",)]
+    assert receive(LEFT_S + 1, d="y") == [("d",)]
     lost.clear()
-    assert hear(LEFT_S + 2, d="y") == [], "b and c were stopped"
+    assert receive(LEFT_S + 2, d="y") == [], "b and c were stopped"

@@ -19,10 +19,10 @@ ANYTHING = st.recursive(
 )
 
 
-def compare(what, silent=(), **values):
+def compare(entry, silent=(), **values):
     """What differs at once, without a canary of files."""
     return NodeComparison().update(
-        {node: {what: value} for node, value in values.items()}, silent, 0.0, 0.0
+        {node: {entry: value} for node, value in values.items()}, silent, 0.0, 0.0
     )
 
 
@@ -52,10 +52,10 @@ def test_the_smaller_half_of_a_cluster_does_not_take_itself_for_the_majority():
 
 def test_an_upgrade_node_by_node_is_no_fault_unless_it_stops():
     comparison, step_s = NodeComparison(), UPGRADE_S / 4
-    releases = dict.fromkeys(NODES, "1.0")
+    versions = dict.fromkeys(NODES, "1.0")
     for number, node in enumerate(NODES[:-1]):
-        releases[node] = "1.1"
-        summaries = {one: {"release": release} for one, release in releases.items()}
+        versions[node] = "1.1"
+        summaries = {one: {"version": version} for one, version in versions.items()}
         assert comparison.update(summaries, (), 60.0, number * step_s) == []
     [found] = comparison.update(summaries, (), 60.0, 3 * UPGRADE_S)
     assert found.nodes == ("eu6",)
@@ -65,27 +65,31 @@ def test_an_upgrade_node_by_node_is_no_fault_unless_it_stops():
 def test_new_files_may_differ_for_two_canaries():
     comparison, summaries = (
         NodeComparison(),
-        {"a": {"files": "x"}, "b": {"files": "y"}, "c": {"files": "x"}},
+        {"a": {"configuration": "x"}, "b": {"configuration": "y"}, "c": {"configuration": "x"}},
     )
     assert [bool(comparison.update(summaries, (), 60.0, now)) for now in (0.0, 119.0, 120.0)] == [
         False,
         False,
         True,
     ]
-    assert comparison.update(summaries | {"b": {"files": "x"}}, (), 60.0, 121.0) == []
+    assert comparison.update(summaries | {"b": {"configuration": "x"}}, (), 60.0, 121.0) == []
     assert comparison.update(summaries, (), 60.0, 122.0) == [], "this is another change"
 
 
 def test_fingerprints_by_another_key_of_the_cluster_are_not_compared():
     summaries = {name: {"cluster_key": "k1", "cookie": "a"} for name in ("a", "b")}
     summaries["c"] = {"cluster_key": "k2", "cookie": "b"}
-    assert [one.what for one in NodeComparison().update(summaries, (), 0.0, 0.0)] == ["cluster_key"]
+    assert [one.entry for one in NodeComparison().update(summaries, (), 0.0, 0.0)] == [
+        "cluster_key"
+    ]
 
 
-def test_files_are_not_compared_between_releases_which_may_have_other_keys():
-    summaries = {name: {"release": "1.0", "files": "a", "cookie": "a"} for name in ("a", "b", "c")}
-    summaries["c"] = {"release": "1.1", "files": "b", "cookie": "b"}
-    assert [one.what for one in NodeComparison().update(summaries, (), 0.0, 0.0)] == ["cookie"]
+def test_files_are_not_compared_between_versions_which_may_have_other_keys():
+    summaries = {
+        name: {"version": "1.0", "configuration": "a", "cookie": "a"} for name in ("a", "b", "c")
+    }
+    summaries["c"] = {"version": "1.1", "configuration": "b", "cookie": "b"}
+    assert [one.entry for one in NodeComparison().update(summaries, (), 0.0, 0.0)] == ["cookie"]
 
 
 @given(VALUES, st.sets(st.sampled_from(NODES)))
@@ -104,7 +108,7 @@ def test_only_nodes_outside_the_majority_are_named(values, silent):
 def test_a_node_that_says_anything_harms_nobody(said, hostile):
     kept = comparable_entries(SUMMARY.parse(said), {"west"})
     assert all(name in {"region west", "cookie"} for name in kept)
-    assert SUMMARY.parse({"release": hostile, "cookie": "a"}) == {"cookie": "a"}
+    assert SUMMARY.parse({"version": hostile, "cookie": "a"}) == {"cookie": "a"}
     honest = {node: {"cookie": "a"} for node in NODES[:3]}
     for one in NodeComparison().update({**honest, "liar": kept}, (), 0.0, 0.0):
         assert one.nodes == ("liar",)

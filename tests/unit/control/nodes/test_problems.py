@@ -13,7 +13,7 @@ def test_an_edge_that_was_stopped_says_by_whom_and_how_many_are_left():
         "",
         7.0,
     )
-    (problem,) = absent_nodes([stopped._replace(by="")], ["edge-2", "edge-3"])
+    (problem,) = absent_nodes([stopped._replace(author="")], ["edge-2", "edge-3"])
     assert (problem.text, problem.level) == ("edge-1 was stopped", "")
     (problem,) = absent_nodes([stopped], [])
     assert (problem.level, problem.clients) == ("page", "DNS queries get no answer"), (
@@ -21,14 +21,15 @@ def test_an_edge_that_was_stopped_says_by_whom_and_how_many_are_left():
     )
 
 
-@pytest.mark.parametrize(
-    ("is_edge", "who"), [(True, "west isn't heard"), (False, "no node of west is heard")]
-)
-def test_what_was_never_heard_may_run_outside_the_cluster(is_edge, who):
+@pytest.mark.parametrize("is_edge", [True, False])
+def test_a_node_that_has_never_reported_may_run_outside_the_cluster(is_edge):
     (problem,) = absent_nodes(
         [Absence("west", is_edge, False, url="http://192.0.2.1:9470")], ["edge-2"]
     )
-    assert problem.text == f"{who} by {{nodes}}: it doesn't run, or doesn't use their Redis"
+    assert (
+        problem.text
+        == "no reports from west have reached {nodes}: it isn't running, or doesn't use the same Redis"
+    )
     assert (problem.level, problem.clients, problem.command) == (
         "",
         "",
@@ -53,7 +54,7 @@ def test_a_lost_node_pages_if_the_next_loss_would_hurt_clients(lost, left, regio
     facts = {"region_count": regions, "now": 20.0, "unix_s": 80.0}
     [problem] = lost_nodes({lost: 0.0}, running, has_store=True, **facts)
     assert (problem.place, problem.level) == (lost, level)
-    assert "last heard at 00:01:00 UTC" in problem.text
+    assert "last seen at 00:01:00 UTC" in problem.text
     [problem] = lost_nodes({lost: 0.0}, running, has_store=False, **facts)
-    assert "can't know whether it runs again" in problem.text
+    assert "can't detect whether it is running again" in problem.text
     assert (problem.level, problem.clients) == ("", "")

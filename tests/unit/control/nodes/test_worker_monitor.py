@@ -4,7 +4,6 @@ from types import SimpleNamespace
 
 import pytest
 
-from gslb.cli import render
 from gslb.control.nodes.worker_monitor import REPORTED_AFTER_S, WorkerMonitor
 from gslb.runtime.shared_memory import PLAN_GENERATION, READY, STATUS_NUMBER, Scoreboard
 
@@ -24,20 +23,20 @@ def node():
 @pytest.mark.parametrize(
     ("cell", "value", "text"),
     [
-        (READY, 0, "worker 2 does not answer, for 4 s"),
-        (PLAN_GENERATION, 4, "worker 2 answers by an older configuration (plan 4, not 5), for 4 s"),
-        (STATUS_NUMBER, 39, "worker 2 answers by an older state, for 4 s"),
+        (READY, 0, "worker 2 is not responding, for 4 s"),
+        (PLAN_GENERATION, 4, "worker 2 uses an outdated configuration (plan 4, not 5), for 4 s"),
+        (STATUS_NUMBER, 39, "worker 2 uses an outdated health state, for 4 s"),
     ],
 )
 def test_what_a_worker_lacks_is_reported_after_a_moment(node, cell, value, text):
     monitor, (_, _, worker) = node
     worker[cell] = value
-    monitor.look(10.0)
+    monitor.check(10.0)
     assert monitor.problems(10.0 + REPORTED_AFTER_S) == {}
-    monitor.look(10.0 + LATE)
+    monitor.check(10.0 + LATE)
     assert monitor.problems(10.0 + LATE) == {2: text}
     worker[cell] = monitor._control.header[cell]
-    monitor.look(20.0)
+    monitor.check(20.0)
     assert monitor.problems(20.0) == {}
 
 
@@ -45,26 +44,12 @@ def test_a_worker_that_follows_a_little_later_is_fine(node):
     monitor, (control, worker, _) = node
     for number in range(41, 60):
         control[STATUS_NUMBER], worker[STATUS_NUMBER] = number, number - 1
-        monitor.look(number)
+        monitor.check(number)
         assert 1 not in monitor.problems(number + 0.9)
 
 
 def test_while_control_starts_nothing_is_expected(node):
     monitor, (control, worker, _) = node
     control[READY], worker[STATUS_NUMBER] = 0, 1
-    monitor.look(0.0)
+    monitor.check(0.0)
     assert monitor.problems(LATE) == {}
-
-
-def test_it_is_the_first_line_of_the_status(capsys):
-    answer = {
-        "node": "edge-1",
-        "role": "edge",
-        "uptime_s": 9,
-        "plan_generation": 1,
-        "status_generation": 1,
-    }
-    render.status(
-        {"edge-0": answer, "edge-1": {**answer, "problems": ["worker 2 does not answer, for 4 s"]}}
-    )
-    assert capsys.readouterr().out.startswith("edge-1: worker 2 does not answer, for 4 s\n")

@@ -1,5 +1,6 @@
 """The problems of one node's processes."""
 
+from gslb.control.nodes.models import FailedTask
 from gslb.control.nodes.worker_problems import (
     FAILURE_WINDOW_S,
     OVERLOAD_WINDOW_S,
@@ -12,8 +13,8 @@ from gslb.control.nodes.worker_problems import (
 def test_all_workers_that_are_behind_are_one_problem():
     detector = WorkerProblems("edge-1")
     assert list(detector.behind([])) == []
-    [problem] = detector.behind(["worker 1 does not answer", "worker 2 …", "worker 3 …"])
-    assert problem.text == "edge-1: worker 1 does not answer; 2 more workers are behind"
+    [problem] = detector.behind(["worker 1 is not responding", "worker 2 …", "worker 3 …"])
+    assert problem.text == "edge-1: worker 1 is not responding; 2 more workers are behind"
 
 
 def test_a_replaced_process_is_reported_for_a_while():
@@ -33,7 +34,9 @@ def test_a_full_front_door_names_what_clients_have_noticed_recently():
 
 
 def test_the_number_of_alerts_for_failed_tasks_is_limited():
-    task = {"task": "probes", "failures": 2, "process": "control", "error": "KeyError: 1"}
+    task = FailedTask(
+        task="probes", failures=2, process="control", error="KeyError: 1", since_s=9.0, age_s=1.0
+    )
     problems = list(failed_task_problems([task] * (TASKS_MAX + 1)))
     assert len(problems) == TASKS_MAX
     assert problems[0].text == "probes failed 2 times in control of {nodes}: KeyError: 1"

@@ -11,6 +11,7 @@ from gslb.config.files.texts import PackedTexts
 from gslb.control.rollout import component as reloads
 from gslb.control.rollout import config_versions as file_uses
 from gslb.control.rollout.component import Reloads
+from gslb.control.sync.models import StoreEndpointStatus
 from gslb.errors import ConfigError
 from gslb.runtime.shared_memory import HUPS, HUPS_ANSWERED
 from gslb.store.store import Report
@@ -67,7 +68,9 @@ def second(monkeypatch):
         scoreboard=SimpleNamespace(rows=[SimpleNamespace(header=header)]),
         **clock_fields(),
     )
-    others = file_uses.ConfigVersions(context, lambda: [{"up": True, "kind": "single"}])
+    others = file_uses.ConfigVersions(
+        context, lambda: [StoreEndpointStatus(kind="single", up=True)]
+    )
     return Reloads(context, Plans(), Servers(), None, None, others)
 
 

@@ -117,9 +117,9 @@ def test_who_is_missing():
 
 def test_every_node_has_a_row_with_its_version():
     nodes = {
-        "eu-west/a": node("eu-west", summary={"release": "0.1.0"}),
-        "eu-west/b": node("eu-west", "silent", summary={"release": "0.2.0"}),
-        "edge-1": node(summary={"release": "0.2.0"}, queries_per_s=12.5),
+        "eu-west/a": node("eu-west", summary={"version": "0.1.0"}),
+        "eu-west/b": node("eu-west", "silent", summary={"version": "0.2.0"}),
+        "edge-1": node(summary={"version": "0.2.0"}, queries_per_s=12.5),
     }
     rows = node_table(facts(nodes=nodes, edges=["edge-1", "edge-2"]))
     fields = "name", "role", "state", "version", "queries_per_s", "requests_per_s"
@@ -231,7 +231,7 @@ def test_all_nodes_of_a_region_report_its_servers():
 def test_a_report_that_lies_is_no_more_than_wrong(lie):
     told = failing(worst=lie, servers=lie) | {"failing": lie, "services": lie, "times": lie}
     nodes = facts().nodes | {"eu-west/a": node("eu-west", traffic=told, unusual=lie, summary=lie)}
-    nodes["edge-1"] = node(queries_per_s=lie, summary={"release": lie})
+    nodes["edge-1"] = node(queries_per_s=lie, summary={"version": lie})
     assert len(node_table(facts(nodes=nodes))) == 3
     found = cluster_view(facts(nodes=nodes))
     assert all(

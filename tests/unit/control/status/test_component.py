@@ -39,7 +39,7 @@ def test_a_node_is_silent_sooner_if_health_checks_see_its_region_down(state, age
         problems=None,
         history=None,
     )
-    lost.hear("region", "eu-west/a", 0.0)
+    lost.record("region", "eu-west/a", 0.0)
     monitor.receive("region", [Report("region", "eu-west/a", 1, 1, {})], 0.0)
     assert monitor._nodes(age_s)["eu-west/a"].gone == gone
 

@@ -84,19 +84,19 @@ def test_dynamic_records_never_cost_an_edge_its_report(caplog, other_bytes, kept
 
 def test_a_clock_that_most_others_call_wrong_stays_wrong_when_they_are_lost(monkeypatch):
     context, sync = start()
-    seen = {"hears": False, "ahead": (0.0, 0.0)}
-    monkeypatch.setattr(sync.sync.replays, "heard", lambda _now: seen["hears"])
+    seen = {"has_peers": False, "ahead": (0.0, 0.0)}
+    monkeypatch.setattr(sync.sync.replays, "recent_senders", lambda _now: seen["has_peers"])
     monkeypatch.setattr(sync.sync.replays, "clock_ahead_s", lambda _now, _clock_s: seen["ahead"])
 
-    def wrong_s(*, hears, ahead_s):
-        seen.update(hears=hears, ahead=(ahead_s, ahead_s))
+    def wrong_s(*, has_peers, ahead_s):
+        seen.update(has_peers=has_peers, ahead=(ahead_s, ahead_s))
         sync._report()
         return round(context.scoreboard.rows[0].header[CLOCK_WRONG_MS] / 1000)
 
     context.scoreboard.rows[0].header[CLOCK_WRONG_MS] = 3_600_000
-    assert wrong_s(hears=False, ahead_s=0.0) == 3600  # as the last control knew
-    assert wrong_s(hears=True, ahead_s=7200.0) == 7200
-    assert wrong_s(hears=False, ahead_s=0.0) == 7200
+    assert wrong_s(has_peers=False, ahead_s=0.0) == 3600  # as the last control knew
+    assert wrong_s(has_peers=True, ahead_s=7200.0) == 7200
+    assert wrong_s(has_peers=False, ahead_s=0.0) == 7200
     assert context.clock_problem == "the clock of edge-1 is 7200 s ahead of most others"
-    assert wrong_s(hears=True, ahead_s=0.0) == wrong_s(hears=False, ahead_s=0.0) == 0
+    assert wrong_s(has_peers=True, ahead_s=0.0) == wrong_s(has_peers=False, ahead_s=0.0) == 0
     assert context.clock_problem == ""

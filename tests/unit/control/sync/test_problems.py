@@ -2,6 +2,7 @@
 
 import pytest
 
+from gslb.control.sync.models import StoreEndpointStatus
 from gslb.control.sync.problems import StoreProblems, store_trouble, wrong_keys
 
 WHERE = "redis://192.0.2.1:6379"
@@ -11,7 +12,7 @@ WHERE = "redis://192.0.2.1:6379"
     ("state", "text"),
     [
         ({}, ""),
-        ({"up": False, "failures": 0, "reason": "not asked yet"}, ""),
+        ({"up": False, "failures": 0, "reason": "not connected yet"}, ""),
         (
             {"up": False, "reason": f"{WHERE} is read-only"},
             f"the shared store {WHERE} is read-only",
@@ -27,12 +28,8 @@ WHERE = "redis://192.0.2.1:6379"
     ],
 )
 def test_a_store_that_refuses_is_not_away(state, text):
-    assert (
-        store_trouble(
-            {"endpoint": WHERE, "up": True, "reason": "", "failures": 3, "full": False, **state}
-        )
-        == text
-    )
+    fields = {"endpoint": WHERE, "kind": "single", "up": True, "failures": 3, **state}
+    assert store_trouble(StoreEndpointStatus(**fields)) == text
 
 
 def test_the_minority_has_the_wrong_key():
@@ -57,8 +54,13 @@ def test_wrong_signatures_are_reported_while_new_ones_come():
     detector = StoreProblems("edge-1")
 
     def places(count, now, own_key_problem=""):
-        endpoint = {"endpoint": WHERE, "up": True, "reason": "", "full": False}
-        endpoint |= {"ignored": {"signature": count}, "unsigned": ["edge-2"]}
+        endpoint = StoreEndpointStatus(
+            endpoint=WHERE,
+            kind="single",
+            up=True,
+            ignored={"signature": count},
+            unsigned=["edge-2"],
+        )
         problems = detector.update([endpoint], {"edge-2", "edge-3"}, own_key_problem, now)
         return [problem.place for problem in problems]
 

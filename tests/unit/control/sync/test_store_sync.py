@@ -213,18 +213,18 @@ async def test_a_store_that_is_away_is_asked_less_often_but_always_again(monkeyp
         gaps = [later - earlier for earlier, later in itertools.pairwise(times)]
         assert min(gaps[2:]) > 0.04
         (endpoint,) = running.sync.endpoints()
-        assert (endpoint["up"], endpoint["reason"], endpoint["age_s"]) == (
+        assert (endpoint.up, endpoint.reason, endpoint.age_s) == (
             False,
             "it is away",
             None,
         )
-        assert endpoint["failures"] >= 7
+        assert endpoint.failures >= 7
         store.mood = "well"
         await running.rounds(store, 5)
         (endpoint,) = running.sync.endpoints()
-        assert (endpoint["up"], endpoint["reason"]) == (True, "")
+        assert (endpoint.up, endpoint.reason) == (True, "")
     assert [line for line in caplog.messages if "shared store" in line] == [
-        "the shared store can't be used; going on without it",
+        "the shared store can't be used; continuing without it",
         "the shared store one is back",
     ]
 
@@ -258,7 +258,7 @@ async def test_a_store_that_hangs_is_given_up_and_the_other_goes_on(monkeypatch)
     async with Running(hanging, well) as running:
         await running.rounds(hanging, 3)
         assert len(well.asked) > len(hanging.asked)
-        assert [one["up"] for one in running.sync.endpoints()] == [False, True]
+        assert [endpoint.up for endpoint in running.sync.endpoints()] == [False, True]
 
 
 async def test_a_payload_that_cannot_be_stored_is_told_and_survived():
@@ -266,8 +266,8 @@ async def test_a_payload_that_cannot_be_stored_is_told_and_survived():
     payloads = iter([{"regions": 1}] * 3 + [VIEW] * 1000)
     async with Running(store, payload=lambda: next(payloads)) as running:
         await running.rounds(store, 8)
-        assert running.sync.endpoints()[0]["up"]
-        assert running.sync.endpoints()[0]["failures"] == 3
+        assert running.sync.endpoints()[0].up
+        assert running.sync.endpoints()[0].failures == 3
 
 
 async def test_a_greater_incarnation_is_asked_of_the_directory():

@@ -12,6 +12,7 @@ import dns.tsig
 import dns.update
 import pytest
 
+from gslb.common.json_documents import to_json
 from gslb.common.resolver.names import ResolvedName
 from gslb.control.zones import component as update_control
 from gslb.control.zones.component import UpdateControl
@@ -69,8 +70,7 @@ def control(folder, publisher=None, redis=(), node="edge-1"):
     )
     edges = dict.fromkeys(("edge-1", "edge-2") if redis else ())
     plans = SimpleNamespace(config=SimpleNamespace(state=SimpleNamespace(redis=redis), edges=edges))
-    endpoints = [{"up": True, "kind": "single"}]
-    return UpdateControl(context, plans, publisher, lambda: None, lambda: None, lambda: endpoints)
+    return UpdateControl(context, plans, publisher, lambda: None, lambda: None, lambda: True)
 
 
 @pytest.mark.parametrize(
@@ -121,11 +121,11 @@ class Publisher:
     """No worker; what it is sent as an answer."""
 
     def __init__(self):
-        self.slots, self.number, self.results, self.whys = [], 1, [], []
+        self.slots, self.number, self.results, self.reasons = [], 1, [], []
 
     def send_to(self, _, answer):
         self.results.append(answer.result)
-        self.whys.append(answer.reason)
+        self.reasons.append(answer.reason)
 
 
 def serving(folder):
@@ -159,11 +159,11 @@ async def test_an_edge_that_is_alive_but_does_not_serve_it_makes_it_servfail(tmp
     assert sent == [0, 2, 0]
 
 
-async def test_a_refusal_tells_the_worker_why(tmp_path):
+async def test_a_refusal_has_a_reason(tmp_path):
     ours, sent = serving(tmp_path)
     await ours._answer(1, update("a", "other"))
     assert sent == [5]
-    assert ours._publisher.whys[0].startswith("the key k may not set TXT")
+    assert ours._publisher.reasons[0].startswith("the key k may not set TXT")
 
 
 def test_a_worker_writes_a_line_for_what_control_refuses(caplog):
@@ -199,7 +199,7 @@ async def test_an_update_with_which_control_died_is_refused_whichever_worker_sen
     assert len(ours.zones()["example.com"].names[encode_name("x.example.com.")][16][1]) == 1
 
 
-async def test_at_the_bound_updates_are_refused_at_once(tmp_path, monkeypatch):
+async def test_at_the_limit_updates_are_refused_at_once(tmp_path, monkeypatch):
     monkeypatch.setattr(update_control, "TASKS_MAX", 0)
     ours, sent = serving(tmp_path)
     ours._take(1, update("a"))
@@ -290,8 +290,8 @@ async def test_at_the_limit_of_records_the_refusal_names_the_limit_and_the_remed
     await ours._answer(1, update("the last one"))
     await ours._answer(1, update("one too many"))
     assert sent == [0, REFUSED]
-    assert "limit of 2500 dynamic records" in ours._publisher.whys[1]
-    assert "`lifetime`" in ours._publisher.whys[1]
+    assert "limit of 2500 dynamic records" in ours._publisher.reasons[1]
+    assert "`lifetime`" in ours._publisher.reasons[1]
 
 
 async def test_updates_wait_for_the_report_of_another_edge_without_polling(tmp_path, monkeypatch):
@@ -385,7 +385,7 @@ async def test_control_pauses_after_a_batch_and_refuses_what_has_waited_too_long
     await asyncio.gather(*(ours._answer(1, update(str(number))) for number in range(10)))
     assert (sent, saved) == ([0] * 3 + [2] * 7, [1, 2, 3])
     assert pauses_s[:2] == [0, pytest.approx(0.02)]
-    assert "too many updates" in ours._publisher.whys[-1], "the worker logs this"
+    assert "too many updates" in ours._publisher.reasons[-1], "the worker logs this"
 
 
 async def test_a_flood_at_another_edge_is_merged_within_the_share_of_updates(tmp_path, monkeypatch):
@@ -518,11 +518,11 @@ def test_another_edge_only_chooses_among_literal_addresses(
     ours.configure(Plan("test", 1, {"eu": region}, {service.name: service}, zones))
     sender = PartSender()
     sender.set_text(pack([["region", "eu", ipv4, ipv6, 0]]))
-    for started_s in (-1, -2):
+    for started_s in (2, 1):
         transfers = {
             "isolated": False,
             "started_s": started_s,
-            **sender.report(0.0),
+            **to_json(sender.report(0.0)),
         }
         ours.receive(
             "view", [Report("view", "edge-2", 1, 1, {"transfers": transfers}, signed=True)], 1.0

@@ -7,12 +7,14 @@ from dataclasses import replace
 
 import pytest
 
-from gslb.edge.dns.transfers.agreement import Agreement, decode
+from gslb.common.json_documents import dumps, to_json
+from gslb.control.zones.models import TRANSFERS
+from gslb.edge.dns.transfers.agreement import ADDRESSES_MAX, KEY_MAX, Agreement, decode, encode
 from gslb.edge.dns.transfers.damper import AliasTarget, TransferInputs
 from gslb.edge.dns.transfers.report_parts import PART_BYTES, PART_S, PARTS_MAX
-from gslb.edge.dns.transfers.serials import GONE_S
+from gslb.edge.dns.transfers.serials import SILENT_S
 from gslb.edge.dns.updates.reports import pack
-from gslb.model import RegionAddresses, State
+from gslb.model import TTL_MAX_S, RegionAddresses, State
 
 
 def seen(number, *, is_stale=False):
@@ -24,7 +26,7 @@ def seen(number, *, is_stale=False):
 
 
 def edges(*inputs, isolated=()):
-    """Edges that have heard each other. The first has run longest, but its name is the last."""
+    """Edges that have each other's reports. The first has run longest, but its name is the last."""
     made = {
         f"edge-{9 - number}": Agreement(f"edge-{9 - number}", number)
         for number in range(len(inputs))
@@ -32,16 +34,18 @@ def edges(*inputs, isolated=()):
     for number, (edge, one) in enumerate(zip(made.values(), inputs, strict=True)):
         edge.offer(one, is_isolated=number in isolated)
     for sender, receiver in itertools.permutations(made, 2):
-        assert made[receiver].hear(sender, json.loads(json.dumps(made[sender].report(0.0))), 0.0)
+        assert made[receiver].receive(
+            sender, TRANSFERS.parse(to_json(made[sender].report(0.0))), 0.0
+        )
     return [*made.values()]
 
 
-def test_all_follow_the_edge_that_has_run_longest_until_it_is_gone():
+def test_all_follow_the_edge_that_has_run_longest_until_it_stops_reporting():
     first, second = edges(seen(1), seen(2))
     assert first.agreed() == second.agreed() == seen(1)
-    assert not second.hear("edge-9", first.report(5.0), 5.0), "nothing has changed"
-    assert not second.expire(5.0 + GONE_S)
-    assert second.expire(6.0 + GONE_S)
+    assert not second.receive("edge-9", first.report(5.0), 5.0), "nothing has changed"
+    assert not second.expire(5.0 + SILENT_S)
+    assert second.expire(6.0 + SILENT_S)
     assert second.agreed() == seen(2)
 
 
@@ -85,9 +89,10 @@ class Pair:
         changes = 0
         for number in range(count):
             self.now += PART_S
-            text = json.dumps(self.first.report(self.now))
+            text = dumps(self.first.report(self.now))
             assert len(text) <= 6_000, "the other fields of a report may need the rest"
-            if number not in lost and self.second.hear("first", json.loads(text), self.now):
+            report = TRANSFERS.parse(json.loads(text))
+            if number not in lost and self.second.receive("first", report, self.now):
                 changes += 1
         return changes
 
@@ -141,6 +146,7 @@ def test_beyond_the_limits_an_edge_uses_its_own_lookups():
         [],
         ["state", "eu", "up"],
         ["state", 1, "down"],
+        ["state", "x" * (KEY_MAX + 1), "down"],
         ["region", "eu", [], [], 0],
         ["region", "eu", ["::1"], [], 0],
         ["region", "eu", [7], [], 0],
@@ -154,6 +160,18 @@ def test_invalid_rows_are_ignored(row):
     assert decode(pack([row, ["state", "us", "down"]])) == TransferInputs({"us": State.DOWN})
 
 
+def test_the_longest_names_and_the_most_addresses_are_accepted():
+    host = ".".join(["x" * 63] * 4)[:253]
+    ipv4 = tuple(f"192.0.2.{number}" for number in range(ADDRESSES_MAX))
+    ipv6 = tuple(f"2001:db8::{number}" for number in range(ADDRESSES_MAX))
+    inputs = TransferInputs(
+        {f"{host}@{host}": State.DRAINING},
+        {host: RegionAddresses(ipv4, (), lost=6)},
+        {host: AliasTarget(RegionAddresses(ipv4, ipv6, TTL_MAX_S), is_stale=True)},
+    )
+    assert decode(encode(inputs)) == inputs
+
+
 @pytest.mark.parametrize(
     "report",
     [
@@ -161,6 +179,7 @@ def test_invalid_rows_are_ignored(row):
         7,
         {},
         {"isolated": False, "started_s": "0", "digests": [], "part": ""},
+        {"isolated": False, "started_s": 10**400, "digests": [], "part": ""},
         {"isolated": False, "started_s": 0, "digests": [[]], "part": ""},
         {"isolated": False, "started_s": 0, "digests": [0] * (PARTS_MAX + 1), "part": ""},
         {"isolated": False, "started_s": 0, "digests": [0], "part": "x" * (PART_BYTES + 1)},
@@ -168,5 +187,5 @@ def test_invalid_rows_are_ignored(row):
 )
 def test_an_invalid_report_is_none(report):
     _, second = edges(seen(1), seen(2))
-    assert second.hear("edge-9", report, 1.0)
+    assert second.receive("edge-9", TRANSFERS.parse(report), 1.0)
     assert second.agreed() == seen(2)

@@ -11,9 +11,9 @@ def text_of(letters):
 def test_parts_take_turns_and_a_new_one_comes_first():
     sender = PartSender()
     sender.set_text(text_of("abc"))
-    assert "".join(sender.report(step * PART_S / 2)["part"][0] for step in range(8)) == "aabbccaa"
+    assert "".join(sender.report(step * PART_S / 2).part[0] for step in range(8)) == "aabbccaa"
     sender.set_text(text_of("abd"))
-    assert "".join(sender.report(step * PART_S)["part"][0] for step in range(4, 8)) == "dabd"
+    assert "".join(sender.report(step * PART_S).part[0] for step in range(4, 8)) == "dabd"
 
 
 def test_a_receiver_never_mixes_two_texts():

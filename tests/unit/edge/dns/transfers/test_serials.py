@@ -8,6 +8,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
+from gslb.control.zones.models import SERIALS
 from gslb.edge.dns.transfers import serials
 from gslb.edge.dns.transfers.serials import ZoneSerials, is_newer
 from gslb.model import Secondary, SecondaryView, SharedBytes, Zone, ZoneUpdates
@@ -36,9 +37,9 @@ class Edge:
         ), self.seen
         return self.seen[-1]
 
-    def hear(self, *others, now_s=NOW_S):
+    def receive(self, *others, now_s=NOW_S):
         for other in others:
-            self.table.hear(other.name, other.table.report(now_s))
+            self.table.receive(other.name, other.table.report(now_s))
         return self.look(now_s)
 
     def restart(self):
@@ -49,9 +50,9 @@ class Edge:
 
 def test_the_first_edge_with_new_content_sets_it_and_the_others_adopt_it():
     one, two = Edge("one"), Edge("two", now_s=NOW_S + 7)
-    assert (one.hear(two), two.hear(one)) == (NOW_S + 7, NOW_S + 7)
+    assert (one.receive(two), two.receive(one)) == (NOW_S + 7, NOW_S + 7)
     assert one.load(2, NOW_S + 100) == NOW_S + 100
-    assert two.hear(one, now_s=NOW_S + 200) == NOW_S + 7, "it has the old content still"
+    assert two.receive(one, now_s=NOW_S + 200) == NOW_S + 7, "it has the old content still"
     assert two.load(2, NOW_S + 300) == NOW_S + 100
     assert one.load(3, NOW_S + 50) == NOW_S + 101, "its clock went back"
 
@@ -60,20 +61,20 @@ def test_old_content_that_returns_gets_a_new_serial_also_where_it_never_left():
     one, two = Edge("one"), Edge("two")
     one.load(2, NOW_S + 10)
     assert one.load(1, NOW_S + 20) == NOW_S + 20
-    assert two.hear(one, now_s=NOW_S + 21) == NOW_S + 20
+    assert two.receive(one, now_s=NOW_S + 21) == NOW_S + 20
 
 
 def test_two_that_change_at_the_same_time_end_with_the_higher_one():
     one, two = Edge("one"), Edge("two")
     one.load(2, NOW_S + 10)
     two.load(2, NOW_S + 12)
-    assert (one.hear(two), two.hear(one)) == (NOW_S + 12, NOW_S + 12)
+    assert (one.receive(two), two.receive(one)) == (NOW_S + 12, NOW_S + 12)
 
 
 def test_the_next_content_is_above_that_of_an_edge_whose_clock_is_ahead():
     one, two = Edge("one"), Edge("two")
     one.load(2, NOW_S + 3600)
-    two.hear(one)
+    two.receive(one)
     assert two.load(3, NOW_S + 10) == NOW_S + 3601
 
 
@@ -82,7 +83,7 @@ def test_dynamic_updates_and_their_end_raise_it():
     names = {b"\1x\7example\3com\0": {16: (60, (b"\1a",))}}
     assert one.load(1, NOW_S, names=names) == NOW_S + 1
     assert one.load(1, NOW_S) == NOW_S + 2
-    two.hear(one)
+    two.receive(one)
     assert two.load(1, NOW_S, names=dict(names)) == NOW_S + 3
 
 
@@ -119,14 +120,14 @@ def test_lies_have_little_effect():
     for number in range(40):
         liar.table.own[ZONE.origin] = 1, (NOW_S + number * 2**28) % 2**32
         liar.table._reported = -1, ""
-        assert not is_newer(one.hear(liar), NOW_S + 2**30)
+        assert not is_newer(one.receive(liar), NOW_S + 2**30)
     for text in (None, 5, "", "x", "AAAA", "eJwDAAAAAAE=", one.table.report(0)[:-4]):
-        one.table.hear("liar", text)
+        one.table.receive("liar", SERIALS.parse(text))
         one.look()
     assert one.load(2) == one.seen[-2] + 1
     for number in range(100):
-        one.table.hear(f"liar {number}", "x")
-    assert len(one.table._heard) <= serials.EDGES_MAX
+        one.table.receive(f"liar {number}", "x")
+    assert len(one.table._received) <= serials.EDGES_MAX
 
 
 def test_many_zones_reach_others_by_turns(monkeypatch):
@@ -139,7 +140,7 @@ def test_many_zones_reach_others_by_turns(monkeypatch):
     two.number(zones, {}, NOW_S - 100)
     assert one.report(NOW_S) == one.report(NOW_S + 1), "it doesn't change all the time"
     for turn in range(12):
-        two.hear("one", one.report(NOW_S + turn * serials.WINDOW_S))
+        two.receive("one", one.report(NOW_S + turn * serials.WINDOW_S))
     two.number(zones, {}, NOW_S)
     assert one.own == two.own
 
@@ -167,7 +168,7 @@ class Primary:
 
     def serial(self, view_digest, *others):
         for other in others:
-            self.table.hear(other.name, other.table.report(NOW_S), 0.0)
+            self.table.receive(other.name, other.table.report(NOW_S), 0.0)
         updates = {ZONE.origin: ZoneUpdates(view=SecondaryView(1, view_digest))}
         return self.table.number(self.zones, updates, NOW_S)[0][ZONE.origin].serial
 
@@ -195,9 +196,9 @@ def test_edges_that_have_made_the_same_serial_for_different_contents_part_again(
 def test_secondaries_do_not_keep_the_content_of_an_edge_that_is_gone():
     one, two = Primary("one", (0, 2)), Primary("two", (1, 2))
     assert one.serial(1) < two.serial(2)
-    assert not one.table.expire(serials.GONE_S)
+    assert not one.table.expire(serials.SILENT_S)
     assert one.serial(1, two) < two.serial(2)
-    assert one.table.expire(serials.GONE_S + 1)
+    assert one.table.expire(serials.SILENT_S + 1)
     assert one.serial(1) == one.serial(1) > two.serial(2)
 
 
@@ -233,7 +234,7 @@ def test_no_lies_make_a_serial_older_than_any_before_it(steps, file_serial, has_
                 zone.serial if is_our_content else 2**32 - 1,
                 (NOW_S + distance) % 2**32,
             )
-            table.hear(f"liar {number % 2}", liar.report(NOW_S))
+            table.receive(f"liar {number % 2}", liar.report(NOW_S))
         served.append(
             (zone.serial, table.number({ZONE.origin: zone}, {}, NOW_S)[0][ZONE.origin].serial)
         )
@@ -243,10 +244,10 @@ def test_no_lies_make_a_serial_older_than_any_before_it(steps, file_serial, has_
 
 def test_an_edge_without_a_state_takes_the_serial_of_a_zone_that_is_ten_years_old():
     old, new = Edge("old", now_s=NOW_S - 10 * 366 * 86_400), ZoneSerials()
-    new.hear("old", old.table.report(NOW_S))
+    new.receive("old", old.table.report(NOW_S))
     assert new.number({ZONE.origin: ZONE}, {}, NOW_S)[0][ZONE.origin].serial == old.seen[0]
 
 
 def test_an_edge_whose_clock_began_at_0_catches_up():
     late = Edge("late", now_s=5)
-    assert late.hear(Edge()) == NOW_S
+    assert late.receive(Edge()) == NOW_S

@@ -147,11 +147,34 @@ def test_invalid_rows_are_refused():
         {"type": -1},
         {"deleted": 1},
         {"stamp": 1},
-        {"x": 1},
+        {"type": 1 << 16},
+        {"ttl_s": 1 << 31},
+        {"revision": 2**53},
+        {"zone": "a\ud800"},
+        {"data": "a\ud800"},
+        {"owner": "a..example.com."},
+        {"data": "A" * 2 * RDATA_MAX},
     ):
         records = DynamicRecords("b")
         assert not records.merge([{**row, **change}], 1000)
         assert (records.refused, records.entries) == (1, {})
+
+
+def test_unknown_keys_of_a_row_are_ignored():
+    ours = DynamicRecords("a")
+    theirs = DynamicRecords("b")
+    add(theirs)
+    assert ours.merge([{**row, "added_later": 1} for row in theirs.rows()], 1000)
+    assert ours.entries == theirs.entries
+
+
+def test_a_name_that_consists_of_escapes_is_accepted():
+    ours = DynamicRecords("a")
+    theirs = DynamicRecords("b")
+    owner = (b"\x3c" + b"\xff" * 60) * 3 + b"\x3a" + b"\xff" * 58 + encode_name(f"{ZONE}.")
+    assert len(owner) == 255
+    theirs.change(ZONE, [Change(owner, 16, b"x", 60)], lifetime_ms=HOUR_MS, signed_s=1, now_ms=1000)
+    assert ours.merge(theirs.rows(), 1000)
 
 
 def large(number):

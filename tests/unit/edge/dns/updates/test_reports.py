@@ -7,15 +7,18 @@ import zlib
 
 import pytest
 
+from gslb.control.zones.models import UPDATE_RECEIPTS, UPDATES
 from gslb.edge.dns.updates.records import LATE_MS, RDATA_MAX, RECORDS_MAX, Change, DynamicRecords
 from gslb.edge.dns.updates.reports import (
     FRESH_S,
     REPORT_BYTES_MAX,
     ROWS_MAX,
     EdgeReports,
+    PackedRecords,
     pack,
     permitted,
     unpack,
+    unpack_records,
 )
 from gslb.edge.dns.updates.tsig import FUDGE_MAX_S
 from gslb.edge.dns.wire import encode_name
@@ -27,6 +30,11 @@ OWNER = encode_name("_acme-challenge.example.com.")
 def add(records, data):
     changes = [Change(OWNER, 16, data, 60)]
     return records.change("example.com", changes, lifetime_ms=3_600_000, signed_s=1, now_ms=1000)
+
+
+def received(rows):
+    """The records that another edge reads from these rows."""
+    return unpack_records(pack(rows))
 
 
 def test_the_newest_records_fit():
@@ -54,7 +62,7 @@ def test_anything_invalid_is_nothing():
         bomb,
         base64.b64encode(zlib.compress(b"{}")).decode(),
     ):
-        assert unpack(text) == []
+        assert unpack(UPDATES.parse(text)) == []
 
 
 def test_another_edge_sets_only_what_an_update_could():
@@ -70,8 +78,12 @@ def test_another_edge_sets_only_what_an_update_could():
     )
     [row] = records.rows()
     now_s = now_ms / 1000
-    assert permitted([row], {"example.com": (key,)}, now_ms, now_s) == [row]
-    assert permitted([row], {"example.com": (), "example.net": (key,)}, now_ms, now_s) == []
+    assert permitted(received([row]), {"example.com": (key,)}, now_ms, now_s) == [
+        *records.entries.values()
+    ]
+    assert (
+        permitted(received([row]), {"example.com": (), "example.net": (key,)}, now_ms, now_s) == []
+    )
     for name, value in (
         ("owner", "example.com."),
         ("owner", "www.example.com."),
@@ -82,10 +94,15 @@ def test_another_edge_sets_only_what_an_update_could():
         ("owner", None),
     ):
         assert (
-            permitted([{**row, name: value}, None, 7], {"example.com": (key,)}, now_ms, now_s) == []
+            permitted(
+                received([{**row, name: value}, None, 7]), {"example.com": (key,)}, now_ms, now_s
+            )
+            == []
         ), name
-    [late] = permitted([{**row, "signed_s": 2**52}], {"example.com": (key,)}, now_ms, now_s)
-    assert late["signed_s"] == now_s + LATE_MS / 1000
+    [late] = permitted(
+        received([{**row, "signed_s": 2**52}]), {"example.com": (key,)}, now_ms, now_s
+    )
+    assert late.signed_s == now_s + LATE_MS / 1000
 
 
 def test_an_edge_whose_clock_is_late_takes_the_records_of_others_and_still_refuses_replays():
@@ -95,9 +112,9 @@ def test_an_edge_whose_clock_is_late_takes_the_records_of_others_and_still_refus
     records.change(
         "example.com", change, lifetime_ms=3_600_000, signed_s=1_800_000_000, now_ms=now_ms
     )
-    rows = permitted(records.rows(), {"example.com": (key,)}, now_ms, late_s)
+    rows = permitted(received(records.rows()), {"example.com": (key,)}, now_ms, late_s)
     ours = DynamicRecords("edge-1")
-    assert ours.merge(rows, late_s * 1000, now_ms)
+    assert ours.merge_entries(rows, late_s * 1000, now_ms)
     assert ours.zones(late_s * 1000 + 3_599_000)[0]["example.com"].names
     assert not ours.zones(late_s * 1000 + 3_600_000)[0]["example.com"].names
     # as late as a signature may be there
@@ -106,15 +123,15 @@ def test_an_edge_whose_clock_is_late_takes_the_records_of_others_and_still_refus
 
 def test_a_change_waits_for_each_edge_that_is_alive():
     ours, theirs, edges = DynamicRecords("edge-1"), DynamicRecords("edge-2"), EdgeReports()
-    assert edges.take("edge-2", None, 10.0)
+    assert edges.receive("edge-2", PackedRecords(""), 10.0)
     changed = add(ours, b"\3one")
     assert edges.behind(changed, 10.0) == ["edge-2"]
     assert edges.behind(changed, 10.1 + FRESH_S) == []  # it is dead
     theirs.merge(ours.rows(), 1000)
-    assert edges.take("edge-2", pack(theirs.rows()), 20.0)
-    edges.serves("edge-2", theirs.rows())
+    assert edges.receive("edge-2", PackedRecords(pack(theirs.rows())), 20.0)
+    edges.serves("edge-2", theirs.entries.values())
     assert edges.behind(changed, 20.0) == []
-    assert not edges.take("edge-2", pack(theirs.rows()), 21.0)
+    assert not edges.receive("edge-2", PackedRecords(pack(theirs.rows())), 21.0)
     assert edges.behind(add(ours, b"\3two"), 21.0) == ["edge-2"]
 
 
@@ -130,11 +147,11 @@ def test_an_update_of_64_kib_travels_in_several_reports(count, size_bytes):
     for _ in range(10):
         for sender, receiver in (("edge-1", "edge-2"), ("edge-2", "edge-1")):
             report = edges[sender].report(records[sender].entries.values(), 1000, 1.0)
-            assert sum(map(len, report.values())) < 16_000
-            rows = unpack(report["updates"])
-            edges[receiver].take(sender, report, 1.0)
-            edges[receiver].serves(sender, rows, report.get("update_receipts"))
-            records[receiver].merge(rows, 1000)
+            assert sum(map(len, report)) < 16_000
+            rows = unpack_records(report.rows)
+            edges[receiver].receive(sender, report, 1.0)
+            edges[receiver].serves(sender, rows, report.receipts)
+            records[receiver].merge_entries(rows, 1000)
         behind.append(bool(edges["edge-1"].behind(changed, 1.0)))
         assert behind[-1] == (records["edge-2"].entries != records["edge-1"].entries)
     assert behind[0] and not behind[-1]
@@ -164,11 +181,11 @@ class TwoEdges:
     def exchange(self):
         for sender, receiver in (("edge-1", "edge-2"), ("edge-2", "edge-1")):
             report = self.reports[sender].report(self.records[sender].entries.values(), 1000, 1.0)
-            self.largest_bytes = max(self.largest_bytes, sum(map(len, report.values())))
-            rows = unpack(report["updates"])
-            self.reports[receiver].take(sender, report, 1.0)
-            self.reports[receiver].serves(sender, rows, report.get("update_receipts"))
-            self.records[receiver].merge(rows, 1000)
+            self.largest_bytes = max(self.largest_bytes, sum(map(len, report)))
+            rows = unpack_records(report.rows)
+            self.reports[receiver].receive(sender, report, 1.0)
+            self.reports[receiver].serves(sender, rows, report.receipts)
+            self.records[receiver].merge_entries(rows, 1000)
 
     def converge(self):
         """Exchanges reports until both edges serve the same records."""
@@ -202,8 +219,8 @@ def test_an_edge_that_was_away_learns_of_deletions_that_are_too_old_for_a_receip
 @pytest.mark.parametrize("receipts", [None, 7, "%", "é", "AAAA"])
 def test_invalid_receipts_confirm_nothing(receipts):
     edges = EdgeReports()
-    edges.take("edge-2", "", 1.0)
-    edges.serves("edge-2", [], receipts)
+    edges.receive("edge-2", PackedRecords(""), 1.0)
+    edges.serves("edge-2", [], UPDATE_RECEIPTS.parse(receipts))
     assert edges.behind(add(DynamicRecords("edge-1"), b"\3one"), 1.0) == ["edge-2"]
 
 
@@ -223,4 +240,4 @@ def test_another_edge_sets_no_deeper_names_than_an_update(zone, labels, is_taken
     )
     change = Change(encode_name("a." * labels + zone + "."), 16, b"x", 60)
     records.change(zone, [change], lifetime_ms=1000, signed_s=1, now_ms=1000)
-    assert bool(permitted(records.rows(), {zone: (key,)}, 1000, 1.0)) == is_taken
+    assert bool(permitted(received(records.rows()), {zone: (key,)}, 1000, 1.0)) == is_taken

@@ -1,0 +1,71 @@
+"""The results of ``gslb check``. With ``--json``, their fields are the keys of its output."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Self
+
+from rich.markup import escape
+
+from gslb.admin.responses import ConfigProblemDetail
+from gslb.cli import render
+from gslb.errors import ConfigError, GslbError
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CheckFailure:
+    """The errors in an invalid configuration."""
+
+    ok: bool = False
+    problems: Sequence[ConfigProblemDetail]
+
+    @classmethod
+    def from_error(cls, error: GslbError) -> Self:
+        if isinstance(error, ConfigError) and error.problems:
+            return cls(problems=[*map(ConfigProblemDetail.from_problem, error.problems)])
+        return cls(problems=[ConfigProblemDetail(message=str(error), text=str(error))])
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CheckSummary:
+    """The contents of a valid configuration.
+
+    Attributes:
+        public_names: The aliases of services.
+        region_names: The host names of regions that gslb's DNS serves.
+        notes: Settings that are valid, but probably not intended.
+        unchecked: What ``--without-secrets`` has skipped.
+    """
+
+    ok: bool = True
+    problems: Sequence[ConfigProblemDetail] = ()
+    folder: str
+    cluster: str
+    zones: Sequence[str]
+    services: Sequence[str]
+    public_names: Sequence[str]
+    region_names: Sequence[str]
+    regions: Sequence[str]
+    notes: Sequence[str]
+    unchecked: Sequence[str]
+
+
+def print_check_summary(summary: CheckSummary) -> None:
+    """Print the result for a valid configuration."""
+    names = {"zones": summary.zones, "services": summary.services}
+    if summary.public_names:
+        names["public names"] = summary.public_names
+    if summary.region_names:
+        names["region names"] = summary.region_names
+    names["regions"] = summary.regions
+    contents = ", ".join(f"{kind}: {', '.join(items) or 'none'}" for kind, items in names.items())
+
+    console = render.console
+    folder = escape(summary.folder)
+    cluster = escape(summary.cluster)
+    console.print(f"{folder} is [green]valid[/]: cluster {cluster}; {escape(contents)}")
+    for note in summary.notes:
+        console.print(f"note: {escape(note)}")
+    if summary.unchecked:
+        console.print(f"not checked: {', '.join(summary.unchecked)}")

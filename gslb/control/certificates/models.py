@@ -1,0 +1,30 @@
+"""The state of a node's certificates in `/status`."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Annotated
+
+from gslb.model.keys import doc
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CertificateFile:
+    """A certificate that the configuration names, or a CA file that can't be used."""
+
+    certificate: Annotated[str, doc("the path of the file")]
+    is_ca: Annotated[bool, doc("whether it contains certificate authorities")] = False
+    used_by: Annotated[Sequence[str], doc("the listeners and pools that present it")] = ()
+    names: Annotated[Sequence[str], doc("the names for which the loaded certificate is valid")] = ()
+    expires_in_s: Annotated[
+        int | None, doc("negative if it has expired; null if no certificate is loaded")
+    ] = None
+    problem: Annotated[str, doc("why the file can't be used, or that it expires soon")] = ""
+
+
+@dataclass(frozen=True, slots=True)
+class CertificatesStatus:
+    """The certificates of a node."""
+
+    certificates: Sequence[CertificateFile] = ()
