@@ -123,7 +123,7 @@ def open_socket(
     except OSError as error:
         sock.close()
         remedy = {
-            errno.EADDRINUSE: "another program has it: stop it, or change the listen line",
+            errno.EADDRINUSE: "the address is in use: free it, or change the listen line",
             errno.EACCES: "ports below 1024 need CAP_NET_BIND_SERVICE",
             errno.EADDRNOTAVAIL: "this machine has no such address",
         }.get(error.errno or 0, os.strerror(error.errno or 0))
@@ -254,10 +254,9 @@ def open_unix(path: str, mode: int) -> socket.socket:
         sock.close()
         remedy = {
             errno.EADDRINUSE: (
-                "another program has it, or it is not a socket: "
-                "remove it, or change the listen line"
+                "the path is in use, or is not a socket: remove it, or change the listen line"
             ),
-            errno.ENOENT: "its folder is not there: make it",
+            errno.ENOENT: "its directory doesn't exist: create it",
         }.get(error.errno or 0, os.strerror(error.errno or 0))
         raise NodeError(f"can't listen on {path}: {remedy}") from error
     sock.setblocking(False)

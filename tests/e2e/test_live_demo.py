@@ -259,7 +259,7 @@ def test_a_port_in_use_is_named_in_one_line(small, sample_port, kind):
         with live_demo(small) as demo:
             assert demo.process.wait(START_S) == 2
     [line] = demo.output.splitlines()
-    assert f"127.0.0.1:{small.ports[sample_port]}: another program has it" in line
+    assert f"127.0.0.1:{small.ports[sample_port]}: the address is in use" in line
     assert demo.processes() == [*demo.temporary.iterdir()] == []
 
 

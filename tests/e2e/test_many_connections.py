@@ -107,7 +107,9 @@ def test_idle_connections_take_no_region_out(region, listener, sent):
             "the worker has seen all",
         )
         until(
-            lambda: "as many client connections as fit" in str(region.status("9471")["problems"]),
+            lambda: (
+                "reached its limit of client connections" in str(region.status("9471")["problems"])
+            ),
             5,
             "it says so",
         )

@@ -57,7 +57,7 @@ def test_each_operator_may_what_its_scope_says_and_is_the_author_of_its_orders(e
     )
     assert asked(box, "GET", "/v1/status", token=tokens["bob"], **AFAR)[0] == 200
     status, said, _ = asked(box, "POST", "/v1/overrides", ORDER, tokens["bob"])
-    assert (status, "write scope: operate" in said["error"]) == (403, True)
+    assert (status, "set `scope: operate`" in said["error"]) == (403, True)
     assert asked(box, "POST", "/v1/overrides", ORDER)[0] == 401
     assert box.status()["overrides"] == []
     assert (

@@ -66,20 +66,20 @@ def parse_subnet(content: bytes) -> Subnet:
         WireError: FORMERR, by the rules of RFC 7871 §6 and §7.1.2.
     """
     if len(content) < 4:
-        raise WireError("a client subnet too short", FORMERR)
+        raise WireError("truncated client subnet option", FORMERR)
     family = content[0] << 8 | content[1]
     source_length = content[2]
     if content[3]:
-        raise WireError("a client subnet with a scope in a query", FORMERR)
+        raise WireError("nonzero client subnet scope in a query", FORMERR)
     if family == 0 and source_length == 0 and len(content) == 4:
         return Subnet(0, 0, 0, content)
     bits = ADDRESS_BITS.get(family, -1)
     if source_length > bits or len(content) - 4 != (source_length + 7) >> 3:
-        raise WireError("a client subnet of an unknown family or a wrong length", FORMERR)
+        raise WireError("invalid client subnet family or length", FORMERR)
     prefix = int.from_bytes(content[4:], "big")
     padding_bits = -source_length % 8
     if prefix & ((1 << padding_bits) - 1):
-        raise WireError("a client subnet with bits beyond its source prefix", FORMERR)
+        raise WireError("client subnet has bits beyond its source prefix", FORMERR)
     address = (prefix >> padding_bits) << (bits - source_length)
     return Subnet(4 if family == 1 else 6, source_length, address, content)
 
@@ -114,10 +114,10 @@ def parse_opt(query: Query) -> Edns | None:
     if query.opt is None:
         return None
     if query.opts != 1:
-        raise WireError("more than one OPT record, or one in the wrong place", FORMERR)
+        raise WireError("more than one OPT record, or a misplaced one", FORMERR)
     payload, ttl, options = query.opt
     if ttl >> 16 & 0xFF:
-        raise WireError("an EDNS version that is not 0", BADVERS)
+        raise WireError("unsupported EDNS version", BADVERS)
     return Edns(max(payload, PAYLOAD_BYTES_MIN), ttl & DO, *parse_options(options))
 
 
@@ -140,7 +140,7 @@ def parse_options(options: bytes) -> tuple[Subnet | None, bytes, bool, bool]:
     while offset < len(options):
         end = offset + 4 + int.from_bytes(options[offset + 2 : offset + 4], "big")
         if end > len(options) or len(options) - offset < 4:
-            raise WireError("an option ends beyond its record", FORMERR)
+            raise WireError("truncated EDNS option", FORMERR)
         code = options[offset] << 8 | options[offset + 1]
         content = options[offset + 4 : end]
         offset = end
@@ -153,7 +153,7 @@ def parse_options(options: bytes) -> tuple[Subnet | None, bytes, bool, bool]:
         elif code == KEEPALIVE:
             keepalive = True
             if content:
-                raise WireError("a keepalive with a timeout in a query", FORMERR)
+                raise WireError("keepalive timeout in a query", FORMERR)
     return subnet, cookie, nsid, keepalive
 
 
@@ -161,7 +161,7 @@ def _client_cookie(content: bytes) -> bytes:
     """Extract the client cookie. An invalid length is FORMERR (RFC 7873 §5.2.2)."""
     server_bytes = len(content) - CLIENT_COOKIE_BYTES
     if server_bytes and not SERVER_COOKIE_BYTES_MIN <= server_bytes <= SERVER_COOKIE_BYTES_MAX:
-        raise WireError("a cookie of a wrong length", FORMERR)
+        raise WireError("invalid cookie length", FORMERR)
     return content[:CLIENT_COOKIE_BYTES]
 
 

@@ -32,7 +32,7 @@ _WORDS_CACHED = 4096
 _NEEDS_TOKENIZER = re.compile(r"""["();\\$\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\xff]""").search
 _INDENTS = frozenset(" \t\xc2")  # a no-break space has two bytes
 _CONTINUED = ("", " ", "\t", ")", ";", "\r", "\n")  # what a line inside parentheses begins with
-_UNCLOSED_MESSAGE = "'(' without its other half"
+_UNCLOSED_MESSAGE = "unmatched '('"
 _BOM = b"\xef\xbb\xbf"
 _TTL = re.compile(r"(?:\d++[smhdw]?)+", re.IGNORECASE | re.ASCII)
 _UNIT_S = {"": 1, "s": 1, "m": 60, "h": 3600, "d": 86400, "w": 604800}
@@ -228,7 +228,7 @@ class MasterFileReader:
         else:
             raise ValueError(
                 f"{' '.join(tokens)!r}: $ORIGIN name, $TTL time, $INCLUDE file [origin] and "
-                "$GENERATE range name type data are understood"
+                "$GENERATE range name type data are supported"
             )
 
     def _generate(self, context: _Context, tokens: list[str]) -> None:
@@ -237,7 +237,7 @@ class MasterFileReader:
             raise ValueError(f"this $GENERATE has more than {TEMPLATE_MAX} characters")
         for entry in _expand_generate(tokens):
             if entry[0].startswith("$"):
-                raise ValueError(f"$GENERATE makes only records, and no {entry[0]}")
+                raise ValueError(f"$GENERATE can only generate records, not {entry[0]}")
             self._bytes += sum(map(len, entry))
             if self._bytes > BYTES_MAX:
                 raise ValueError(
@@ -328,7 +328,7 @@ class _Entries:
             elif mark == "(" or (mark == ")" and depth):
                 depth += 1 if mark == "(" else -1
             else:
-                problem = f"{mark or match['bad']!r} without its other half"
+                problem = f"unmatched {mark or match['bad']!r}"
         if problem:
             self.at = self._line_end() + 1
             self.line += 1

@@ -87,7 +87,7 @@ def type_number(text: str) -> int:
             f"{UnknownName('record type', text, TYPES)}, and all others by number, as TYPE65400"
         ) from None
     if not number or dns.rdatatype.is_metatype(dns.rdatatype.RdataType(number)):
-        raise ValueError(f"{word} is no type of a record, but of a query")
+        raise ValueError(f"{word} is a query type, not a record type")
     return number
 
 
@@ -128,7 +128,7 @@ def tokens(text: str) -> Iterator[re.Match[str]]:
 def _token_text(match: re.Match[str]) -> str:
     if match["text"] is None:
         raise ValueError(
-            f'{(match["mark"] or match["bad"])!r} must stand in double quotes: write "v=DKIM1; p=…"'
+            f'{(match["mark"] or match["bad"])!r} must be in double quotes: write "v=DKIM1; p=…"'
         )
     return match["text"]
 
@@ -149,7 +149,9 @@ def encode_rdata(kind: int, data: Sequence[str], origin: bytes) -> bytes:
         return _encode_with_dnspython(kind, data, origin)
     if not data or (field_count and len(data) != field_count):
         noun = "field" if field_count == 1 else "fields"
-        raise ValueError(f"{type_name(kind)} wants {field_count or 'some'} {noun}, not {len(data)}")
+        raise ValueError(
+            f"{type_name(kind)} needs {field_count or 'one or more'} {noun}, not {len(data)}"
+        )
     if kind == A:
         if _IPV4(data[0]) is None:
             raise ValueError(f"{data[0]!r} is not an IPv4 address")
@@ -211,7 +213,7 @@ def _caa(flags: str, tag: str, value: str) -> bytes:
     are_flags_valid = flags.isdigit() and flags.isascii() and len(flags) < 4 and int(flags) < 256
     is_tag_valid = tag.isascii() and tag.isalnum() and len(tag) < 256
     if not (are_flags_valid and is_tag_valid):
-        raise ValueError(f'{flags} {tag} is not a CAA: write 0 issue "ca.example"')
+        raise ValueError(f'{flags} {tag} is not valid CAA data: write 0 issue "ca.example"')
     return bytes((int(flags), len(tag))) + tag.encode() + _unquoted(value)
 
 
@@ -228,7 +230,7 @@ def _encode_with_dnspython(kind: int, data: Sequence[str], origin: bytes) -> byt
     except (dns.exception.DNSException, ValueError, IndexError, KeyError, struct.error) as error:
         reason = str(error) or type(error).__name__
         raise ValueError(
-            f"{' '.join(data)!r} is not the data of {type_name(kind)}: {reason}"
+            f"{' '.join(data)!r} is not valid {type_name(kind)} data: {reason}"
         ) from None
     assert wire is not None  # `to_wire` returns None only when it writes to a file
     return wire
@@ -252,7 +254,7 @@ def parse_rdata(kind: int, wire: bytes, at: int, length: int) -> bytes:
         rdata = dns.rdata.from_wire("IN", dns.rdatatype.RdataType.make(kind), wire, at, length)
         return rdata.to_digestable()
     except (dns.exception.DNSException, ValueError, IndexError, struct.error) as error:
-        raise ValueError(f"this is not the data of {type_name(kind)}: {error}") from None
+        raise ValueError(f"this is not valid {type_name(kind)} data: {error}") from None
 
 
 # ---------------------------------------------------------------- the SOA

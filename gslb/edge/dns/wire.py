@@ -267,7 +267,7 @@ def parse_query(wire: bytes) -> Query:
         fixed = wire[offset : offset + 10]
         offset += 10 + int.from_bytes(fixed[8:10], "big")
         if len(fixed) < 10 or offset > len(wire):
-            raise WireError("a record ends beyond the packet", FORMERR)
+            raise WireError("truncated record", FORMERR)
         if fixed[:2] == b"\0\x29":
             # An OPT record must have the root as its owner, and be in the additional section.
             if is_root and number >= records - int.from_bytes(wire[10:12], "big"):
@@ -283,7 +283,7 @@ def parse_query(wire: bytes) -> Query:
         elif fixed[:2] == b"\0\xfa" and number == records - 1 and wire[10:12] != b"\0\0":
             signature = start  # a TSIG record at the end of the additional section
     if offset != len(wire):
-        raise WireError("bytes after the last record", FORMERR)
+        raise WireError("trailing bytes after the last record", FORMERR)
     kind = wire[end - 4] << 8 | wire[end - 3]
     cls = wire[end - 2] << 8 | wire[end - 1]
     name = wire[12 : end - 4].lower()
@@ -308,11 +308,11 @@ def question_end(wire: bytes) -> int:
     size = len(wire)
     while offset < size and wire[offset]:
         if wire[offset] > LABEL_BYTES_MAX:
-            raise WireError("an invalid label in the question", FORMERR)
+            raise WireError("invalid label in the question", FORMERR)
         offset += 1 + wire[offset]
     end = offset + 5
     if end > size or offset + 1 - HEADER_BYTES > NAME_BYTES_MAX:
-        raise WireError("the question does not end", FORMERR)
+        raise WireError("truncated question", FORMERR)
     return end
 
 
@@ -332,7 +332,7 @@ def skip_name(wire: bytes, at: int) -> int:
         if length > LABEL_BYTES_MAX:
             break
         at += 1 + length
-    raise WireError("a name that does not end", FORMERR)
+    raise WireError("truncated name", FORMERR)
 
 
 # ---------------------------------------------------------------- writing

@@ -97,10 +97,8 @@ class ZoneBuilder:
         rdatas = sets.get(kind)
         if rdatas is not None and rdata in rdatas:
             rdatas[rdata] = min(ttl_s, rdatas[rdata])
-            message = f"this {type_name(kind)} record of {name_text(owner)} is there twice"
-            raise RecordConflict(
-                message, "remove one", "records that are there twice are served once"
-            )
+            message = f"duplicate {type_name(kind)} record of {name_text(owner)}"
+            raise RecordConflict(message, "remove one", "duplicate records are served once")
         if sets and (kind in _EXCLUSIVE_TYPES or not _EXCLUSIVE_TYPES.isdisjoint(sets)):
             _check_exclusive(owner, kind, sets.keys())
         if rdatas is None:
@@ -189,7 +187,7 @@ class ZoneBuilder:
                 ):
                     message = (
                         f"{name_text(name)} is a service below a delegation: "
-                        "resolvers would not ask this server"
+                        "resolvers would not query this server"
                     )
                     raise RecordConflict(message, "change or remove the record, or the service")
         for owner in tuple(self._names):
@@ -242,10 +240,10 @@ def _check_exclusive(owner: bytes, kind: int, sets: AbstractSet[int]) -> None:
 def _exclusive_conflict(owner: bytes, kind: int, kinds: AbstractSet[int]) -> RecordConflict:
     name = type_name(kind)
     others = ", ".join(sorted(type_name(other) for other in kinds - {kind})) or f"another {name}"
-    condition = "alone" if kind == CNAME else "without addresses"
+    excluded = "other records" if kind == CNAME else "addresses"
     message = f"{name_text(owner)} has {others} beside its {name}"
     return RecordConflict(
-        message, f"a {name} stands {condition} at its name: remove it or the others"
+        message, f"{name} can't be combined with {excluded}: remove it or the others"
     )
 
 

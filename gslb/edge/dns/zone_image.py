@@ -91,7 +91,7 @@ class ZoneImage:
         magic, self.depth, self._flags, self.names, slots = _HEADER.unpack_from(data)
         end = _HEADER.size + 8 * slots
         if magic != MAGIC or slots & (slots - 1) or end > len(data):
-            raise ValueError("not a zone image of this release")
+            raise ValueError("not a zone image of this version")
         self.has_cuts = bool(self._flags & _HAS_CUTS)
         self._mask = slots - 1
         self._table: memoryview[int] = self._data[_HEADER.size : end].cast("I")

@@ -1,5 +1,6 @@
 """Every response of the admin API has a type, at an edge and at a region node."""
 
+import asyncio
 import dataclasses
 from collections import Counter
 from typing import get_type_hints
@@ -39,11 +40,13 @@ async def control(request, tmp_path, monkeypatch):
         zones=ZoneCache(tmp_path / "state"),
     )
     context = open_node(options, Starter(options).choose(Inherited()), Inherited())
-    control = Control(context, 0)
-    await control.start()
+    with context.activate():
+        control = Control(context, 0)
+        await control.start()
     yield control
     control.stop()
     await control.stopped()
+    await asyncio.gather(*context.tasks.running, return_exceptions=True)
     context.sockets.close()
     context.directory.close()
 

@@ -182,7 +182,7 @@ def test_another_program_on_another_address_is_still_found(predecessor, kind):
         pytest.skip("this machine has only one address")
     with (
         open_socket(address, port, kind),
-        pytest.raises(NodeError, match=f"{address}:{port}: another program has it"),
+        pytest.raises(NodeError, match=f"{address}:{port}: the address is in use"),
     ):
         open_group([("0.0.0.0", port)], kind, 1, found)
 

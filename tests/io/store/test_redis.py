@@ -345,7 +345,9 @@ async def test_sync_outlives_the_loss_of_redis_and_says_it_once(server, loss, ca
         failed = sum(node.sync.endpoints()[0].failures for node in (one, two))
     beating.cancel()
     said = [record.message for record in caplog.records if record.name == "gslb.state"]
-    away, back = (sum(word in line for line in said) for word in ("can't be used", "is back"))
+    away, back = (
+        sum(word in line for line in said) for word in ("can't be used", "is available again")
+    )
     # Once a loss, not once a try. A loss a node; on a busy machine a Redis that has just started may be lost again.
     assert 2 <= away == back < failed
 

@@ -80,7 +80,7 @@ def test_whatever_else_needs_a_token(path):
 
 def test_a_change_needs_the_scope_for_it():
     for method in ("POST", "PUT", "DELETE", "PATCH", "OPTIONS", "get"):
-        assert "write scope: operate" in refused(method, "/reload", BOB, here=True)
+        assert "set `scope: operate`" in refused(method, "/reload", BOB, here=True)
         assert refused(method, "/reload", ADA) == refused(method, "/reload", SHARED) == ""
 
 
@@ -136,8 +136,8 @@ def test_a_name_that_leads_here_and_a_proxy_are_not_this_host():
     assert refused("GET", "/status", ADA, here=True) == ""
     forwarded = {"Host": "127.0.0.1", "X-Forwarded-For": "192.0.2.1"}
     assert "only this host" in refused("GET", "/status", headers=forwarded, here=True)
-    assert "no pool" in refused("GET", "/healthz", headers={"Via": "1.1 gslb"}, here=True)
-    assert "no pool" in refused("POST", "/session", headers={"Via": "1.1 gslb"}, here=True)
+    assert "admin address" in refused("GET", "/healthz", headers={"Via": "1.1 gslb"}, here=True)
+    assert "admin address" in refused("POST", "/session", headers={"Via": "1.1 gslb"}, here=True)
 
 
 # ---------------------------------------------------------------- wrong tokens

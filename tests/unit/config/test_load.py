@@ -306,7 +306,7 @@ def test_inline_and_master_file_are_one_zone(tmp_path):
     ("content", "line", "words"),
     [
         (b"ftp IN A 192.0.2.7\nbad IN A 192.0.2.777\n", 2, "192.0.2.777"),
-        (b"\n\nftp IN A ( 192.0.2.7\n", 3, "without its other half"),
+        (b"\n\nftp IN A ( 192.0.2.7\n", 3, "unmatched"),
         (b"ftp IN QQ 1\n", 1, "unknown record type"),
         (b"blog IN A 192.0.2.7\n", 1, "beside its CNAME"),
         (b"ftp IN A 192.0.2.\xff\n", 1, "is not an IPv4 address"),
@@ -352,7 +352,7 @@ def test_the_soa_of_a_master_file_counts_where_nothing_is_configured(tmp_path):
         "example.com: addresses and CNAMEs of services in the file are not used"
     )
     assert steered.endswith("zone.txt:2")
-    assert twice.startswith("example.com: records that are there twice are served once")
+    assert twice.startswith("example.com: duplicate records are served once")
 
 
 def test_a_change_of_an_included_file_changes_the_zone(tmp_path):

@@ -236,7 +236,7 @@ MISTAKES = [
     ),
     (G, "type: MX", "type: MXX§", "unknown record type 'MXX'", "did you mean 'MX'?"),
     (G, "type: MX", "type: SOA§", "the SOA record is made from the zone", "contact, ttl"),
-    (G, '"10 mail"', '"mail"§', "MX wants 2 fields, not 1", "10 mail"),
+    (G, '"10 mail"', '"mail"§', "MX needs 2 fields, not 1", "10 mail"),
     (G, '"10 mail"', '"ten mail"§', "'ten' is not a number", "10 mail"),
     (G, "192.0.2.25", '"192.0.2.256"§', "192.0.2.256", "192.0.2.10"),
     (
@@ -286,14 +286,14 @@ MISTAKES = [
         "name: blog,",
         "name: mail,§",
         "mail.example.com has A beside its CNAME",
-        "a CNAME stands alone",
+        "CNAME can't be combined",
     ),
     (
         G,
         "name: blog,",
         'name: "@",§',
         "example.com has NS, SOA beside its CNAME",
-        "a CNAME stands alone",
+        "CNAME can't be combined",
     ),
     (
         G,
@@ -321,7 +321,7 @@ MISTAKES = [
         G,
         "      - {name: blog",
         "§      - {name: mail, type: A, ttl: 5m, data: 192.0.2.25}\n      - {name: blog",
-        "A record of mail.example.com is there twice",
+        "duplicate A record of mail.example.com",
         "remove one",
     ),
     (

@@ -52,7 +52,7 @@ def test_a_group_refuses_an_address_that_another_program_shares():
         other.bind(("127.0.0.1", 0))
         other.listen()
         port = other.getsockname()[1]
-        with pytest.raises(NodeError, match=rf"127\.0\.0\.1:{port}: another program has it"):
+        with pytest.raises(NodeError, match=rf"127\.0\.0\.1:{port}: the address is in use"):
             open_group([("127.0.0.1", port)], socket.SOCK_STREAM, 2, Inherited())
 
 

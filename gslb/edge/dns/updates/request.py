@@ -215,7 +215,7 @@ class RequestVerifier:
                 f"the client signs with {name_text(signature.algorithm)}, "
                 f"but the key {name} is for {request.key.algorithm}"
             )
-        return f"the client has another secret for the key {name} than `{section}`"
+        return f"the client's secret for the key {name} differs from that in `{section}`"
 
 
 def _by_name(keys: Iterable[TsigKey]) -> dict[bytes, TsigKey]:

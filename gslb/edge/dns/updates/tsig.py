@@ -50,7 +50,7 @@ def update_signature(wire: bytes) -> Signature | None:
             at = at + 12 if wire[at] >= 0xC0 else skip_name(wire, at) + 10
             at += wire[at - 2] << 8 | wire[at - 1]
     except IndexError:
-        raise WireError("a record ends beyond the message", FORMERR) from None
+        raise WireError("truncated record", FORMERR) from None
     return read_signature(wire, at)
 
 

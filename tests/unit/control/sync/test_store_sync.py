@@ -225,7 +225,7 @@ async def test_a_store_that_is_away_is_asked_less_often_but_always_again(monkeyp
         assert (endpoint.up, endpoint.reason) == (True, "")
     assert [line for line in caplog.messages if "shared store" in line] == [
         "the shared store can't be used; continuing without it",
-        "the shared store one is back",
+        "the shared store one is available again",
     ]
 
 
@@ -281,10 +281,10 @@ async def test_a_greater_incarnation_is_asked_of_the_directory():
         await running.rounds(second, 4)
         assert asked == [41]
         assert running.sync.incarnation == 42
-        assert running.sync.doubled_at < 0
+        assert running.sync.duplicate_at < 0
         await MemoryStore.publish(first, sync.Report("view", "edge-1", 43, 1, VIEW), 60)
         await running.rounds(first, 4)
-        assert running.sync.doubled_at > 0, "another node has this name"
+        assert running.sync.duplicate_at > 0, "another node has this name"
 
 
 def test_no_url_is_memory_and_the_same_url_twice_is_one_endpoint():

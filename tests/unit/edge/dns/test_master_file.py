@@ -118,14 +118,14 @@ def test_usual_lines_and_others_are_what_dnspython_reads(lines):
     [
         ("@ A 192.0.2.1\nwww A 192.0.2.300", 2, "192.0.2.300"),
         ("\n\n  A 192.0.2.1", 3, "no name"),
-        ("@ A 192.0.2.1\n\nx TXT ( a\n b", 3, "other half"),
-        ("@ A 192.0.2.1 )", 1, "other half"),
-        ('@ TXT "open', 1, "other half"),
+        ("@ A 192.0.2.1\n\nx TXT ( a\n b", 3, "unmatched"),
+        ("@ A 192.0.2.1 )", 1, "unmatched"),
+        ('@ TXT "open', 1, "unmatched"),
         ("$INCLUDE other.zone", 1, "can't read other.zone"),
-        ("$INCLUDE a b c", 1, "are understood"),
+        ("$INCLUDE a b c", 1, "are supported"),
         ("@ CH TXT x", 1, "class CH"),
         ("@ WIKS x", 1, "unknown record type 'WIKS'"),
-        ("@ AXFR x", 1, "AXFR is no type of a record"),
+        ("@ AXFR x", 1, "AXFR is a query type"),
         ("münchen A 192.0.2.1", 1, "'münchen' is not ASCII"),
         ("@ 60", 1, "without a type"),
         ("www SOA a b 1 2 3 4", 1, "SOA"),
@@ -248,7 +248,7 @@ def test_generate_makes_records_and_no_directives(directive):
     """Nested three deep, a line of 98 bytes stood for 2⁴⁸ entries."""
     records = []
     found = read(f"$GENERATE 1-3 {directive}", records.append, {"more": "a A 192.0.2.1"})
-    assert "only records" in found.mistakes[0].message
+    assert "can only generate records" in found.mistakes[0].message
     assert records == []
 
 
@@ -302,7 +302,7 @@ a RRSIG A 8 2 300 20300101000000 20200101000000 1 example.com. AAAA
     assert found.mistakes == []
     assert {" ".join(what.split()[:4]): lines for what, (_, lines) in found.merged.items()} == {
         "name servers in the": ["zone:4"],
-        "records that are there": ["zone:7", "zone:13"],
+        "duplicate records are served": ["zone:7", "zone:13"],
         "records of one set": ["zone:8"],
         "addresses and CNAMEs of": ["zone:9", "zone:10"],
         "records outside the zone": ["zone:11"],

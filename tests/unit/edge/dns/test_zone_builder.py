@@ -28,7 +28,7 @@ from tests.support.zones import make_zone
         ([("www", "NS", "ns")], "www.example is a service below a delegation"),
         (
             [("a", "A", "192.0.2.1"), ("a", "A", "192.0.2.1")],
-            "this A record of a.example is there twice",
+            "duplicate A record of a.example",
         ),
     ],
 )
