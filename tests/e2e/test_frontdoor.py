@@ -288,7 +288,7 @@ async def test_curl_keeps_its_authorization_and_an_operator_sees_the_limit(deplo
         ):
             pass
     await deployment.wait(
-        lambda: "more requests than its workers can forward" in box.gslb("status").stdout,
+        lambda: "gets more requests than" in box.gslb("status").stdout,
         "the status says it",
     )
     assert "ERROR worker" not in deployment.cluster.log_tail("edge-1", 1000)
