@@ -14,7 +14,7 @@ from gslb.errors import ConfigError, GslbError
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class CheckFailure:
+class CheckErrors:
     """The errors in an invalid configuration."""
 
     ok: bool = False

@@ -16,7 +16,7 @@ from gslb.admin import client
 from gslb.admin.client import admin_urls
 from gslb.cli import render
 from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, node_urls, show
-from gslb.cli.check_results import CheckFailure, CheckSummary, print_check_summary
+from gslb.cli.check_results import CheckErrors, CheckSummary, print_check_summary
 from gslb.cli.options import json_option, node_options, own_config_option, secrets_option
 from gslb.config.compile.plan import compile_plan, edge_settings, geo_source
 from gslb.config.files.source import KeyChecks
@@ -67,7 +67,7 @@ def check(directory: Path, node: str | None, without_secrets: bool, as_json: boo
     except GslbError as error:
         message = str(error)
         show(
-            CheckFailure.from_error(error), lambda _: click.echo(message, err=True), as_json=as_json
+            CheckErrors.from_error(error), lambda _: click.echo(message, err=True), as_json=as_json
         )
         return EXIT_ERROR
     summary = CheckSummary(
