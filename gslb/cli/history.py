@@ -7,10 +7,9 @@ import shutil
 import sys
 import textwrap
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Sequence
 from datetime import datetime
 from pathlib import Path
-from typing import Any
 
 import click
 
@@ -18,7 +17,8 @@ from gslb.admin import client
 from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, node_urls, show
 from gslb.cli.options import node_options
 from gslb.cli.status_screen import cut
-from gslb.control.history.entries import READ_MAX, grouped
+from gslb.control.history.entries import grouped
+from gslb.control.history.models import READ_MAX, EventResponse, HistoryResponse
 from gslb.control.history.period import period
 
 LINES_MAX = 100  # event lines shown without --from
@@ -40,15 +40,14 @@ DAY_S = 86_400
     "--to", "end", default="", metavar="TIME", help="The end of the range [default: now]."
 )
 @click.option(
-    "--of",
-    "name",
+    "--subject",
     default="",
     metavar="NAME",
-    help="Show only this region, service or server.",
+    help="Show only this region, service, pool, server or node.",
 )
 @node_options
 def history(
-    begin: str, end: str, name: str, directory: Path, node: str | None, as_json: bool
+    begin: str, end: str, subject: str, directory: Path, node: str | None, as_json: bool
 ) -> int:
     """Show past failures, problems, overrides and events of the cluster.
 
@@ -56,96 +55,107 @@ def history(
     or a duration before now (2h). Any node can answer for the whole cluster.
     """
     from_s, to_s = period(begin, end, time.time())
-    query: dict[str, Any] = {"from": f"{from_s:.3f}", "most": str(READ_MAX), "of": name}
+    query = {"from": f"{from_s:.3f}", "limit": str(READ_MAX), "subject": subject}
     if end:
         query["to"] = f"{to_s:.3f}"
     first_error: client.NodeUnreachable | None = None
     for url in node_urls(directory, node).values():
         try:
-            answer = client.request_json(url, "/history", timeout_s=TIMEOUT_S, **query)
+            response = client.request(
+                url, "/history", HistoryResponse, timeout_s=TIMEOUT_S, **query
+            )
         except client.NodeUnreachable as error:
             first_error = first_error or error
         else:
-            show(answer, lambda result: _print(result, 0 if begin else LINES_MAX), as_json=as_json)
+            show(
+                response, lambda result: _print(result, 0 if begin else LINES_MAX), as_json=as_json
+            )
             return EXIT_OK
     click.echo(f"gslb: {first_error}", err=True)
     return EXIT_FAILURE
 
 
-def _print(answer: Mapping[str, Any], limit: int) -> None:
+def _print(response: HistoryResponse, limit: int) -> None:
     """Print the summary and the newest ``limit`` event lines, or all of them if it is 0."""
-    rows = grouped(answer["events"])
+    events = grouped(response.events)
     width = 0  # unlimited
     if sys.stdout.isatty() or "COLUMNS" in os.environ:
         width = shutil.get_terminal_size().columns
-    for line in _summary(answer):
+    for line in _summary(response):
         if width:
             indent = " " * 18 if line.startswith("  ") else ""
             click.echo("\n".join(textwrap.wrap(line, width, subsequent_indent=indent)))
         else:
             click.echo(line)
-    for line in _event_lines(rows[-limit:], width):
+    for line in _event_lines(events[-limit:], width):
         click.echo(line)
-    if not rows:
+    if not events:
         click.echo("No events in this time range.")
-    if limit and len(rows) > limit:
+    if limit and len(events) > limit:
         click.echo(
-            f"These are the last {limit} of {len(rows)} lines; --from 24h shows all, --of NAME "
-            "fewer."
+            f"These are the last {limit} of {len(events)} lines; --from 24h shows all, "
+            "--subject NAME fewer."
         )
-    elif answer["more"]:
+    elif response.has_more:
         click.echo("There are older events: use an earlier --to.")
-    if not answer["shared"]:
-        click.echo(f"The nodes share no Redis, so these are only the events of {answer['node']}.")
-    if answer["problem"]:
-        click.echo(f"{answer['node']} can't store its history: {answer['problem']}")
+    if not response.is_shared:
+        click.echo(f"The nodes share no Redis, so these are only the events of {response.node}.")
+    if response.storage_error:
+        click.echo(f"{response.node} can't store its history: {response.storage_error}")
 
 
-def _summary(answer: Mapping[str, Any]) -> Iterator[str]:
+def _summary(response: HistoryResponse) -> Iterator[str]:
     """Yield the lines about client impact, problems and overrides."""
-    yield from _client_impact(answer)
-    for title, entries in (("Problems:", answer["problems"]), ("Overrides:", answer["orders"])):
-        if entries:
+    yield from _client_impact(response)
+    problems = [
+        f"{_format_interval(problem.from_unix_s, problem.to_unix_s)}  {problem.text}"
+        for problem in response.problems
+    ]
+    overrides = [
+        f"{_format_interval(override.from_unix_s, override.to_unix_s)}  "
+        f"{override.action} {override.target} by {override.author}: {override.reason}"
+        for override in response.overrides
+    ]
+    for title, lines in (("Problems:", problems), ("Overrides:", overrides)):
+        if lines:
             yield title
-        for entry in entries[:SUMMARY_MAX]:
-            if "text" in entry:
-                text = entry["text"]
-            else:
-                text = f"{entry['action']} {entry['target']} by {entry['by']}: {entry['reason']}"
-            end = _format_time(entry["to"]) if entry["to"] else "now"
-            yield f"  {_format_time(entry['from'])} to {end:5}  {text}"
-        if len(entries) > SUMMARY_MAX:
-            yield f"  … and {len(entries) - SUMMARY_MAX} more"
+        for line in lines[:SUMMARY_MAX]:
+            yield f"  {line}"
+        if len(lines) > SUMMARY_MAX:
+            yield f"  … and {len(lines) - SUMMARY_MAX} more"
     yield ""
 
 
-def _client_impact(answer: Mapping[str, Any]) -> Iterator[str]:
-    failures = answer["failures"]
+def _client_impact(response: HistoryResponse) -> Iterator[str]:
+    traffic = response.traffic
+    failures = traffic.failures
     for failure in failures[:SUMMARY_MAX]:
-        share = failure["failed"] / failure["requests"]
+        share = failure.failed / failure.requests
         percentage = f"{share:.0%}" if share >= 0.01 else f"{share:.1%}"
-        region = f", mostly in {failure['region']}" if failure["region"] else ""
-        time_range = f"from {_format_time(failure['from'])} to {_format_time(failure['to'])}"
-        yield f"{failure['service']}: {percentage} of the requests failed{region}, {time_range}"
+        region = f", mostly in {failure.region}" if failure.region else ""
+        interval = _format_interval(failure.from_unix_s, failure.to_unix_s)
+        yield f"{failure.service}: {percentage} of the requests failed{region}, from {interval}"
     if len(failures) > SUMMARY_MAX:
         yield f"… and {len(failures) - SUMMARY_MAX} more services"
-    if answer["counted_from"] is None:
+    if traffic.counted_from_unix_s is None:
         yield "Client impact is unknown: no requests were counted in this time range."
-    elif not failures and any(problem["level"] == "page" for problem in answer["problems"]):
+    elif not failures and any(problem.level == "page" for problem in response.problems):
         yield (
             "No requests failed in a region. Requests that reached no region were not counted: "
             "see the problems."
         )
     elif not failures:
-        yield (
-            f"Clients noticed nothing from {_format_time(answer['counted_from'])} to "
-            f"{_format_time(answer['counted_to'])}."
-        )
-    if answer["unseen"]:
-        yield (
-            f"Client impact is unknown for {', '.join(answer['unseen'])}: other balancers serve "
-            "there."
-        )
+        interval = _format_interval(traffic.counted_from_unix_s, traffic.counted_to_unix_s)
+        yield f"No client impact from {interval}."
+    if response.external_regions:
+        regions = ", ".join(response.external_regions)
+        yield f"Client impact is unknown for {regions}: served by an external load balancer."
+
+
+def _format_interval(from_s: float, to_s: float | None) -> str:
+    """Format an interval, which hasn't ended if ``to_s`` is None."""
+    end = _format_time(to_s) if to_s else "now"
+    return f"{_format_time(from_s)} to {end:5}"
 
 
 def _format_time(unix_s: float) -> str:
@@ -154,31 +164,31 @@ def _format_time(unix_s: float) -> str:
     return f"{at:%H:%M}" if time.time() - unix_s < DAY_S else f"{at:%m-%d %H:%M}"
 
 
-def _event_lines(rows: list[tuple[Mapping[str, Any], int]], width: int) -> Iterator[str]:
+def _event_lines(events: Sequence[EventResponse], width: int) -> Iterator[str]:
     """Yield a line for each event, and a heading for each day.
 
     Args:
-        rows: Each event, with the number of nodes that reported it.
+        events: The grouped events, oldest first.
         width: The width of the terminal, or 0 for no limit.
     """
     previous_day = ""
-    nodes = [row["node"] + (f" +{count - 1}" if count > 1 else "") for row, count in rows]
+    nodes = [event.node + (f" +{event.nodes - 1}" if event.nodes > 1 else "") for event in events]
     node_width = min(NODE_WIDTH, max(map(len, nodes), default=0))
-    for (row, _), node in zip(rows, nodes, strict=True):
-        at = datetime.fromtimestamp(row["at"]).astimezone()
+    for event, node in zip(events, nodes, strict=True):
+        at = datetime.fromtimestamp(event.at).astimezone()
         day = at.strftime("%A %Y-%m-%d, %Z")
         if day != previous_day:
             previous_day = day
             yield day
         start = f"{at:%H:%M:%S}  {cut(node, node_width):{node_width}}  "
-        yield start + _describe(row, width - len(start) if width else 0)
+        yield start + _describe(event, width - len(start) if width else 0)
 
 
-def _describe(row: Mapping[str, Any], width: int) -> str:
+def _describe(event: EventResponse, width: int) -> str:
     """Describe an event with its author and reason. The author is never truncated."""
-    author = f" by {row['by']}" if row["by"] else ""
-    text = row["text"].removesuffix(author)
-    reason = row["details"].get("reason", "")
+    author = f" by {event.author}" if event.author else ""
+    text = event.text.removesuffix(author)
+    reason = event.details.get("reason", "")
     if not width:
         return f"{text}{author}: {reason}" if reason else f"{text}{author}"
     text = cut(text, max(10, width - len(author))) + author

@@ -198,7 +198,7 @@ class StatusScreen:
     def _event(self, row: Mapping[str, Any]) -> str:
         """Describe an event on one line, with its author and as much of the reason as fits."""
         node = "" if row["kind"] in SHARED_KINDS else f"{row['node']}: "
-        author = f" by {row['by']}" if row["by"] else ""
+        author = f" by {row['author']}" if row["author"] else ""
         reason = row["details"].get("reason", "")
         text = f"  {self._time(row['at'], seconds=True)}  {node}{row['text'].removesuffix(author)}"
         line = f"{cut(text, max(40, self._width - len(author)))}{author}"

@@ -30,11 +30,11 @@ class Event:
     """One change.
 
     Attributes:
-        kind: The kind of thing that changed, such as "region", "server", "service" or "files".
+        kind: The kind of thing that changed, such as "region", "server" or "configuration".
         subject: Its name.
         state: Its new state, or the operator's action.
         text: A sentence for operators.
-        by: The operator who requested the change; "" if there is none.
+        author: The operator who requested the change; "" if there is none.
         details: Further facts, such as the reason (`reason`).
         at_s: The time, on the monotonic clock of this host.
     """
@@ -43,7 +43,7 @@ class Event:
     subject: str
     state: str
     text: str
-    by: str
+    author: str
     details: Mapping[str, str]
     at_s: float
 
@@ -55,7 +55,7 @@ def emit(
     state: str,
     text: str = "",
     *,
-    by: str = "",
+    author: str = "",
     level: int = logging.WARNING,
     **details: object,
 ) -> None:
@@ -73,4 +73,4 @@ def emit(
         return
     short_text = text[:TEXT_MAX_CHARACTERS]
     short_details = {name: str(value)[:TEXT_MAX_CHARACTERS] for name, value in details.items()}
-    events.append(Event(kind, subject, state, short_text, by, short_details, time.monotonic()))
+    events.append(Event(kind, subject, state, short_text, author, short_details, time.monotonic()))

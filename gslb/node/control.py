@@ -123,7 +123,7 @@ class Control:
         event: Event = pickle.loads(packet)  # noqa: S301 - the supervisor is this program, too
         self.context.events.append(event)
         if event.kind == "node" and event.state == STOPPING:
-            self.components.presence.leave(event.by)
+            self.components.presence.leave(event.author)
 
     def _connect(self, slot: int, sock: socket.socket) -> None:
         prober = self.components.prober

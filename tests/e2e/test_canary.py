@@ -76,7 +76,7 @@ class Edges:
             lambda: self.regions() == list(regions), SHORT_S + 20, f"the answers {regions}"
         )
 
-    def used_at(self, edge, since, kind="files"):
+    def used_at(self, edge, since, kind="configuration"):
         """When newer files, or a newer "geo database", came into use. The event comes after the new answers."""
         wanted = f"edge-{edge + 1}", kind, "in use"  # an edge has the events of the other one, too
 

@@ -20,7 +20,7 @@ def box(sandbox):
         yield sandbox
 
 
-def test_orders_states_and_dead_processes_are_events(box):
+def test_overrides_states_and_dead_processes_are_events(box):
     address = f"http://127.0.0.1:{box.ports['9470']}/v1/events"
 
     def event(kind, subject, state):
@@ -31,10 +31,10 @@ def test_orders_states_and_dead_processes_are_events(box):
 
     assert box.gslb("drain", "us-east", "--reason", "new disks", "--author", "ada").returncode == 0
     until(lambda: event("region", "us-east", "draining"), 20, "the region drains")
-    order = event("override", "us-east", "drain")
-    assert "ada" in order["by"]
-    assert order["details"]["reason"] == "new disks"
-    assert abs(order["at"] - time.time()) < 60
+    override = event("override", "us-east", "drain")
+    assert "ada" in override["author"]
+    assert override["details"]["reason"] == "new disks"
+    assert abs(override["at"] - time.time()) < 60
     assert box.gslb("undrain", "us-east").returncode == 0
 
     worker = next(one for one in box.status()["processes"] if one["role"] == "worker")

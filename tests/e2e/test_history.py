@@ -84,14 +84,14 @@ def test_who_drained_it(tmp_path):
             redis.stop()
             redis.start()
             for node in ("edge-1", "us-east"):
-                line = lines(node, "--from", "10m", "--of", "eu-west")[-1]
+                line = lines(node, "--from", "10m", "--subject", "eu-west")[-1]
                 assert re.fullmatch(
                     r"\d\d:\d\d:\d\d  edge-2 +override: drain eu-west by \w+ for ada: new disks",
                     line,
                 )
-                answer = json.loads(ask(node, "history", "--json", "--of", "eu-west"))
-                (order,) = answer["orders"]
-                assert (order["action"], order["reason"], order["to"]) == (
+                answer = json.loads(ask(node, "history", "--json", "--subject", "eu-west"))
+                (override,) = answer["overrides"]
+                assert (override["action"], override["reason"], override["to_unix_s"]) == (
                     "drain",
                     "new disks",
                     None,
@@ -114,7 +114,11 @@ def test_who_drained_it(tmp_path):
             def counted():
                 answer = get(f"{urls['edge-1']}/v1/history?from=10m").json()
                 return (
-                    sum(one["requests"] for one in answer["traffic"] if one["region"] == "eu-west")
+                    sum(
+                        one["requests"]
+                        for one in answer["traffic"]["totals"]
+                        if one["region"] == "eu-west"
+                    )
                     >= REQUESTS
                 )
 

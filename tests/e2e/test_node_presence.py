@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
 
 def history(box):
-    return box.gslb("history", "--of", "edge-2").stdout
+    return box.gslb("history", "--subject", "edge-2").stdout
 
 
 def problems(box):
@@ -42,7 +42,7 @@ def test_an_edge_that_is_stopped_is_a_problem_and_an_event(small):
         assert "edge-2 (stopped since" in " ".join(small.gslb("status").stdout.split())
         assert small.gslb("reload", "--node", small.admin).stdout.startswith("edge-1: ")
         found = problems(small)["node_missing"]
-        assert (found["level"], found["command"]) == ("ticket", "gslb history --of edge-2")
+        assert (found["level"], found["command"]) == ("ticket", "gslb history --subject edge-2")
 
         cluster.start("edge-2")
         until(lambda: "node_missing" not in problems(small), 20, "edge-2 to be back")
@@ -110,7 +110,7 @@ def test_a_problem_that_is_over_has_its_end_in_the_history_before_its_alert_is_r
 
     def wrong():
         told = json.loads(small.gslb("history", "--json").stdout)["problems"]
-        return [one["to"] for one in told if one["rule"] == "config_refused"]
+        return [one["to_unix_s"] for one in told if one["rule"] == "config_refused"]
 
     with running(small.cluster(), "edge-1"):
         until(lambda: small.status()["node"] == "edge-1", 20, "the edge")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from gslb.control.history.models import EventResponse
 from gslb.control.status.cluster_view import ClusterFacts, NodeFacts, RegionFacts
 from gslb.control.status.component import node_report
 from gslb.model import State
@@ -39,15 +40,16 @@ def problem(
     return {**found, "command": command, "since_unix_s": NOW_S - 600, "nodes": ["edge-1"], **more}
 
 
-def event(at_s: float = NOW_S, kind: str = "region", **more: Any) -> dict[str, Any]:
+def event(at_s: float = NOW_S, kind: str = "region", **more: Any) -> EventResponse:
     row = {
         "node": "edge-1",
         "subject": "eu-west",
         "state": "down",
         "text": "region eu-west is down",
-        "by": "",
+        "author": "",
+        "details": {"reason": "3 of 3 see it down"},
     }
-    return {"at": at_s, "kind": kind, **row, "details": {"reason": "3 of 3 see it down"}, **more}
+    return EventResponse(at=at_s, kind=kind, **row | more)
 
 
 def order(**changes: Any) -> dict[str, Any]:

@@ -188,10 +188,10 @@ let historyCache = { service: "", fetchedAt: 0, byRegion: {} };
 async function recentTraffic(service) {
   const isFresh = performance.now() - historyCache.fetchedAt <= HISTORY_CACHE_MS;
   if (historyCache.service === service && isFresh) return historyCache.byRegion;
-  const response = await get("/history", { from: "15m", of: service });
-  const counted_s = response.counted_to - response.counted_from;
+  const { traffic } = await get("/history", { from: "15m", subject: service });
+  const counted_s = traffic.counted_to_unix_s - traffic.counted_from_unix_s;
   const byRegion = {};
-  for (const row of response.traffic) {
+  for (const row of traffic.totals) {
     if (row.service !== service || !row.requests) continue;
     byRegion[row.region] = {
       requests_per_s: row.requests / counted_s,

@@ -196,10 +196,10 @@ async function render(center = "now", span_s = "", encodedSubject = "") {
   const range = { from: to - span, to, span };
   const subject = decodeURIComponent(encodedSubject);
   const query = { from: (range.from / 1000).toFixed(0), to: (range.to / 1000).toFixed(0) };
-  if (subject) query.of = subject;
+  if (subject) query.subject = subject;
   const [series, response] = await Promise.all([
     get("/timeline", query),
-    get("/events", { ...query, most: 300, grouped: "yes" }),
+    get("/events", { ...query, limit: 300, grouped: "yes" }),
   ]);
   const events = response.events.filter((event) => event.kind !== "alert"); // the newest first
 

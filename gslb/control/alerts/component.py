@@ -226,7 +226,7 @@ class AlertManager(Component):
         change = f"silenced for {body.for_s:g} s" if body.for_s else "no longer silenced"
         text = f"alerts {body.rule} are {change} by {body.author}"
         state = "silenced" if body.for_s else "ended"
-        emit(log, "silence", body.rule, state, text, by=body.author, reason=body.reason)
+        emit(log, "silence", body.rule, state, text, author=body.author, reason=body.reason)
         self._save()
         return answer
 

@@ -59,5 +59,5 @@ class ClientMoves(Component):
         try:
             return client_moves(plan, locator_of(plan), before, after, networks)[:MOVES_MAX]
         except GeoError as error:
-            log.warning("it isn't known which clients were moved", extra={"reason": str(error)})
+            log.warning("can't determine which clients have moved", extra={"reason": str(error)})
             return []

@@ -4,20 +4,28 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 from functools import partial
-from typing import Any
 
 from gslb.admin.handlers import Operations
 from gslb.config.compile.plan import alert_rules
 from gslb.control.history.client_move_events import ClientMoves
-from gslb.control.history.entries import KEEP_S, READ_MAX
+from gslb.control.history.entries import KEEP_S
 from gslb.control.history.event_history import EventHistory
-from gslb.control.history.models import EventsQuery, PeriodQuery
+from gslb.control.history.models import (
+    READ_MAX,
+    EventsQuery,
+    HistoryResponse,
+    PastProblem,
+    PeriodQuery,
+    PeriodTraffic,
+    TimelineResponse,
+)
 from gslb.control.history.period import period
 from gslb.control.history.sum_history import HourSums, MinuteSums, SumHistory
-from gslb.control.history.summary import concerning, failures, orders, problems, totals
+from gslb.control.history.summary import concerning, failures, past_overrides, past_problems, totals
 from gslb.control.history.sums import HOUR_S, MINUTE_S, Sums, hourly
-from gslb.control.history.timeline import Moment, moments, to_json
+from gslb.control.history.timeline import Moment, moments, time_series
 from gslb.control.history.traffic_counters import AnswerCounter, RequestCounter
 from gslb.control.history.traffic_history import TrafficHistory
 from gslb.control.plans.component import Plans
@@ -91,83 +99,87 @@ class History(Component):
     def add_routes(self, api: Operations) -> None:
         api.get(
             "/history",
-            "What a time was like: its events, problems, orders, and what clients noticed; "
+            "Summarize a time range: client impact, problems, overrides and events; "
             "by default the last day",
-            self._answer,
+            self._get_history,
         )
         api.get(
             "/timeline",
-            "The requests of a time as series; by default of the last hour",
-            self._timeline,
+            "Get the traffic of a time range as time series; by default of the last hour",
+            self._get_timeline,
         )
 
-    async def _answer(self, query: EventsQuery) -> dict[str, Any]:
-        """Summarize a time range. `unseen` lists the regions whose traffic isn't counted."""
+    async def _get_history(self, query: EventsQuery) -> HistoryResponse:
         now_s = self._context.unix_s()
-        name = query.of
-        rules = alert_rules(self._plans.config)
+        subject = query.subject
         from_s, to_s = period(query.begin or "1d", query.end, now_s)
         events = await self.events.find(from_s, to_s, query)
-        alerts, _ = await self.events.select(from_s - KEEP_S, to_s, name, READ_MAX, ("alert",))
-        overrides, _ = await self.events.select(
-            from_s - KEEP_S, to_s, name, READ_MAX, ("override",)
+        problems = await self._find_problems(from_s, to_s, subject)
+        override_events, _ = await self.events.select(
+            from_s - KEEP_S, to_s, subject, READ_MAX, ("override",)
         )
-        past_problems = problems(alerts, from_s, to_s, self._plans.config.alerts.repeat)
-        alert_ends = self._alert_ends()
-        for problem in past_problems:
-            rule = problem["rule"]
-            problem["to"] = problem["to"] or alert_ends.get((rule, problem["place"]))
-            problem["level"] = rules[rule].level if rule in rules else ""
-        served = self._plans.config.balancers.keys()
-        unseen = [
-            region
-            for region in self._plans.plan.regions
-            if region not in served and name in {region, ""}
-        ]
-        traffic = await self._of_traffic(from_s, to_s, name, now_s)
-        return {
-            **events,
-            **traffic,
-            "problems": past_problems,
-            "orders": orders(overrides, from_s, to_s, self._signer.senders),
-            "unseen": unseen,
-            "problem": self.events.problem or self._minutes.problem or self._hours.problem,
-        }
+        traffic = await self._summarize_traffic(from_s, to_s, subject, now_s)
+        return HistoryResponse(
+            events=events.events,
+            has_more=events.has_more,
+            node=events.node,
+            is_shared=events.is_shared,
+            storage_error=(
+                self.events.storage_error
+                or self._minutes.storage_error
+                or self._hours.storage_error
+            ),
+            traffic=traffic,
+            problems=problems,
+            overrides=past_overrides(override_events, from_s, to_s, self._signer.senders),
+            external_regions=[
+                region
+                for region in self._plans.plan.regions
+                if region not in self._plans.config.balancers and subject in {region, ""}
+            ],
+        )
 
-    async def _timeline(self, query: PeriodQuery) -> dict[str, Any]:
+    async def _find_problems(self, from_s: float, to_s: float, subject: str) -> list[PastProblem]:
+        """Return the problems of a time range, with the current level of their rules."""
+        alerts, _ = await self.events.select(from_s - KEEP_S, to_s, subject, READ_MAX, ("alert",))
+        rules = alert_rules(self._plans.config)
+        alert_ends = self._alert_ends()
+        return [
+            replace(
+                problem,
+                level=rules[problem.rule].level if problem.rule in rules else None,
+                to_unix_s=problem.to_unix_s or alert_ends.get((problem.rule, problem.component)),
+            )
+            for problem in past_problems(alerts, from_s, to_s, self._plans.config.alerts.repeat)
+        ]
+
+    async def _get_timeline(self, query: PeriodQuery) -> TimelineResponse:
         now_s = self._context.unix_s()
-        name = query.of
+        subject = query.subject
         from_s, to_s = period(query.begin or "1h", query.end, now_s)
         first_s = int(from_s)
         if to_s - from_s <= BY_MINUTE_MAX_S:
             minutes_from_s = first_s
         else:
             minutes_from_s = max(first_s, _complete_hours_end_s(now_s))
-        hours = await self._read(self._hours, first_s, minutes_from_s, most=REQUEST_ROWS_MAX)
-        minutes = await self._read(
-            self._minutes, minutes_from_s, int(to_s) + 1, most=REQUEST_ROWS_MAX
-        )
+        hours = await _read_requests(self._hours, first_s, minutes_from_s)
+        minutes = await _read_requests(self._minutes, minutes_from_s, int(to_s) + 1)
 
-        def build_series() -> dict[str, Any]:
+        def build_series() -> TimelineResponse:
             stored: list[Moment] = []
             for rows, span_s in ((hours, HOUR_S), (minutes, MINUTE_S)):
-                stored += moments(concerning(rows, name) if name else rows, span_s)
-            # The recent points cover the whole cluster, so they can't be filtered by name.
-            live = [] if name else self._recent_traffic()
+                stored += moments(concerning(rows, subject) if subject else rows, span_s)
+            # The recent points cover the whole cluster, so they can't be filtered by subject.
+            live = [] if subject else self._recent_traffic()
             live_from_s = live[0].at_s if live else math.inf
             points = [*(point for point in stored if point.at_s < live_from_s), *live]
-            return to_json([point for point in points if from_s <= point.at_s <= to_s])
+            return time_series(points, from_s, to_s)
 
-        return {"from": from_s, "to": to_s, **await self._minutes.in_thread(build_series)}
+        return await self._minutes.in_thread(build_series)
 
-    async def _read(self, sums: SumHistory, begin_s: int, end_s: int, **filters: Any) -> list[Sums]:
-        return await sums.read(
-            partial(sums.table.read, begin_s, end_s, **filters), default=list[Sums]()
-        )
-
-    async def _of_traffic(
-        self, from_s: float, to_s: float, name: str, now_s: float
-    ) -> dict[str, Any]:
+    async def _summarize_traffic(
+        self, from_s: float, to_s: float, subject: str, now_s: float
+    ) -> PeriodTraffic:
         """Summarize the traffic and the failed requests of a time range.
 
         A long range uses the hourly sums, and the minutes only where those don't exist yet.
@@ -179,25 +191,35 @@ class History(Component):
         minutes_from_s = first_s if by_minute else max(first_s, _complete_hours_end_s(now_s))
         hours_end_s = min(minutes_from_s, end_s)
 
-        region_nodes = {"most": REQUEST_ROWS_MAX}
-        edges = {"most": ANSWER_ROWS_MAX, "region": "/", "edges": True}  # no region is named "/"
-        minutes = await self._read(self._minutes, minutes_from_s, end_s, **region_nodes)
-        edge_minutes = await self._read(self._minutes, minutes_from_s, end_s, **edges)
-        hours = await self._read(self._hours, first_s, hours_end_s, **region_nodes)
-        edge_hours = await self._read(self._hours, first_s, hours_end_s, **edges)
+        minutes = await _read_requests(self._minutes, minutes_from_s, end_s)
+        edge_minutes = await _read_answers(self._minutes, minutes_from_s, end_s)
+        hours = await _read_requests(self._hours, first_s, hours_end_s)
+        edge_hours = await _read_answers(self._hours, first_s, hours_end_s)
 
-        def summarize() -> dict[str, Any]:
+        def summarize() -> PeriodTraffic:
             rows = hours + (minutes if by_minute else hourly(minutes))
-            selected = concerning(rows, name) if name else rows
+            selected = concerning(rows, subject) if subject else rows
             ends = [row.at_s + MINUTE_S for row in minutes] or [row.at_s + HOUR_S for row in hours]
-            return {
-                "failures": failures(selected, span_s),
-                "traffic": totals([*selected, *edge_hours, *edge_minutes]),
-                "counted_from": min((row.at_s for row in rows), default=None),
-                "counted_to": max(ends, default=None),
-            }
+            return PeriodTraffic(
+                failures=failures(selected, span_s),
+                totals=totals([*selected, *edge_hours, *edge_minutes]),
+                counted_from_unix_s=min((row.at_s for row in rows), default=None),
+                counted_to_unix_s=max(ends, default=None),
+            )
 
         return await self._minutes.in_thread(summarize)
+
+
+async def _read_requests(sums: SumHistory, from_s: int, to_s: int) -> list[Sums]:
+    """Return the rows of region nodes in a time range."""
+    return await sums.read(sums.table.read, from_s, to_s, REQUEST_ROWS_MAX, default=list[Sums]())
+
+
+async def _read_answers(sums: SumHistory, from_s: int, to_s: int) -> list[Sums]:
+    """Return the rows of edges in a time range."""
+    # No region is named "/", so this matches no region node.
+    query = partial(sums.table.read, from_s, to_s, ANSWER_ROWS_MAX, region="/", edges=True)
+    return await sums.read(query, default=list[Sums]())
 
 
 def _complete_hours_end_s(now_s: float) -> int:

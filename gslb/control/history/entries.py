@@ -14,26 +14,30 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import asdict, dataclass, fields
-from typing import Any
+from dataclasses import dataclass, fields, replace
+from typing import Annotated
 
 from gslb.common.events import TEXT_MAX_CHARACTERS, Event
+from gslb.common.json_documents import json_fields
 from gslb.common.lww_map import HybridClock
+from gslb.common.report_fields import Count, Displayed, Entries, ReportType
+from gslb.control.history.models import EventResponse
 from gslb.control.problems.text import one_line
-from gslb.store.senders import Senders, name_of
+from gslb.model.identifiers import NodeId
+from gslb.store.senders import Senders
 from gslb.store.signatures import Signer
-from gslb.store.store import EVENTS, NODE_NAME, NUMBER_MAX
+from gslb.store.store import EVENTS, NODE_NAME
 
 KEEP_S = 30 * 86_400
 AHEAD_MAX_MS = 10_000  # a timestamp further in the future comes from a wrong clock
 BATCH_BYTES = 8192  # of the events that are signed together; the last event may exceed it
 BATCH_MAX_BYTES = 65_536  # longer batches are ignored
+BATCH_EVENTS_MAX = 1_000  # further events are ignored; fewer than 100 fit into BATCH_BYTES
 NAME_MAX = 255  # characters
 DETAILS_MAX = 16  # details of one event
 DETAIL_MAX = 300  # characters of one detail
-READ_MAX = 5_000  # events in one response of the admin API
 SAME_CHANGE_S = 30.0  # all nodes see the same change within this time
-# Many nodes report the same change of these kinds. Servers, processes and files are per node.
+# Many nodes report the same change of these kinds. The others are specific to one node.
 SHARED_KINDS = frozenset(
     {
         "region",
@@ -63,40 +67,49 @@ class Entry:
     """
 
     node: str
-    boot: int
-    tick_us: int
-    at_ms: int
-    count: int
-    kind: str
-    subject: str
-    state: str
-    text: str
-    by: str
-    details: Mapping[str, str]
+    boot: Count
+    tick_us: Count
+    at_ms: Count
+    count: Count
+    kind: Annotated[str, Displayed(NAME_MAX)]
+    subject: Annotated[str, Displayed(TEXT_MAX_CHARACTERS)]
+    state: Annotated[str, Displayed(NAME_MAX)]
+    text: Annotated[str, Displayed(TEXT_MAX_CHARACTERS)]
+    author: Annotated[str, Displayed(NAME_MAX)]
+    details: Annotated[
+        Mapping[Annotated[str, Displayed(NAME_MAX)], Annotated[str, Displayed(DETAIL_MAX)]],
+        Entries(DETAILS_MAX),
+    ]
 
     @property
     def key(self) -> str:
         """The identifier of this event among the events of its node."""
         return f"{self.boot}-{self.tick_us}"
 
-    def shown(self) -> dict[str, Any]:
-        """Return this event as a row of the admin API."""
-        return {"at": self.at_ms / 1000, **{name: getattr(self, name) for name in _API_FIELDS}}
+    def to_response(self) -> EventResponse:
+        """Return this event as the admin API shows it."""
+        return EventResponse(
+            at=self.at_ms / 1000,
+            node=self.node,
+            kind=self.kind,
+            subject=self.subject,
+            state=self.state,
+            text=self.text,
+            author=self.author,
+            details=self.details,
+        )
 
 
-_NUMBER_FIELDS = ("boot", "tick_us", "at_ms", "count")
-_TEXT_LIMITS = {
-    "kind": NAME_MAX,
-    "subject": TEXT_MAX_CHARACTERS,
-    "state": NAME_MAX,
-    "text": TEXT_MAX_CHARACTERS,
-    "by": NAME_MAX,
-}
-_API_FIELDS = ("node", *_TEXT_LIMITS, "details")
+_ENTRY = ReportType[Entry | None](Entry, default=None)
 _SENT_FIELDS = tuple(field.name for field in fields(Entry) if field.name != "node")
 
 
-class Dates:
+def is_region_node(node: str) -> bool:
+    """Return whether a node belongs to a region. Otherwise it is an edge."""
+    return NodeId.parse(node).name != node
+
+
+class EventClock:
     """Assigns timestamps to the events of one node."""
 
     def __init__(self, node: str, boot: int) -> None:
@@ -115,12 +128,18 @@ class Dates:
         if self._clock.last[0] > now_ms + AHEAD_MAX_MS:  # this host's clock was wrong until now
             self._clock = HybridClock(self._node)
         at_ms, count, _ = self._clock.tick(at_ms)
-        texts: dict[str, Any] = {
-            name: _clean(getattr(event, name), limit) for name, limit in _TEXT_LIMITS.items()
-        }
-        tick_us = int(event.at_s * 1_000_000)
         return Entry(
-            self._node, self._boot, tick_us, at_ms, count, details=_details(event.details), **texts
+            node=self._node,
+            boot=self._boot,
+            tick_us=int(event.at_s * 1_000_000),
+            at_ms=at_ms,
+            count=count,
+            kind=_clean(event.kind, NAME_MAX),
+            subject=_clean(event.subject, TEXT_MAX_CHARACTERS),
+            state=_clean(event.state, NAME_MAX),
+            text=_clean(event.text, TEXT_MAX_CHARACTERS),
+            author=_clean(event.author, NAME_MAX),
+            details=_details(event.details),
         )
 
     def receive(self, entries: Iterable[Entry]) -> None:
@@ -147,21 +166,21 @@ def encode(node: str, entries: Sequence[Entry], signer: Signer) -> bytes:
 
     Args:
         node: The sender.
-        entries: Events of one node, which may differ from the sender. See `fitting`.
+        entries: Events of one node, which may differ from the sender. See `first_batch`.
         signer: Signs the batch.
     """
     rows = [{name: getattr(entry, name) for name in _SENT_FIELDS} for entry in entries]
-    body: dict[str, Any] = {"events": rows}
+    body: dict[str, object] = {"events": rows}
     if entries and entries[0].node != node:
-        body["of"] = entries[0].node
+        body["origin_node"] = entries[0].node
     return signer.sign(f"{EVENTS}:{node}", json.dumps(body, ensure_ascii=False).encode())
 
 
-def fitting(entries: Sequence[Entry]) -> Sequence[Entry]:
+def first_batch(entries: Sequence[Entry]) -> Sequence[Entry]:
     """Return as many of the first events as fit into one batch."""
     size = 0
     for index, entry in enumerate(entries):
-        size += len(json.dumps(asdict(entry)))
+        size += len(json.dumps(json_fields(entry)))
         if size > BATCH_BYTES:
             return entries[: index + 1]
     return entries
@@ -175,7 +194,7 @@ def decode(data: bytes, node: str, signer: Signer, now_ms: int) -> list[Entry]:
     name = f"{EVENTS}:{node}"
     if len(data) > BATCH_MAX_BYTES or not NODE_NAME.fullmatch(node):
         return []
-    if not signer.senders.lists("region" if "/" in node else "view", node):
+    if not signer.senders.lists("region" if is_region_node(node) else "view", node):
         return []
     if signer.required and not (
         signer.is_signed(name, data) and signer.is_signed_by_sender(name, data)
@@ -184,7 +203,7 @@ def decode(data: bytes, node: str, signer: Signer, now_ms: int) -> list[Entry]:
     try:
         body = json.loads(data)
         rows = body["events"]
-        origin = body.get("of", node)
+        origin = body.get("origin_node", node)
     except (ValueError, RecursionError, LookupError, TypeError):
         return []
     if (
@@ -195,7 +214,7 @@ def decode(data: bytes, node: str, signer: Signer, now_ms: int) -> list[Entry]:
         return []
     if not isinstance(rows, list):
         return []
-    entries = [_parse_entry(origin, row, now_ms) for row in rows]
+    entries = [_parse_entry(origin, row, now_ms) for row in rows[:BATCH_EVENTS_MAX]]
     return [entry for entry in entries if entry is not None]
 
 
@@ -205,27 +224,18 @@ def may_send_for(node: str, origin: str, senders: Senders) -> bool:
     If the senders have their own keys, an edge may do so for any node, and a region node only
     for the nodes of its region.
     """
-    return not senders.keys or "/" not in node or name_of(node) == name_of(origin)
+    if not senders.keys or not is_region_node(node):
+        return True
+    return NodeId.parse(node).name == NodeId.parse(origin).name
 
 
-def _parse_entry(node: str, row: Any, now_ms: int) -> Entry | None:
+def _parse_entry(node: str, row: object, now_ms: int) -> Entry | None:
     if not isinstance(row, dict):
         return None
-    numbers: dict[str, Any] = {name: row.get(name) for name in _NUMBER_FIELDS}
-    texts: dict[str, Any] = {name: row.get(name) for name in _TEXT_LIMITS}
-    details = row.get("details")
-    if not all(type(number) is int and 0 <= number <= NUMBER_MAX for number in numbers.values()):
-        return None
-    if not all(isinstance(text, str) for text in texts.values()) or not isinstance(details, dict):
-        return None
-    if not all(isinstance(value, str) for value in details.values()):
-        return None
-    if numbers["at_ms"] > now_ms + AHEAD_MAX_MS:
-        numbers["at_ms"] = now_ms
-    cleaned: dict[str, Any] = {
-        name: _clean(text, _TEXT_LIMITS[name]) for name, text in texts.items()
-    }
-    return Entry(node=node, details=_details(details), **numbers, **cleaned)
+    entry = _ENTRY.parse(row | {"node": node})
+    if entry is not None and entry.at_ms > now_ms + AHEAD_MAX_MS:
+        return replace(entry, at_ms=now_ms)
+    return entry
 
 
 # ---------------------------------------------------------------- filtering and grouping
@@ -233,32 +243,40 @@ def concerns(name: str, entry: Entry) -> bool:
     """Return whether an event is about a region, service, pool, server or node, or a part of it."""
     names = {entry.subject, *re.split(r"[/@ ]", entry.subject)}
     if entry.kind not in SHARED_KINDS:
-        names |= {entry.node, entry.node.partition("/")[0]}
+        names |= {entry.node, NodeId.parse(entry.node).name}
     return name in names or entry.subject.startswith(f"{name}/")
 
 
-def grouped(rows: Iterable[Mapping[str, Any]]) -> list[tuple[Mapping[str, Any], int]]:
+def grouped(events: Iterable[EventResponse]) -> list[EventResponse]:
     """Merge the events in which several nodes report the same change.
 
-    Args:
-        rows: Events as `Entry.shown` returns them.
-
     Returns:
-        The first row of each change and the number of nodes that reported it, oldest first.
+        The first event of each change, with the number of nodes that reported it, oldest first.
     """
-    groups: list[tuple[Mapping[str, Any], set[str]]] = []
-    latest: dict[tuple[str, ...], tuple[Mapping[str, Any], set[str]]] = {}
-    for row in sorted(rows, key=lambda row: float(row["at"])):
-        key = tuple(str(row[name]) for name in ("kind", "subject", "state", "by"))
-        first, nodes = latest.get(key, (row, set[str]()))
+    groups: list[tuple[EventResponse, set[str]]] = []
+    latest: dict[tuple[str, ...], tuple[EventResponse, set[str]]] = {}
+    for event in sorted(events, key=lambda event: event.at):
+        key = (event.kind, event.subject, event.state, event.author)
+        first, nodes = latest.get(key, (event, set[str]()))
         if (
-            first is row
-            or row["kind"] not in SHARED_KINDS
-            or row["node"] in nodes
-            or row["at"] - first["at"] > SAME_CHANGE_S
+            first is event
+            or event.kind not in SHARED_KINDS
+            or event.node in nodes
+            or event.at - first.at > SAME_CHANGE_S
         ):
             nodes = set()
-            latest[key] = (row, nodes)
+            latest[key] = (event, nodes)
             groups.append(latest[key])
-        nodes.add(row["node"])
-    return [(row, len(nodes)) for row, nodes in groups]
+        nodes.add(event.node)
+    return [
+        replace(first, nodes=len(nodes)) if len(nodes) > 1 else first for first, nodes in groups
+    ]
+
+
+def newest_changes(events: Iterable[EventResponse], limit: int) -> list[EventResponse]:
+    """Return the newest grouped events for the cluster status, newest first.
+
+    Alerts are omitted, because they would only repeat the problems.
+    """
+    changes = grouped(event for event in events if event.kind != "alert")
+    return changes[::-1][:limit]

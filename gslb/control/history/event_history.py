@@ -4,26 +4,31 @@ from __future__ import annotations
 
 import time
 from collections import deque
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from hashlib import blake2b
 from pathlib import Path
-from typing import Any
 
 from gslb.admin.handlers import Operations
 from gslb.common.events import Event
 from gslb.control.history.entries import (
     AHEAD_MAX_MS,
-    Dates,
     Entry,
+    EventClock,
     concerns,
     decode,
     encode,
-    fitting,
+    first_batch,
     grouped,
     may_send_for,
 )
 from gslb.control.history.event_table import FILE, EventTable
-from gslb.control.history.models import EventsQuery
+from gslb.control.history.models import (
+    EventResponse,
+    EventsQuery,
+    EventsResponse,
+    HistoryStatus,
+    HistoryStorage,
+)
 from gslb.control.history.period import period
 from gslb.control.history.shared_history import SharedHistory
 from gslb.control.sync.store_sync import MEET_S
@@ -41,7 +46,7 @@ class EventHistory(SharedHistory[Entry]):
     """
 
     kind = EVENTS
-    messages_max = 10_000  # about 10 MB in Redis, at most 80 MB
+    messages_max = 10_000  # about 10 MB in Redis, at limit 80 MB
     title = "the history"
 
     def __init__(
@@ -55,7 +60,7 @@ class EventHistory(SharedHistory[Entry]):
         super().__init__(context, signer, urls, self._events_table)
         self._events = events
         boot = int.from_bytes(blake2b(boot_id().encode(), digest_size=6).digest())
-        self._dates = Dates(context.node, boot)
+        self._clock = EventClock(context.node, boot)
         # Until then, this host's clock may be wrong.
         self._collect_from = time.monotonic() + (MEET_S if urls else 0.0)
         self._last: Event | None = None  # the last event that has a timestamp
@@ -75,7 +80,7 @@ class EventHistory(SharedHistory[Entry]):
         epoch_s = now_s - time.monotonic()
         for event in sorted(events[last_index + 1 :], key=lambda event: event.at_s):
             at_ms = int((epoch_s + event.at_s) * 1000)
-            self._put(self._dates.entry(event, at_ms, int(now_s * 1000)))
+            self._put(self._clock.entry(event, at_ms, int(now_s * 1000)))
 
     async def stop(self) -> None:
         """Save the remaining events, even if the node stops soon after its start."""
@@ -84,7 +89,7 @@ class EventHistory(SharedHistory[Entry]):
 
     # ------------------------------------------------------------ replication
     def _encode(self, rows: Sequence[Entry]) -> tuple[tuple[str, bytes], str]:
-        batch = fitting(rows)
+        batch = first_batch(rows)
         node = self._context.node
         return (node, encode(node, batch, self._signer)), batch[-1].key
 
@@ -95,11 +100,11 @@ class EventHistory(SharedHistory[Entry]):
         return may_send_for(self._context.node, node, self._signer.senders)
 
     def _received(self, rows: Sequence[Entry]) -> None:
-        self._dates.receive(rows)
+        self._clock.receive(rows)
 
     # ------------------------------------------------------------ status, metrics and queries
-    def describe(self) -> Mapping[str, Any]:
-        return {"history": {"problem": self.problem, "dropped": self.dropped}}
+    def describe(self) -> HistoryStatus:
+        return HistoryStatus(HistoryStorage(self.storage_error, self.dropped))
 
     def gauge(self, put: Callable[..., None]) -> None:
         put("gslb_events_dropped_total", self.dropped)
@@ -107,46 +112,43 @@ class EventHistory(SharedHistory[Entry]):
     def add_routes(self, api: Operations) -> None:
         api.get(
             "/events",
-            "What has happened in the cluster, the newest first; by default in 30 days",
-            self._answer,
+            "List the events of all nodes, newest first; by default of the last 30 days",
+            self._get_events,
         )
 
-    async def _answer(self, query: EventsQuery) -> dict[str, Any]:
+    async def _get_events(self, query: EventsQuery) -> EventsResponse:
         from_s, to_s = period(query.begin or "30d", query.end, self._context.unix_s())
         return await self.find(from_s, to_s, query)
 
-    async def find(self, from_s: float, to_s: float, query: EventsQuery) -> dict[str, Any]:
-        """Return the response of `GET /events` for a time range, newest event first.
-
-        A grouped event has the number of nodes that reported it in `nodes`.
-        """
-        entries, has_more = await self.select(from_s, to_s, query.of, query.most)
-        events = [entry.shown() for entry in entries]
+    async def find(self, from_s: float, to_s: float, query: EventsQuery) -> EventsResponse:
+        """Return the response of `GET /events` for a time range."""
+        entries, has_more = await self.select(from_s, to_s, query.subject, query.limit)
+        events = [entry.to_response() for entry in entries]
         if query.grouped == "yes":
-            events = [{**row, "nodes": count} for row, count in reversed(grouped(events))]
-        return {
-            "events": events,
-            "more": has_more,
-            "node": self._context.node,
-            "shared": bool(self._redis),
-            "problem": self.problem,
-        }
+            events = grouped(events)[::-1]
+        return EventsResponse(
+            events=events,
+            has_more=has_more,
+            node=self._context.node,
+            is_shared=bool(self._redis),
+            storage_error=self.storage_error,
+        )
 
-    async def newest(self, most: int) -> list[dict[str, Any]]:
+    async def newest(self, limit: int) -> list[EventResponse]:
         """Return the newest events of all nodes, for the cluster status."""
-        entries, _ = await self.select(0.0, self._context.unix_s() + AHEAD_MAX_MS / 1000, "", most)
-        return [entry.shown() for entry in entries]
+        entries, _ = await self.select(0.0, self._context.unix_s() + AHEAD_MAX_MS / 1000, "", limit)
+        return [entry.to_response() for entry in entries]
 
     async def select(
-        self, from_s: float, to_s: float, name: str, most: int, kinds: Sequence[str] = ()
+        self, from_s: float, to_s: float, subject: str, limit: int, kinds: Sequence[str] = ()
     ) -> tuple[list[Entry], bool]:
         """Query the events of a time range, including those that aren't on disk yet.
 
         Args:
             from_s: The start of the range, in Unix time.
             to_s: Its end, inclusive.
-            name: What the events must concern, or "" for all. See `concerns`.
-            most: The maximum number of events.
+            subject: What the events must concern, or "" for all. See `concerns`.
+            limit: The maximum number of events.
             kinds: The kinds of events, or () for all.
 
         Returns:
@@ -155,19 +157,19 @@ class EventHistory(SharedHistory[Entry]):
         self._collect()
         unsaved = [
             entry
-            for entry in self._waiting
+            for entry in self._pending
             if from_s <= entry.at_ms / 1000 <= to_s
-            and (not name or concerns(name, entry))
+            and (not subject or concerns(subject, entry))
             and (not kinds or entry.kind in kinds)
         ]
         from_ms = int(from_s * 1000)
         to_ms = int(to_s * 1000)
         empty = (list[Entry](), False)
         stored, has_more = await self.read(
-            self._events_table.read, from_ms, to_ms, name, most, kinds, default=empty
+            self._events_table.read, from_ms, to_ms, subject, limit, kinds, default=empty
         )
         unique = {(entry.node, entry.key): entry for entry in (*stored, *unsaved)}.values()
         ordered = sorted(
             unique, key=lambda entry: (entry.at_ms, entry.count, entry.node), reverse=True
         )
-        return ordered[:most], has_more or len(ordered) > most
+        return ordered[:limit], has_more or len(ordered) > limit

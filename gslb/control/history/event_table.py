@@ -6,9 +6,11 @@ import json
 import sqlite3
 from collections.abc import Sequence
 from dataclasses import fields
+from types import MappingProxyType
 from typing import Any
 
-from gslb.control.history.entries import KEEP_S, READ_MAX, Entry, concerns
+from gslb.control.history.entries import KEEP_S, Entry, concerns
+from gslb.control.history.models import READ_MAX
 from gslb.control.history.row_table import CURSORS, RowTable
 
 FILE = "history.db"
@@ -35,20 +37,21 @@ class EventTable(RowTable[Entry]):
     keep_s = KEEP_S
     rows_max = 200_000
     bytes_max = 90_000_000
-    sent = 100
-    resent = rows_max
+    batch_rows = 100
+    resend_rows = rows_max
     schema = f"""
 CREATE TABLE events (
     number INTEGER PRIMARY KEY, node TEXT NOT NULL, boot INTEGER NOT NULL, tick_us INTEGER NOT NULL,
     at_ms INTEGER NOT NULL, count INTEGER NOT NULL, kind TEXT NOT NULL, subject TEXT NOT NULL, \
 state TEXT NOT NULL,
-    text TEXT NOT NULL, by TEXT NOT NULL, details TEXT NOT NULL,
+    text TEXT NOT NULL, author TEXT NOT NULL, details TEXT NOT NULL,
     UNIQUE (node, boot, tick_us)
 );
 CREATE INDEX events_by_time ON events (at_ms, count);
 CREATE INDEX events_by_node ON events (node);
 {CURSORS}"""
-    version = 1
+    version = 2
+    upgrades = MappingProxyType({1: 'ALTER TABLE events RENAME COLUMN "by" TO author;'})
 
     def _insert(
         self, connection: sqlite3.Connection, rows: Sequence[Entry], *, is_own: bool
@@ -66,15 +69,15 @@ CREATE INDEX events_by_node ON events (node);
             raise self._damaged(error) from error
 
     def read(
-        self, from_ms: int, to_ms: int, name: str, most: int, kinds: Sequence[str] = ()
+        self, from_ms: int, to_ms: int, subject: str, limit: int, kinds: Sequence[str] = ()
     ) -> tuple[list[Entry], bool]:
         """Query the events of a time range.
 
         Args:
             from_ms: The start of the range, in Unix time.
             to_ms: Its end, inclusive.
-            name: What the events must concern, or "" for all. See `concerns`.
-            most: The maximum number of events. READ_MAX applies, too.
+            subject: What the events must concern, or "" for all. See `concerns`.
+            limit: The maximum number of events. READ_MAX applies, too.
             kinds: The kinds of events, or () for all.
 
         Returns:
@@ -82,11 +85,11 @@ CREATE INDEX events_by_node ON events (node);
         """
         entries: list[Entry] = []
         with self._reading() as connection:
-            for row in connection.execute(_READ, (from_ms, to_ms, name, json.dumps(kinds))):
+            for row in connection.execute(_READ, (from_ms, to_ms, subject, json.dumps(kinds))):
                 entry = self._row(row)
-                if name and not concerns(name, entry):
+                if subject and not concerns(subject, entry):
                     continue
-                if len(entries) >= min(most, READ_MAX):
+                if len(entries) >= min(limit, READ_MAX):
                     return entries, True
                 entries.append(entry)
         return entries, False

@@ -10,7 +10,7 @@ from gslb.model.units import parse_duration
 
 _TIME_OF_DAY = re.compile(r"(\d{1,2}):(\d\d)(?::(\d\d))?")
 _UNIX = re.compile(r"\d{9,11}(?:\.\d{1,6})?")
-_HELP = "write a time of day (03:00), a time (2026-12-24T03:00), or how long ago (2h)"
+_HELP = "use a time of day (03:00), a timestamp (2026-12-24T03:00), or an age (2h)"
 
 
 def period(begin: str, end: str, now_s: float, zone: tzinfo | None = None) -> tuple[float, float]:
@@ -33,10 +33,7 @@ def period(begin: str, end: str, now_s: float, zone: tzinfo | None = None) -> tu
     if begin and to_s < from_s and _TIME_OF_DAY.fullmatch(end.strip()):
         to_s = _unix_s(datetime.fromtimestamp(to_s, zone) + timedelta(days=1), zone)
     if to_s < from_s:
-        raise GslbError(
-            f"{end or 'now'} is before {begin or 'the begin, a day ago'}: "
-            "nothing can be between them"
-        )
+        raise GslbError(f"the end ({end or 'now'}) is before the start ({begin or 'a day ago'})")
     return from_s, to_s
 
 

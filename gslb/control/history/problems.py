@@ -55,12 +55,12 @@ class Unusual(NamedTuple):
     """A metric of a service that has an unusual value.
 
     Attributes:
-        what: The name of a field of ServiceTraffic.
+        metric: The name of a field of ServiceTraffic.
         a_week_ago: In the first week, this is the value a day ago. On the first day it is None.
     """
 
     service: str
-    what: str
+    metric: str
     now: float
     an_hour_ago: float
     a_week_ago: float | None
@@ -109,7 +109,7 @@ def find_unusual(
 
 
 def _rank(finding: Unusual) -> tuple[int, float, str]:
-    return _METRICS.index(finding.what), -abs(finding.now - finding.an_hour_ago), finding.service
+    return _METRICS.index(finding.metric), -abs(finding.now - finding.an_hour_ago), finding.service
 
 
 def _typical(minutes: Sequence[RegionTraffic], name: str) -> ServiceTraffic:
@@ -148,28 +148,28 @@ def _differs(metric: str, new: ServiceTraffic, old: ServiceTraffic) -> bool:
     return old.requests_per_s > 0 and new.p95_s >= threshold_s
 
 
-def problem_of(region: str, findings: Sequence[Unusual]) -> Iterable[Problem]:
+def unusual_traffic_problems(region: str, findings: Sequence[Unusual]) -> Iterable[Problem]:
     """Yield one problem for all findings in a region, if there are any."""
     if findings:
         text = "; ".join(_text(region, finding) for finding in findings[:NAMED_MAX])
         if len(findings) > NAMED_MAX:
             text += f"; and {len(findings) - NAMED_MAX} more"
-        command = f"gslb history --from 2h --of {region}"
+        command = f"gslb history --from 2h --subject {region}"
         yield Problem("traffic_unusual", region, text, command=command)
 
 
 def _text(region: str, finding: Unusual) -> str:
-    now = _format_value(finding.what, finding.now)
-    hour = _format_value(finding.what, finding.an_hour_ago)
-    week = _format_value(finding.what, finding.a_week_ago)
+    now = _format_value(finding.metric, finding.now)
+    hour = _format_value(finding.metric, finding.an_hour_ago)
+    week = _format_value(finding.metric, finding.a_week_ago)
     before = f"an hour ago {hour}"
     if week:
         before += f", a week ago {week}"
-    if finding.what == "failed_share":
+    if finding.metric == "failed_share":
         return f"{now} of the requests to {finding.service} in {region} fail, {before}"
-    if finding.what == "p95_s":
+    if finding.metric == "p95_s":
         return f"{finding.service} in {region} takes {now} (p95), {before}"
-    if finding.what == "requests_per_s":
+    if finding.metric == "requests_per_s":
         return f"{finding.service} in {region} gets {now} requests/s, {before}"
     return f"{region} gets {now} of the clients of {finding.service}, {before}"
 

@@ -34,7 +34,7 @@ _READ = f"""
 local events, after = KEYS[1], tonumber(ARGV[1])
 {_POSITION}
 if redis.call('TYPE', events).ok ~= 'zset' then return {{position, '0', {{}}}} end
-local function number(score)  -- whatever somebody has written
+local function number(score)  -- any client may have written it
     return math.max(0, math.min({NUMBER_MAX}, math.floor(tonumber(score))))
 end
 local function score(rank)
@@ -100,16 +100,16 @@ class RedisMessages(RedisEndpoint):
     """The log of one kind of messages in one Redis.
 
     Args:
-        most: The number of messages that Redis keeps.
+        messages_max: The number of messages that Redis keeps.
 
     Raises:
         StateError: If the URL is invalid.
     """
 
-    def __init__(self, url: str, cluster: str, kind: str, most: int) -> None:
+    def __init__(self, url: str, cluster: str, kind: str, messages_max: int) -> None:
         super().__init__(url, cluster, TIMEOUT_S)
         self._key = f"{self._prefix}:{kind}"
-        self._messages_max = most
+        self._messages_max = messages_max
         self._read_script = self._client.register_script(_READ)
         self._add_script = self._client.register_script(_ADD)
 

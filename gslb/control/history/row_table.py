@@ -42,8 +42,8 @@ class RowTable(SqliteFile, Generic[R]):
         key: The SQL expression for the key of a row.
         at: The column with the time of a row.
         unit_ms: The unit of that column.
-        sent: The maximum number of rows that `after` returns.
-        resent: How many of a node's last rows are sent to a Redis that has lost its data.
+        batch_rows: The maximum number of rows that `after` returns.
+        resend_rows: How many of a node's last rows are sent to a Redis that has lost its data.
     """
 
     durable = False  # the other nodes have the rows, too
@@ -53,8 +53,8 @@ class RowTable(SqliteFile, Generic[R]):
     key: ClassVar[str]
     at: ClassVar[str]
     unit_ms: ClassVar[int]
-    sent: ClassVar[int]
-    resent: ClassVar[int]
+    batch_rows: ClassVar[int]
+    resend_rows: ClassVar[int]
     keep_s: int
     rows_max: int
     bytes_max: int
@@ -143,22 +143,22 @@ class RowTable(SqliteFile, Generic[R]):
             The rows in the order of insertion, because the clock may have jumped between them.
             None if no row has this key.
         """
-        of_node = f"FROM {self.table} WHERE node = ?1"
-        find_key = f"SELECT number {of_node} AND {self.key} = ?2 ORDER BY number DESC LIMIT 1"
-        too_old = f"SELECT number {of_node} ORDER BY number DESC LIMIT 1 OFFSET ?3"
+        from_node = f"FROM {self.table} WHERE node = ?1"
+        find_key = f"SELECT number {from_node} AND {self.key} = ?2 ORDER BY number DESC LIMIT 1"
+        too_old = f"SELECT number {from_node} ORDER BY number DESC LIMIT 1 OFFSET ?3"
         following = (
-            f"SELECT {self.columns} {of_node} AND number > max(?2, coalesce(({too_old}), 0)) "
+            f"SELECT {self.columns} {from_node} AND number > max(?2, coalesce(({too_old}), 0)) "
             "ORDER BY number LIMIT ?4"
         )
         with self._reading() as connection:
             start = connection.execute(find_key, (node, key)).fetchone() if key else (0,)
             if start is None:
                 return None
-            rows = connection.execute(following, (node, *start, self.resent, self.sent))
+            rows = connection.execute(following, (node, *start, self.resend_rows, self.batch_rows))
             return [self._row(values) for values in rows]
 
-    def nodes(self, most: int) -> list[str]:
+    def nodes(self, limit: int) -> list[str]:
         """Return the nodes that have rows here, beginning with the most recently added."""
         query = f"SELECT node FROM {self.table} GROUP BY node ORDER BY max(number) DESC LIMIT ?"  # noqa: S608 - our name
         with self._reading() as connection:
-            return [node for (node,) in connection.execute(query, (most,))]
+            return [node for (node,) in connection.execute(query, (limit,))]

@@ -34,16 +34,16 @@ from gslb.store.store import NODES_MAX, Report
 if TYPE_CHECKING:
     from gslb.control.history.redis_messages import Page, RedisMessages
 
-WAITING_MAX = 1000  # rows that are queued for the disk
+PENDING_MAX = 1000  # rows that are queued for the disk
 TICK_S = 0.5  # the interval at which rows are written
 POLL_S = 1.0  # the interval at which a Redis is polled for new rows
 BUSY_POLL_S = 0.05  # the same, while there are more rows
 RETRY_S = 10.0  # between two attempts to use a database that has failed
 REWIND_MS = 60_000  # a Redis may lose its last messages in an outage, so this much is read again
 CLOSE_S = 1.0
-GONE_S = 5.0  # a node without a report for this time is unreachable
-APART_S = 2.0  # the delay between the nodes that resend the rows of unreachable nodes
-GONE_MAX = 50  # the rows of at least this many unreachable nodes are resent
+UNREACHABLE_S = 5.0  # a node without a report for this time is unreachable
+RESEND_STAGGER_S = 2.0  # the delay between the nodes that resend the rows of unreachable nodes
+RESEND_NODES_MAX = 50  # the rows of at least this many unreachable nodes are resent
 
 T = TypeVar("T")
 log = logging.getLogger("gslb.history")
@@ -59,7 +59,7 @@ class SharedHistory(Component, Generic[R]):
         table: The table on this node's disk.
 
     Attributes:
-        problem: Why the database can't be used, or "".
+        storage_error: Why the database can't be used, or None.
         dropped: The number of this node's rows that were dropped.
     """
 
@@ -75,12 +75,12 @@ class SharedHistory(Component, Generic[R]):
         self._signer = signer
         self._urls = tuple(dict.fromkeys(urls))
         self._table = table
-        self._waiting = deque[R]()
+        self._pending = deque[R]()
         self._thread = ThreadPoolExecutor(1, self.kind)
         self._redis: list[RedisMessages] = []
         self._cursors: dict[str, int] = {}  # by Redis, the score of the last message that was read
         self._last_saved_key = ""  # the key of this node's last row in the database
-        self.problem = ""
+        self.storage_error: str | None = None
         self._retry_at = 0.0
         self.dropped = 0
         self._reported_at: dict[str, float] = {}  # by node, the time of its last report
@@ -123,7 +123,7 @@ class SharedHistory(Component, Generic[R]):
         try:
             while True:
                 self._collect()
-                if self._waiting or not self._table.is_open:
+                if self._pending or not self._table.is_open:
                     await self._save()
                 await asyncio.sleep(TICK_S)
         finally:
@@ -149,13 +149,13 @@ class SharedHistory(Component, Generic[R]):
         self._collect()
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(CLOSE_S):
-                if self._waiting:
+                if self._pending:
                     await self._save()
-                await asyncio.gather(*(self._leave(redis) for redis in self._redis))
+                await asyncio.gather(*(self._disconnect(redis) for redis in self._redis))
                 await self.in_thread(self._table.close)
         self._thread.shutdown(wait=False)
 
-    async def _leave(self, redis: RedisMessages) -> None:
+    async def _disconnect(self, redis: RedisMessages) -> None:
         with contextlib.suppress(StoreUnavailable, DatabaseUnavailable):
             await self._exchange(redis)
         await redis.close()
@@ -165,7 +165,7 @@ class SharedHistory(Component, Generic[R]):
         return await asyncio.get_running_loop().run_in_executor(self._thread, work, *args)
 
     async def read(self, query: Callable[..., T], *args: Any, default: T) -> T:
-        """Run a query. If the database can't be used, return `default`; `problem` says why."""
+        """Run a query. If the database can't be used, return `default`. See `storage_error`."""
         try:
             return await self.in_thread(query, *args) if self._table.is_open else default
         except DatabaseUnavailable as error:
@@ -175,18 +175,18 @@ class SharedHistory(Component, Generic[R]):
     # ------------------------------------------------------------ storage
     def _put(self, row: R) -> None:
         """Queue a row of this node for the disk."""
-        self._waiting.append(row)
-        while len(self._waiting) > WAITING_MAX:
-            self._waiting.popleft()
+        self._pending.append(row)
+        while len(self._pending) > PENDING_MAX:
+            self._pending.popleft()
             self.dropped += 1
 
     async def _save(self) -> None:
         """Write the queued rows, opening the database if necessary."""
-        rows = list(self._waiting)
+        rows = list(self._pending)
         if await self._add(rows):
             for row in rows:
-                if self._waiting and self._waiting[0] is row:  # it may have been dropped
-                    self._waiting.popleft()
+                if self._pending and self._pending[0] is row:  # it may have been dropped
+                    self._pending.popleft()
 
     async def _add(self, rows: Sequence[R], cursor: tuple[str, int] | None = None) -> bool:
         """Add rows to the database. Return False if that isn't possible now."""
@@ -197,9 +197,9 @@ class SharedHistory(Component, Generic[R]):
         except DatabaseUnavailable as error:
             await self._handle_failure(error)
             return False
-        if self.problem:
-            log.info("%s is written again: %s", self.title, self._table.path)
-            self.problem = ""
+        if self.storage_error:
+            log.info("%s can be written again: %s", self.title, self._table.path)
+            self.storage_error = None
         return True
 
     def _write(self, rows: Sequence[R], cursor: tuple[str, int] | None) -> str:
@@ -212,13 +212,13 @@ class SharedHistory(Component, Generic[R]):
 
     async def _handle_failure(self, error: DatabaseUnavailable) -> None:
         """Log the failure once. Delete a damaged file; the new one is filled from Redis."""
-        if not self.problem:
+        if not self.storage_error:
             log.error(
-                "%s can't be written; the node goes on without it",
+                "%s can't be written; the node continues without it",
                 self.title,
                 extra={"reason": str(error)},
             )
-        self.problem = str(error)
+        self.storage_error = str(error)
         self._retry_at = time.monotonic() + RETRY_S
         if error.corrupt:
             with contextlib.suppress(DatabaseUnavailable):
@@ -280,19 +280,19 @@ class SharedHistory(Component, Generic[R]):
 
     async def _unsent_rows(self, position: str) -> Sequence[R]:
         """Return this node's next rows after the one with this key, even if the disk is full."""
-        waiting = list(self._waiting)
-        if position == (waiting[-1].key if waiting else self._last_saved_key):
+        pending = list(self._pending)
+        if position == (pending[-1].key if pending else self._last_saved_key):
             return []
-        keys = [row.key for row in waiting]
+        keys = [row.key for row in pending]
         if position in keys:
-            return waiting[keys.index(position) + 1 :]
+            return pending[keys.index(position) + 1 :]
         with contextlib.suppress(DatabaseUnavailable):
             stored = await self.in_thread(self._table.after, self._context.node, position)
             if stored is None:  # this node has lost its own rows, or they are too old
                 stored = await self.in_thread(self._table.after, self._context.node, "")
             if stored:
                 return stored
-        return waiting
+        return pending
 
     # ------------------------------------------------------------ unreachable nodes
     def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
@@ -306,13 +306,13 @@ class SharedHistory(Component, Generic[R]):
         self._reported_at = {
             node: reported_at
             for node, reported_at in self._reported_at.items()
-            if now - reported_at < GONE_S
+            if now - reported_at < UNREACHABLE_S
         }
         return self._reported_at.keys() - {self._context.node}
 
     def _schedule_resend(self, redis: RedisMessages) -> None:
         """Check this Redis for lost rows of unreachable nodes, once these nodes are known."""
-        self._resends[redis.endpoint] = (time.monotonic() + GONE_S, None)
+        self._resends[redis.endpoint] = (time.monotonic() + UNREACHABLE_S, None)
 
     async def _resend(self, redis: RedisMessages) -> bool:
         """Send an unreachable node's next rows if Redis lacks them. Return whether to continue."""
@@ -322,10 +322,10 @@ class SharedHistory(Component, Generic[R]):
         if nodes is None:
             live = self._live_nodes()
             turn = sum(node < self._context.node for node in live)
-            if time.monotonic() < due_at + APART_S * turn:
+            if time.monotonic() < due_at + RESEND_STAGGER_S * turn:
                 return False
             stored_nodes = await self.read(
-                self._table.nodes, GONE_MAX + len(live) + 1, default=list[str]()
+                self._table.nodes, RESEND_NODES_MAX + len(live) + 1, default=list[str]()
             )
             nodes = [
                 node

@@ -58,7 +58,7 @@ class SumHistory(SharedHistory[SumRow]):
         row = decode(self.kind, data, sender, self._signer, int(self._context.unix_s() * 1000))
         return [] if row is None else [row]
 
-    async def _leave(self, redis: RedisMessages) -> None:
+    async def _disconnect(self, redis: RedisMessages) -> None:
         """Only close the connection. The next control process sends the last rows."""
         await redis.close()
 

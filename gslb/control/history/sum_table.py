@@ -24,7 +24,7 @@ _READ = (
     "ELSE ?3 = '' OR substr(node, 1, length(?3) + 1) = ?3 || '/' END "
     "ORDER BY at_s DESC LIMIT ?5"
 )
-_OF_NODE = (
+_READ_NODE = (
     "SELECT node, at_s, labels, data FROM sums WHERE node = ? AND at_s >= ? AND at_s < ? "
     "ORDER BY at_s"
 )
@@ -39,8 +39,8 @@ class SumTable(RowTable[SumRow]):
     at = "at_s"
     unit_ms = 1000
     rows_max = 500_000
-    sent = 1
-    resent = 120
+    batch_rows = 1
+    resend_rows = 120
     schema = f"""
 CREATE TABLE sums (
     number INTEGER PRIMARY KEY, node TEXT NOT NULL, at_s INTEGER NOT NULL, labels TEXT NOT NULL, \
@@ -86,22 +86,22 @@ WITHOUT ROWID;
         return SumRow(node, at_s, digest, None, data)
 
     def read(
-        self, from_s: int, to_s: int, most: int, *, region: str = "", edges: bool = False
+        self, from_s: int, to_s: int, limit: int, *, region: str = "", edges: bool = False
     ) -> list[Sums]:
         """Return the sums in a time range, newest first.
 
         Args:
             from_s: The start of the range, in Unix time.
             to_s: Its end, exclusive.
-            most: The maximum number of rows.
+            limit: The maximum number of rows.
             region: The region whose nodes are included, or "" for all regions.
             edges: Whether edges are included, too.
         """
-        return self._sums(_READ, (from_s, to_s, region, edges, most))
+        return self._sums(_READ, (from_s, to_s, region, edges, limit))
 
-    def of_node(self, node: str, from_s: int, to_s: int) -> list[Sums]:
+    def read_node(self, node: str, from_s: int, to_s: int) -> list[Sums]:
         """Return the sums of one node in a time range, oldest first."""
-        return self._sums(_OF_NODE, (node, from_s, to_s))
+        return self._sums(_READ_NODE, (node, from_s, to_s))
 
     def _sums(self, query: str, values: Sequence[Any]) -> list[Sums]:
         with self._reading() as connection:

@@ -5,13 +5,17 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Iterable, Sequence
+from dataclasses import replace
 from datetime import datetime
-from typing import Any
+from typing import TypeVar
 
-from gslb.control.history.entries import Entry
+from gslb.control.history.entries import Entry, is_region_node
+from gslb.control.history.models import PastOverride, PastProblem, ServiceImpact, ServiceTotals
 from gslb.control.history.sums import FAILED, P95_US, REQUESTS, Sums, added
-from gslb.health.overrides import region_of
-from gslb.store.senders import Senders, name_of
+from gslb.model.identifiers import NodeId, OverrideTarget
+from gslb.store.senders import Senders
+
+Interval = TypeVar("Interval", PastProblem, PastOverride)
 
 # Clients notice failures if they reach both this share and this number in a minute or an hour.
 FAILED_SHARE = 0.01
@@ -21,7 +25,7 @@ REGION_SHARE = 0.8  # a region is named if it has this share of a service's fail
 REPEAT_FACTOR = 1.1
 
 
-def failures(rows: Iterable[Sums], span_s: int) -> list[dict[str, Any]]:
+def failures(rows: Iterable[Sums], span_s: int) -> list[ServiceImpact]:
     """Return the services with failed requests, and when and where they failed, worst first.
 
     Args:
@@ -33,7 +37,7 @@ def failures(rows: Iterable[Sums], span_s: int) -> list[dict[str, Any]]:
     regions: dict[str, set[str]] = {}
     for row in rows:
         columns = dict(zip(row.labels.columns, row.counts, strict=True))
-        region = row.node.partition("/")[0]
+        region = NodeId.parse(row.node).name
         for name, count, failed_count in zip(
             row.labels.services, columns[REQUESTS], columns[FAILED], strict=True
         ):
@@ -41,7 +45,7 @@ def failures(rows: Iterable[Sums], span_s: int) -> list[dict[str, Any]]:
                 requests.setdefault(name, Counter())[row.at_s] += count
                 failed.setdefault(name, {}).setdefault(row.at_s, Counter())[region] += failed_count
                 regions.setdefault(name, set()).add(region)
-    services: list[dict[str, Any]] = []
+    services: list[ServiceImpact] = []
     for name, by_time in failed.items():
         noticed = [
             at_s
@@ -55,26 +59,23 @@ def failures(rows: Iterable[Sums], span_s: int) -> list[dict[str, Any]]:
         worst_region, worst_count = by_region.most_common(1)[0]
         is_regional = len(regions[name]) > 1 and worst_count >= REGION_SHARE * by_region.total()
         services.append(
-            {
-                "service": name,
-                "from": min(noticed),
-                "to": max(noticed) + span_s,
-                "requests": sum(requests[name][at_s] for at_s in within),
-                "failed": by_region.total(),
-                "region": worst_region if is_regional else "",
-            }
+            ServiceImpact(
+                service=name,
+                from_unix_s=min(noticed),
+                to_unix_s=max(noticed) + span_s,
+                requests=sum(requests[name][at_s] for at_s in within),
+                failed=by_region.total(),
+                region=worst_region if is_regional else None,
+            )
         )
-    return sorted(services, key=lambda service: -service["failed"])
+    return sorted(services, key=lambda service: -service.failed)
 
 
-def totals(rows: Iterable[Sums]) -> list[dict[str, Any]]:
-    """Return the total traffic by region and service.
-
-    `client_share` is the region's share of the DNS answers for the service.
-    """
+def totals(rows: Iterable[Sums]) -> list[ServiceTotals]:
+    """Return the total traffic by region and service."""
     by_region: dict[str, list[Sums]] = {}  # "" has the edges
     for row in rows:
-        region = row.node.partition("/")[0] if "/" in row.node else ""
+        region = NodeId.parse(row.node).name if is_region_node(row.node) else ""
         by_region.setdefault(region, []).append(row)
     shares = _client_shares(by_region.pop("", []))
     table = []
@@ -83,14 +84,14 @@ def totals(rows: Iterable[Sums]) -> list[dict[str, Any]]:
         for name in sorted(counts.keys() | shares.get(region, {}).keys()):
             requests, failed, p95_us = counts.get(name, (0, 0, 0))
             table.append(
-                {
-                    "region": region,
-                    "service": name,
-                    "requests": requests,
-                    "failed": failed,
-                    "p95_s": p95_us / 1e6,
-                    "client_share": shares.get(region, {}).get(name),
-                }
+                ServiceTotals(
+                    region=region,
+                    service=name,
+                    requests=requests,
+                    failed=failed,
+                    p95_s=p95_us / 1e6,
+                    client_share=shares.get(region, {}).get(name),
+                )
             )
     return table
 
@@ -111,7 +112,7 @@ def _client_shares(edge_rows: Sequence[Sums]) -> dict[str, dict[str, float]]:
 
 def _request_counts(rows: Sequence[Sums], region: str) -> dict[str, tuple[int, int, int]]:
     """Return the requests, the failed requests and the p95 in µs of each service with requests."""
-    sums = added(rows, f"{region}/", 0)
+    sums = added(rows, str(NodeId(region, "all")), 0)
     if sums is None:
         return {}
     columns = dict(zip(sums.labels.columns, sums.counts, strict=True))
@@ -119,9 +120,9 @@ def _request_counts(rows: Sequence[Sums], region: str) -> dict[str, tuple[int, i
     return {name: row for name, row in zip(sums.labels.services, numbers, strict=True) if row[0]}
 
 
-def problems(
+def past_problems(
     alerts: Iterable[Entry], from_s: float, to_s: float, repeat_s: float
-) -> list[dict[str, Any]]:
+) -> list[PastProblem]:
     """Return the problems in a time range, oldest first. One lasts while any node sends its alert.
 
     Args:
@@ -130,74 +131,93 @@ def problems(
         to_s: Its end.
         repeat_s: The interval at which a firing alert is repeated.
     """
-    rows: list[dict[str, Any]] = []
-    # By rule and component: when each node last sent the alert, and the latest row.
+    problems: list[PastProblem] = []
+    # By rule and component: when each node last sent the alert, and the index of the last problem.
     firing: dict[tuple[str, str], dict[str, float]] = {}
-    latest: dict[tuple[str, str], dict[str, Any]] = {}
+    latest: dict[tuple[str, str], int] = {}
     timeout_s = REPEAT_FACTOR * repeat_s
+
+    def end(key: tuple[str, str], at_s: float) -> None:
+        if key in latest and problems[latest[key]].to_unix_s is None:
+            problems[latest[key]] = replace(problems[latest[key]], to_unix_s=at_s)
+
     for event in sorted(alerts, key=lambda event: (event.at_ms, event.count)):
         at_s = event.at_ms / 1000
-        key = (event.details.get("rule", ""), event.subject)
-        nodes = {
-            node: sent_s
-            for node, sent_s in firing.get(key, {}).items()
-            if at_s - sent_s < timeout_s
-        }
-        if key in latest and not nodes and latest[key]["to"] is None:
-            latest[key]["to"] = max(firing[key].values())
+        rule = event.details.get("rule", "")
+        key = (rule, event.subject)
+        previous = firing.get(key, {})
+        nodes = {node: sent_s for node, sent_s in previous.items() if at_s - sent_s < timeout_s}
+        if previous and not nodes:
+            end(key, max(previous.values()))
         if event.state == "resolved":
             nodes.pop(event.node, None)
-            if key in latest and not nodes and latest[key]["to"] is None:
-                latest[key]["to"] = _unix_s(event.details.get("over", "")) or at_s
-        else:
             if not nodes:
-                latest[key] = {"rule": key[0], "place": event.subject, "from": at_s, "to": None}
-                rows.append(latest[key])
-            latest[key]["text"] = event.text.partition(": ")[2] or event.text
+                end(key, _unix_s(event.details.get("over", "")) or at_s)
+        else:
+            text = event.text.partition(": ")[2] or event.text
+            if nodes:
+                problems[latest[key]] = replace(problems[latest[key]], text=text)
+            else:
+                latest[key] = len(problems)
+                problems.append(
+                    PastProblem(rule=rule, component=event.subject, text=text, from_unix_s=at_s)
+                )
             nodes[event.node] = at_s
         firing[key] = nodes
-    for key, problem in latest.items():
-        if problem["to"] is None and max(firing[key].values()) < from_s - timeout_s:
-            problem["to"] = max(firing[key].values())
-    return [row for row in rows if row["from"] <= to_s and (row["to"] or math.inf) >= from_s]
+    for key, nodes in firing.items():
+        if nodes and max(nodes.values()) < from_s - timeout_s:
+            end(key, max(nodes.values()))
+    return _overlapping(problems, from_s, to_s)
 
 
-def orders(
-    overrides: Iterable[Entry], from_s: float, to_s: float, senders: Senders | None = None
-) -> list[dict[str, Any]]:
+def past_overrides(
+    events: Iterable[Entry], from_s: float, to_s: float, senders: Senders | None = None
+) -> list[PastOverride]:
     """Return the overrides that were active in a time range, oldest first.
 
     Args:
-        overrides: The events of overrides, including those before the range.
+        events: The events of overrides, including those before the range.
         from_s: The start of the range, in Unix time.
         to_s: Its end.
         senders: If they have their own keys, a region node's overrides count only in its region.
     """
-    rows: list[dict[str, Any]] = []
-    latest: dict[tuple[str, bool], dict[str, Any]] = {}
-    for event in sorted(overrides, key=lambda event: (event.at_ms, event.count)):
+    overrides: list[PastOverride] = []
+    latest: dict[tuple[str, bool], int] = {}  # the index of each target's last state or weight
+    for event in sorted(events, key=lambda event: (event.at_ms, event.count)):
         at_s = event.at_ms / 1000
         key = (event.subject, event.state.startswith("weight"))
         if (
             senders
             and senders.keys
-            and "/" in event.node
-            and region_of(event.subject) != name_of(event.node)
+            and is_region_node(event.node)
+            and OverrideTarget.parse(event.subject).region != NodeId.parse(event.node).name
         ):
             continue
-        if previous := latest.pop(key, None):
-            previous["to"] = min(previous["to"] or math.inf, at_s)
+        if key in latest:
+            index = latest.pop(key)
+            end_s = min(overrides[index].to_unix_s or math.inf, at_s)
+            overrides[index] = replace(overrides[index], to_unix_s=end_s)
         if not event.state.endswith("auto"):
-            latest[key] = {
-                "target": event.subject,
-                "action": event.state,
-                "by": event.by,
-                "reason": event.details.get("reason", ""),
-                "from": at_s,
-                "to": _unix_s(event.details.get("until", "")),
-            }
-            rows.append(latest[key])
-    return [row for row in rows if row["from"] <= to_s and (row["to"] or math.inf) >= from_s]
+            latest[key] = len(overrides)
+            overrides.append(
+                PastOverride(
+                    target=event.subject,
+                    action=event.state,
+                    author=event.author,
+                    reason=event.details.get("reason", ""),
+                    from_unix_s=at_s,
+                    to_unix_s=_unix_s(event.details.get("until", "")),
+                )
+            )
+    return _overlapping(overrides, from_s, to_s)
+
+
+def _overlapping(intervals: Iterable[Interval], from_s: float, to_s: float) -> list[Interval]:
+    return [
+        interval
+        for interval in intervals
+        if interval.from_unix_s <= to_s and (interval.to_unix_s or math.inf) >= from_s
+    ]
 
 
 def _unix_s(date: str) -> float | None:
@@ -211,15 +231,17 @@ def _unix_s(date: str) -> float | None:
 
 def concerning(rows: Sequence[Sums], name: str) -> list[Sums]:
     """Restrict rows to one region or one service. Return all rows if `name` is neither."""
-    of_region = [row for row in rows if row.node.startswith(f"{name}/")]
-    if of_region:
-        return of_region
-    of_service = []
+    region_rows = [
+        row for row in rows if is_region_node(row.node) and NodeId.parse(row.node).name == name
+    ]
+    if region_rows:
+        return region_rows
+    service_rows = []
     for row in rows:
         if name in row.labels.services:
             index = row.labels.services.index(name)
             labels = row.labels._replace(services=(name,))
             counts = [[column[index]] for column in row.counts]
             times = {name: row.times[name]} if name in row.times else {}
-            of_service.append(row._replace(labels=labels, counts=counts, times=times))
-    return of_service or list(rows)
+            service_rows.append(row._replace(labels=labels, counts=counts, times=times))
+    return service_rows or list(rows)

@@ -20,7 +20,7 @@ from hashlib import blake2b
 from types import MappingProxyType
 from typing import Any, NamedTuple
 
-from gslb.control.history.entries import AHEAD_MAX_MS, BATCH_MAX_BYTES, NAME_MAX
+from gslb.control.history.entries import AHEAD_MAX_MS, BATCH_MAX_BYTES, NAME_MAX, is_region_node
 from gslb.control.history.problems import RegionTraffic, ServiceTraffic
 from gslb.control.problems.text import one_line
 from gslb.control.traffic.latency import (
@@ -33,6 +33,7 @@ from gslb.control.traffic.latency import (
     merge,
     p95_of,
 )
+from gslb.model.identifiers import NodeId
 from gslb.model.regions import REGIONS_MAX
 from gslb.store.signatures import Signer
 from gslb.store.store import NODE_NAME, NUMBER_MAX
@@ -141,7 +142,7 @@ def encode(kind: str, sums: Sums, signer: Signer, *, labelled: bool) -> SumRow |
 
 
 def _rounded(sums: Sums) -> list[list[int]]:
-    if "/" in sums.node:
+    if is_region_node(sums.node):
         return [[_round(number, REQUEST_DIGITS) for number in column] for column in sums.counts]
     thresholds = [SHARE_MIN * sum(answers) for answers in zip(*sums.counts, strict=True)]
     return [
@@ -175,7 +176,7 @@ def decode(kind: str, data: bytes, node: str, signer: Signer, now_ms: int) -> Su
     name = f"{kind}:{node}"
     text = _decompress(data)
     if not NODE_NAME.fullmatch(node) or not signer.senders.lists(
-        "region" if "/" in node else "view", node
+        "region" if is_region_node(node) else "view", node
     ):
         return None
     if signer.required and not (
@@ -255,7 +256,7 @@ def read(node: str, at_s: int, labels: Labels, data: bytes) -> Sums | None:
     fits = len(counts) == len(labels.columns) and all(
         len(column) == len(labels.services) for column in counts
     )
-    if not fits or ("/" in node and labels.columns != COUNTED):
+    if not fits or (is_region_node(node) and labels.columns != COUNTED):
         return None
     times = {
         names[number]: histogram
@@ -271,7 +272,7 @@ def added(rows: Sequence[Sums], node: str, at_s: int) -> Sums | None:
 
     Args:
         rows: Either rows of region nodes or rows of edges.
-        node: The node of the result. It must contain "/" for rows of region nodes.
+        node: The node of the result. It must be a region node if the rows are of such nodes.
         at_s: The time of the result.
     """
     columns: dict[str, dict[str, int]] = {}
@@ -284,7 +285,7 @@ def added(rows: Sequence[Sums], node: str, at_s: int) -> Sums | None:
         return None
     services = tuple(sorted({name for totals in columns.values() for name in totals}))
     times = {}
-    if "/" in node:
+    if is_region_node(node):
         times = _added_times(rows)
         columns[P95_US] = {
             name: round((p95_of(histogram) or 0.0) * _MICROSECONDS)
@@ -321,8 +322,8 @@ def region_traffic(rows: Iterable[Sums], region: str, span_s: int) -> RegionTraf
     region_rows = []
     for row in rows:
         names = row.labels.services
-        if "/" in row.node:
-            if row.node.partition("/")[0] != region:
+        if is_region_node(row.node):
+            if NodeId.parse(row.node).name != region:
                 continue
             for name, count, failed, _ in zip(names, *row.counts, strict=True):
                 if count:

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Sequence
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
+from gslb.control.history.models import TimelineResponse
 from gslb.control.history.sums import FAILED, REQUESTS, Sums
 from gslb.control.traffic.latency import merge, p95_of
+from gslb.model.identifiers import NodeId
 
 POINTS_MAX = 400
 
@@ -42,7 +44,7 @@ def _moment(at_s: int, span_s: int, rows: Sequence[Sums]) -> Moment:
     failed = 0
     for row in rows:
         columns = dict(zip(row.labels.columns, row.counts, strict=True))
-        by_region[row.node.partition("/")[0]] += sum(columns[REQUESTS])
+        by_region[NodeId.parse(row.node).name] += sum(columns[REQUESTS])
         failed += sum(columns[FAILED])
     requests = by_region.total()
     return Moment(
@@ -54,19 +56,19 @@ def _moment(at_s: int, span_s: int, rows: Sequence[Sums]) -> Moment:
     )
 
 
-def to_json(points: Sequence[Moment]) -> dict[str, Any]:
-    """Return a list for each series, of at most POINTS_MAX evenly spaced points.
-
-    None stands for an unknown value.
-    """
-    step = max(1, -(-len(points) // POINTS_MAX))
-    sample = points[::-step][::-1]  # this includes the newest point
+def time_series(points: Sequence[Moment], from_s: float, to_s: float) -> TimelineResponse:
+    """Return the series of a time range, with at most POINTS_MAX evenly spaced points."""
+    in_range = [point for point in points if from_s <= point.at_s <= to_s]
+    step = max(1, -(-len(in_range) // POINTS_MAX))
+    sample = in_range[::-step][::-1]  # this includes the newest point
     names = sorted({name for point in sample for name in point.regions})
-    return {
-        "times": [point.at_s for point in sample],
-        "requests_per_s": [point.requests_per_s for point in sample],
-        "failed_share": [point.failed_share for point in sample],
-        "p95_s": [point.p95_s for point in sample],
-        "queries_per_s": [point.queries_per_s for point in sample],
-        "regions": {name: [point.regions.get(name) for point in sample] for name in names},
-    }
+    return TimelineResponse(
+        from_unix_s=from_s,
+        to_unix_s=to_s,
+        times=[point.at_s for point in sample],
+        requests_per_s=[point.requests_per_s for point in sample],
+        failed_share=[point.failed_share for point in sample],
+        p95_s=[point.p95_s for point in sample],
+        queries_per_s=[point.queries_per_s for point in sample],
+        regions={name: [point.regions.get(name) for point in sample] for name in names},
+    )

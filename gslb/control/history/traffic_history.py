@@ -6,16 +6,21 @@ import asyncio
 import time
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
-from typing import Any
 
 from gslb.control.history.models import UNUSUAL, UNUSUAL_MAX
-from gslb.control.history.problems import RegionTraffic, Unusual, find_unusual, problem_of
+from gslb.control.history.problems import (
+    RegionTraffic,
+    Unusual,
+    find_unusual,
+    unusual_traffic_problems,
+)
 from gslb.control.history.sum_history import HourSums, MinuteSums, SumHistory
 from gslb.control.history.sums import HOUR_S, MINUTE_S, Sums, added, region_traffic
 from gslb.control.history.traffic_counters import TrafficCounter
 from gslb.control.plans.component import Plans
 from gslb.control.sync.store_sync import MEET_S
 from gslb.model import RegionStatus, State
+from gslb.model.identifiers import service_key
 from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
@@ -79,10 +84,10 @@ class TrafficHistory(Component):
         first_s = hour_s - DAY_S + HOUR_S
         node = self._context.node
         stored = await self._hours.read(
-            self._hours.table.of_node, node, first_s, hour_s, default=list[Sums]()
+            self._hours.table.read_node, node, first_s, hour_s, default=list[Sums]()
         )
         for at_s in sorted({*range(first_s, hour_s, HOUR_S)} - {hour.at_s for hour in stored}):
-            query = partial(self._minutes.table.of_node, node, at_s, at_s + HOUR_S)
+            query = partial(self._minutes.table.read_node, node, at_s, at_s + HOUR_S)
             minutes = await self._minutes.read(query, default=list[Sums]())
             sums = await self._minutes.in_thread(added, minutes, node, at_s)
             if sums is not None:
@@ -161,15 +166,16 @@ class TrafficHistory(Component):
             name
             for name, service in services.items()
             if any(
-                region.name in self._avoided_at or f"{name}@{region.name}" in self._avoided_at
+                region.name in self._avoided_at
+                or service_key(name, region.name) in self._avoided_at
                 for region in service.regions
             )
         }
 
     def find_problems(self, snapshot: NodeSnapshot) -> Iterable[Problem]:
-        return problem_of(self._context.region, self._unusual)
+        return unusual_traffic_problems(self._context.region, self._unusual)
 
-    def report(self) -> Mapping[str, Any]:
+    def report(self) -> Mapping[str, object]:
         rows = [list(finding) for finding in self._unusual[:UNUSUAL_MAX]]
         return {UNUSUAL.name: rows} if rows else {}
 

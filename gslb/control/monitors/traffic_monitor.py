@@ -9,9 +9,9 @@ import asyncio
 import time
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import replace
 from functools import partial
 from operator import sub
-from typing import Any
 
 from gslb.balancer.failed_requests import NEARLY_ALL, FailedRequest, common_path
 from gslb.balancer.routing.pool_services import services_of_pools
@@ -25,7 +25,16 @@ from gslb.control.monitors.problems.server_faults import (
 )
 from gslb.control.monitors.problems.servers import PoolWindow
 from gslb.control.plans.component import Plans
-from gslb.control.traffic.models import SERVICES_MAX, TRAFFIC
+from gslb.control.traffic.models import (
+    ROWS_MAX,
+    SERVICES_MAX,
+    TRAFFIC,
+    CountryShare,
+    FailingService,
+    OutlierServer,
+    TrafficReport,
+    TrafficSummary,
+)
 from gslb.control.traffic.summary import (
     PoolSample,
     TrafficSample,
@@ -36,6 +45,7 @@ from gslb.control.traffic.summary import (
 from gslb.http.client_address import parse_address
 from gslb.http.request import host_name
 from gslb.model import BreakerPhase, Plan, State
+from gslb.model.identifiers import ServerKey
 from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
@@ -47,7 +57,6 @@ COMPARE_S = 10.0
 # need a window of a minute, others half of that.
 THIRDS = (2, 1)
 KINDS_MAX = 10_000  # kinds of failed requests that are stored at a time
-SHOWN_MAX = 10  # services and servers in the report
 # A service is reported as failing from this share and this number of failed requests in a minute.
 FAILING_SHARE = 0.005
 FAILING_MIN = 5
@@ -70,7 +79,7 @@ class TrafficMonitor(Component):
         plans: Plans,
         publisher: Publisher,
         measure: Callable[[], RecentTraffic] | None,
-        summarize: Callable[[], Mapping[str, Any]] | None = None,
+        summarize: Callable[[], TrafficSummary] | None = None,
     ) -> None:
         """`measure` is Traffic.lately, and `summarize` ServerRegistry.summary; None at an edge."""
         self._context = context
@@ -86,7 +95,7 @@ class TrafficMonitor(Component):
         # When the requests to each pool began to fail, in Unix seconds.
         self._failing_since: dict[str, int] = {}
         self._services: Mapping[str, str] = {}  # by pool
-        self._report: dict[str, Any] = {}
+        self._report: TrafficReport | None = None
         self._last_sample: TrafficSample | None = None  # the start of the next rates
         publisher.on(FailedRequests, self._receive_failures)
 
@@ -131,7 +140,7 @@ class TrafficMonitor(Component):
         retained = {key: fault for key, fault in self._faults.items() if fault.server in not_closed}
         self._faults = retained | current
         self._problems = list(problems_of(balancer.region, self._faults.values()))
-        self._report = self._summary(old, new)
+        self._report = self._build_report(old, new)
 
     def _find_faults(
         self, step: int, old: TrafficSample, new: TrafficSample, now: float
@@ -143,7 +152,7 @@ class TrafficMonitor(Component):
         unused: dict[str, set[str]] = {}
         for key, state in self._publisher.status.servers.items():
             if state is not State.UP:
-                name, _, server = key.partition("/")
+                name, server = ServerKey.parse(key)
                 unused.setdefault(name, set()).add(server)
         third_s = step * COMPARE_S
         failures: dict[str, list[tuple[int, FailedRequest, int]]] = {}
@@ -170,12 +179,12 @@ class TrafficMonitor(Component):
                 self._context.region,
                 self._summarize(),
                 snapshot.rules,
-                self.failing_place,
+                self.common_source,
                 self.shared_fault,
             )
 
     # ------------------------------------------------------------ services
-    def _summary(self, old: TrafficSample, new: TrafficSample) -> dict[str, Any]:
+    def _build_report(self, old: TrafficSample, new: TrafficSample) -> TrafficReport:
         """Returns the traffic summary that `report` sends to the other nodes."""
         window_s = max(new.at - old.at, COMPARE_S)
         failing = {}  # by pool: requests a second, and the share that failed
@@ -196,38 +205,44 @@ class TrafficMonitor(Component):
         last = self._last_sample or old
         self._last_sample = new
         totals = summary(last, new, {})
-        success_rate = totals["success_rate"]
-        return {
-            "requests_per_s": totals["requests_per_second"],
-            "failed_share": None if success_rate is None else round(1 - success_rate, 5),
-            "times": response_times(last, new),
-            "services": [list(row) for row in busiest_services(last, new, SERVICES_MAX)],
-            "servers": sum(len(counters.servers) for counters in self._samples[-1].values()),
-            "failing": [
-                [
-                    self._services.get(name, name),
-                    round(failing[name][0], 1),
-                    round(failing[name][1], 4),
-                    self._failing_since[name],
-                    self._countries(name),
-                ]
-                for name in worst_pools[:SHOWN_MAX]
-            ],
-            "worst": [
-                [fault.server, fault.kind, round(fault.found.value, 3), round(fault.found.usual, 3)]
-                for fault in worst_faults[:SHOWN_MAX]
-            ],
-        }
+        success_rate = totals.success_rate
+        return TrafficReport(
+            requests_per_s=totals.requests_per_second,
+            failed_share=None if success_rate is None else round(1 - success_rate, 5),
+            times=list(response_times(last, new)),
+            services=tuple(busiest_services(last, new, SERVICES_MAX)),
+            servers=sum(len(counters.servers) for counters in self._samples[-1].values()),
+            failing=tuple(
+                FailingService(
+                    service=self._services.get(name, name),
+                    requests_per_s=round(failing[name][0], 1),
+                    failed_share=round(failing[name][1], 4),
+                    since_unix_s=self._failing_since[name],
+                    countries=self._countries(name),
+                )
+                for name in worst_pools[:ROWS_MAX]
+            ),
+            worst=tuple(
+                OutlierServer(
+                    server=fault.server,
+                    kind=fault.kind,
+                    value=round(fault.found.value, 3),
+                    median=round(fault.found.usual, 3),
+                )
+                for fault in worst_faults[:ROWS_MAX]
+            ),
+        )
 
-    def report(self) -> Mapping[str, Any]:
-        if not self._report:
+    def report(self) -> Mapping[str, object]:
+        if self._report is None:
             return {}
         # Counted now, not at the last comparison, to agree with the problems of these servers.
         not_up = {
             key for key, state in self._publisher.status.servers.items() if state is not State.UP
         }
-        worst = {row[0] for row in self._report["worst"]}
-        return {TRAFFIC.name: self._report | {"others_not_up": len(not_up - worst)}}
+        worst = {outlier.server for outlier in self._report.worst}
+        report = replace(self._report, others_not_up=len(not_up - worst))
+        return {TRAFFIC.name: report.to_payload()}
 
     def _visible_failures(self, pool: str) -> Iterable[tuple[FailedRequest, int]]:
         """Returns the failures of a pool that reached its clients, with their counts."""
@@ -237,7 +252,7 @@ class TrafficMonitor(Component):
             if request.pool == pool and request.is_seen
         )
 
-    def failing_place(self, pool: str) -> str:
+    def common_source(self, pool: str) -> str:
         """Describes what nearly all failed requests to a pool have in common.
 
         Returns:
@@ -287,8 +302,8 @@ class TrafficMonitor(Component):
             return ""
         return f"all servers answer {status}: look at what they share, such as a database"
 
-    def _countries(self, pool: str) -> list[list[Any]]:
-        """Returns `[country, share]` for the top countries of the clients whose requests fail.
+    def _countries(self, pool: str) -> tuple[CountryShare, ...]:
+        """Returns the top countries of the clients whose requests fail.
 
         Clients with an unknown location are not counted.
         """
@@ -303,7 +318,7 @@ class TrafficMonitor(Component):
                 if network.location is not None and network.location.country:
                     countries[network.location.country] += count
         total = countries.total()
-        return [
-            [country, round(count / total, 2)]
+        return tuple(
+            CountryShare(country, round(count / total, 2))
             for country, count in countries.most_common(COUNTRIES_MAX)
-        ]
+        )

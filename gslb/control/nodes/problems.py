@@ -51,7 +51,7 @@ def absent_nodes(absent: Iterable[Absence], edges: Collection[str]) -> Iterator[
             yield Problem("node_missing", name, text, command=f"gslb status --node {absence.url}")
             continue
         by = f" by {absence.by}" if absence.by else ""
-        command = f"gslb history --of {name}"
+        command = f"gslb history --subject {name}"
         if absence.is_edge:
             clients = "DNS answers take longer" if edges else "DNS queries get no answer"
             text = f"{name} was stopped{by}{remaining}"
@@ -84,7 +84,7 @@ def lost_nodes(
     running_regions = [_region_of(node) for node in running]
     for node, heard_at in last_heard.items():
         clock = datetime.fromtimestamp(unix_s - (now - heard_at), UTC).strftime("%H:%M:%S")
-        command = f"gslb history --of {node}"
+        command = f"gslb history --subject {node}"
         if not has_store:
             text = (
                 f"node {node} was lost at {clock} UTC; "
@@ -129,4 +129,4 @@ def node_differences(differences: Iterable[Difference]) -> Iterator[Problem]:
 def resource_shortages(node: str, shortages: Mapping[str, str]) -> Iterator[Problem]:
     """Reports the resources that run out on this node, given a text for each component."""
     for component, text in shortages.items():
-        yield Problem("running_out", component, text, command=f"gslb history --of {node}")
+        yield Problem("running_out", component, text, command=f"gslb history --subject {node}")

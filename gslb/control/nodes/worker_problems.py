@@ -40,7 +40,7 @@ class WorkerProblems:
         """Reports if the `count` of replaced processes has risen recently."""
         if self._counters.changed_within("processes", count, FAILURE_WINDOW_S, now):
             text = f"a process of {self._node} died or hung and was replaced"
-            command = f"gslb history --of {self._node}"
+            command = f"gslb history --subject {self._node}"
             yield Problem("process_replaced", self._node, text, command=command)
 
     def frontdoor_full(

@@ -126,7 +126,15 @@ class OverrideControl(Component):
                 details["sessions_until"] = self._format_time(override.sessions_until_ms)
             if violation:
                 details["against_the_rule"] = violation
-        emit(log, "override", override.target, override.action, text, by=override.author, **details)
+        emit(
+            log,
+            "override",
+            override.target,
+            override.action,
+            text,
+            author=override.author,
+            **details,
+        )
 
     def _format_time(self, at_ms: int) -> str:
         return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(self._context.unix_s(at_ms)))
@@ -163,7 +171,7 @@ class OverrideControl(Component):
             emit(log, "failback", target, "refused", text, level=logging.ERROR)
             return False
         text = f"{target} is back after a loss, and gets no new clients yet"
-        emit(log, "failback", target, "waiting", text, by=FAILBACK, reason=drain.reason)
+        emit(log, "failback", target, "pending", text, author=FAILBACK, reason=drain.reason)
         return True
 
     # ------------------------------------------------------------ among nodes

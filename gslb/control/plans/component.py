@@ -317,7 +317,14 @@ class Plans(Component):
         for note in notes:
             log.warning("a reload can't change this: restart the node", extra={"reason": note})
         text = f"the configuration is applied, as plan {self.plan.generation}"
-        emit(log, "files", str(self._context.config_directory), "in use", text, level=logging.INFO)
+        emit(
+            log,
+            "configuration",
+            str(self._context.config_directory),
+            "in use",
+            text,
+            level=logging.INFO,
+        )
         return {"plan_generation": self.plan.generation, "needs_restart": notes}
 
     async def use_new_databases(self) -> None:

@@ -214,7 +214,15 @@ class Reloads(Component):
         self._counts["refused"] += 1
         self.refused = summary
         text = "the new configuration is refused; the old one is in use"
-        emit(log, "files", self._directory, "refused", text, level=logging.ERROR, reason=reason)
+        emit(
+            log,
+            "configuration",
+            self._directory,
+            "refused",
+            text,
+            level=logging.ERROR,
+            reason=reason,
+        )
 
     # ------------------------------------------------------------ canaries
     async def _reload_with_canary(
@@ -270,7 +278,7 @@ class Reloads(Component):
     async def _keep_pending(self, pending: _Pending) -> None:
         if self._pending is None or self._pending.decision.reason != pending.decision.reason:
             text = f"the new configuration is pending: {self._describe_decision(pending.decision)}"
-            emit(log, "files", self._directory, "waiting", text)
+            emit(log, "configuration", self._directory, "pending", text)
         self._pending = pending
         await self.plans.remember(replace(self.plans.accepted, waiting=pending.texts.version))
 
@@ -327,7 +335,7 @@ class Reloads(Component):
         """Drops the pending configuration, or rolls back the active one. Raises ConfigError."""
         author = withdrawal.author or "somebody"
         text = f"{author} rolls back the configuration {withdrawal.version}"
-        emit(log, "files", self._directory, "taken back", text, by=withdrawal.author)
+        emit(log, "configuration", self._directory, "rolled back", text, author=withdrawal.author)
         accepted = replace(self.plans.accepted, withdrawn=withdrawal, lost="")
         self.refused = str(decisions.rolled_back_error(self._directory, withdrawal))
         if self._pending is not None and self._pending.texts.version == withdrawal.version:

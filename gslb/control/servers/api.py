@@ -15,6 +15,7 @@ from gslb.admin.request_schema import ServersQuery
 from gslb.control.servers.component import ServerRegistry
 from gslb.control.servers.models import NewServer, ServerChange
 from gslb.control.servers.overlay import CHANGEABLE, ServerPreview
+from gslb.control.traffic.models import TrafficSummary
 from gslb.errors import ChangeRefused
 from gslb.model import MAINTENANCE
 from gslb.runtime.component import Component
@@ -72,7 +73,7 @@ class ServersApi(Component):
         for name, (summary, changes) in ACTIONS.items():
             api.change("POST", f"{SERVER_PATH}/{name}", summary, *self._action_handlers(changes))
 
-    def _summary(self) -> dict[str, Any]:
+    def _summary(self) -> TrafficSummary:
         return self._registry.summary()
 
     def _list(self, query: ServersQuery) -> dict[str, Any]:

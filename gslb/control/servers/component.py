@@ -38,6 +38,7 @@ from gslb.control.servers.overlay import (
     list_servers,
 )
 from gslb.control.servers.traffic import Traffic
+from gslb.control.traffic.models import TrafficSummary
 from gslb.errors import ChangeRefused, DatabaseUnavailable
 from gslb.health.probing.runner import TARGETS_MAX
 from gslb.model import INACTIVE, Balancer, Registration, State
@@ -375,7 +376,7 @@ class ServerRegistry(Component):
                     counts[name] += 1
         return counts
 
-    def summary(self) -> dict[str, Any]:
+    def summary(self) -> TrafficSummary:
         """Returns the traffic of the region and of each pool (control/traffic/summary.py)."""
         return self.traffic.summary(self.active_servers())
 

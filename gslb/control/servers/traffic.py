@@ -11,7 +11,6 @@ from array import array
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any
 
 from gslb.balancer.server_stats import (
     NOTHING,
@@ -27,6 +26,7 @@ from gslb.config.compile.region_failover import POOL as FAILOVER_POOL
 from gslb.control.plans.component import Plans
 from gslb.control.plans.pools import ServerKey
 from gslb.control.servers.database import ServerMetrics
+from gslb.control.traffic.models import TrafficSummary
 from gslb.control.traffic.summary import WINDOW_S, PoolSample, ServiceSample, TrafficSample, summary
 from gslb.model import Plan
 from gslb.runtime.shared_memory import Scoreboard
@@ -116,7 +116,7 @@ class Traffic:
         self.sample()
         return self._samples[0], self._samples[-1], self.servers()
 
-    def summary(self, active: Mapping[str, int]) -> dict[str, Any]:
+    def summary(self, active: Mapping[str, int]) -> TrafficSummary:
         """Summarizes the last WINDOW_S. `active` is the number of servers in use, by pool."""
         self.sample()
         return summary(self._samples[0], self.measure(time.monotonic()), active)

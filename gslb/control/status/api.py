@@ -210,7 +210,13 @@ class AdminView:
             raise NodeError(NO_WORKERS)
         node = self._context.node
         emit(
-            log, "node", node, "restart", f"{node} restarts in place", by=author, level=logging.INFO
+            log,
+            "node",
+            node,
+            "restart",
+            f"{node} restarts in place",
+            author=author,
+            level=logging.INFO,
         )
         os.kill(os.getppid(), signal.SIGUSR2)
         status = self.status()

@@ -10,8 +10,9 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from dataclasses import dataclass, field
 from typing import Any
 
-from gslb.control.history.entries import grouped
-from gslb.control.history.models import UnusualRow
+from gslb.common.json_documents import json_fields
+from gslb.control.history.entries import newest_changes
+from gslb.control.history.models import EventResponse, UnusualRow
 from gslb.control.history.timeline import Moment
 from gslb.control.traffic.latency import Histogram, merge, p95_of
 from gslb.control.traffic.models import SERVICES_MAX, FailingService, TrafficReport
@@ -104,7 +105,7 @@ class ClusterFacts:
     services: int
     problems: Sequence[Mapping[str, Any]]
     orders: Sequence[Mapping[str, Any]]
-    events: Sequence[Mapping[str, Any]] | None
+    events: Sequence[EventResponse] | None
 
 
 def cluster_view(facts: ClusterFacts) -> dict[str, Any]:
@@ -115,9 +116,7 @@ def cluster_view(facts: ClusterFacts) -> dict[str, Any]:
     reporting = sum(not node.gone for node in facts.nodes.values())
     events = None
     if facts.events is not None:
-        # Alerts would only repeat the problems.
-        newest = grouped(event for event in facts.events if event["kind"] != "alert")[-EVENTS_MAX:]
-        events = [{**row, "nodes": count} for row, count in reversed(newest)]
+        events = [json_fields(event) for event in newest_changes(facts.events, EVENTS_MAX)]
     is_ok = verdict["level"] == "well" and all(
         problem["level"] != "page" for problem in facts.problems
     )
@@ -375,11 +374,11 @@ def _unusual(facts: ClusterFacts) -> list[dict[str, Any]]:
             continue
         for row in node.report.unusual:
             findings.setdefault(
-                (row.service, node.region, row.what),
+                (row.service, node.region, row.metric),
                 {
                     "service": row.service,
                     "region": node.region,
-                    "what": row.what,
+                    "what": row.metric,
                     "now": row.now,
                     "hour_ago": row.hour_ago,
                     "week_ago": row.week_ago,

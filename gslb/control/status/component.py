@@ -14,7 +14,7 @@ from typing import Any
 from gslb.admin.handlers import Operations
 from gslb.control.comparison.statuses import with_own_region
 from gslb.control.history.event_history import EventHistory
-from gslb.control.history.models import UNUSUAL
+from gslb.control.history.models import UNUSUAL, EventResponse
 from gslb.control.history.timeline import Moment
 from gslb.control.monitors.region_monitor import RegionMonitor
 from gslb.control.monitors.server_monitor import ServerMonitor
@@ -53,7 +53,7 @@ EVENTS_READ = 1000  # many nodes may report the same change
 EVENTS_TIMEOUT_S = 0.5  # a slow disk must not delay the response
 MOMENT_S = 5.0  # the interval between two points of the timeline
 MOMENTS_MAX = 360  # half an hour
-Rows = Sequence[Mapping[str, Any]]
+Rows = Sequence[EventResponse]
 
 
 class ClusterMonitor(Component):

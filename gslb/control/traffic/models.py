@@ -1,13 +1,15 @@
-"""The traffic summary that a region node reports to the other nodes."""
+"""The traffic of a region node: the response of `GET /summary`, and its field in reports."""
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from collections.abc import Mapping
+from dataclasses import dataclass, is_dataclass
 from typing import Annotated
 
 from annotated_types import MaxLen, Predicate
 from pydantic import AfterValidator
 
+from gslb.common.json_documents import json_fields
 from gslb.common.report_fields import (
     Count,
     Entries,
@@ -20,6 +22,7 @@ from gslb.common.report_fields import (
     declare_field,
 )
 from gslb.control.traffic.latency import BUCKETS, is_histogram
+from gslb.model.keys import doc
 
 ROWS_MAX = 10  # failing services, their countries, and servers
 SERVICES_MAX = 20  # a node reports the rates of its busiest services
@@ -29,6 +32,30 @@ Share = Annotated[Quantity, AfterValidator(lambda share: min(share, 1.0))]
 ReportedHistogram = Annotated[list[Count], MaxLen(BUCKETS + 1), Predicate(is_histogram)]
 
 
+# ---------------------------------------------------------------- GET /summary
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RequestStatistics:
+    """The recent requests of a pool or a region. In a TCP pool, a request is a connection."""
+
+    total_requests: Annotated[int, doc("since the node started; the others cover `window_s`")]
+    requests_per_second: float
+    success_rate: Annotated[float | None, doc("from 0 to 1; null without requests")]
+    average_response_time: Annotated[float | None, doc("in seconds; null without requests")]
+    p50: Annotated[float | None, doc("the median response time in seconds, accurate to 5 %")]
+    p95: Annotated[float | None, doc("the 95th percentile, likewise")]
+    p99: Annotated[float | None, doc("the 99th percentile, likewise")]
+    active_servers: Annotated[int, doc("the number of servers in use")]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TrafficSummary(RequestStatistics):
+    """The recent requests of a region node, in total and for each pool."""
+
+    window_s: Annotated[float, doc("the length of the sliding window")]
+    pools: Mapping[str, RequestStatistics]
+
+
+# ---------------------------------------------------------------- reports
 @dataclass(frozen=True, slots=True)
 class ServiceRate:
     """The requests of one service at one node."""
@@ -95,6 +122,17 @@ class TrafficReport:
     others_not_up: OrDefault[Count] = 0
     failing: OrDefault[Annotated[tuple[Row[FailingService], ...], Entries(ROWS_MAX)]] = ()
     worst: OrDefault[Annotated[tuple[Row[OutlierServer], ...], Entries(ROWS_MAX)]] = ()
+
+    def to_payload(self) -> dict[str, object]:
+        """Return the JSON that is sent to other nodes, with each row as an array."""
+        return {name: _as_arrays(value) for name, value in json_fields(self).items()}
+
+
+def _as_arrays(value: object) -> object:
+    """Convert tuples and dataclasses to lists, recursively."""
+    if is_dataclass(value):
+        value = tuple(json_fields(value).values())
+    return [_as_arrays(item) for item in value] if isinstance(value, tuple) else value
 
 
 TRAFFIC: ReportField[TrafficReport | None] = declare_field("traffic", TrafficReport, default=None)

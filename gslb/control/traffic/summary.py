@@ -8,10 +8,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import accumulate
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
+from gslb.common.json_documents import json_fields
 from gslb.common.metrics import TIMES
 from gslb.control.traffic.latency import BUCKETS, Histogram, from_counts, percentile
+from gslb.control.traffic.models import RequestStatistics, ServiceRate, TrafficSummary
 
 WINDOW_S = 60.0
 PERCENTILES = (("p50", 0.50), ("p95", 0.95), ("p99", 0.99))
@@ -59,38 +61,25 @@ class TrafficSample:
     services: Mapping[str, ServiceSample] = field(default_factory=dict)
 
 
-def summary(old: TrafficSample, new: TrafficSample, active: Mapping[str, int]) -> dict[str, Any]:
-    """Summarize the traffic of a region, with the figures of each pool under `pools`.
+def summary(old: TrafficSample, new: TrafficSample, active: Mapping[str, int]) -> TrafficSummary:
+    """Summarize the traffic of a region and of each of its pools.
 
     Args:
         old: The sample at the start of the window.
         new: The sample at its end.
         active: The number of servers in use, by pool.
-
-    Returns:
-        `total_requests` counts from the start of the node, and all other figures cover the
-        window. Times are in seconds. `success_rate` is the share of requests that didn't fail,
-        from 0 to 1. It and the times are None if there were no requests.
     """
     window_s = new.at - old.at
     changes = {
         name: _change(old.pools.get(name, PoolSample()), pool) for name, pool in new.pools.items()
     }
     pools = {
-        name: {
-            "total_requests": new.pools[name].requests,
-            **_figures(change, window_s),
-            "active_servers": active.get(name, 0),
-        }
+        name: _statistics(change, window_s, new.pools[name].requests, active.get(name, 0))
         for name, change in changes.items()
     }
-    return {
-        "window_s": round(window_s, 3),
-        "total_requests": new.removed + sum(pool.requests for pool in new.pools.values()),
-        **_figures(_sum(changes.values()), window_s),
-        "active_servers": sum(active.values()),
-        "pools": pools,
-    }
+    total_requests = new.removed + sum(pool.requests for pool in new.pools.values())
+    region = _statistics(_sum(changes.values()), window_s, total_requests, sum(active.values()))
+    return TrafficSummary(**json_fields(region), window_s=round(window_s, 3), pools=pools)
 
 
 def _change(old: PoolSample, new: PoolSample) -> PoolSample:
@@ -108,27 +97,28 @@ def _sum(samples: Iterable[PoolSample]) -> PoolSample:
     return PoolSample(requests, failed, times)
 
 
-def _figures(change: PoolSample, window_s: float) -> dict[str, Any]:
+def _statistics(
+    change: PoolSample, window_s: float, total_requests: int, active_servers: int
+) -> RequestStatistics:
     requests = change.requests
     *counts, total_us = change.times
     sums = list(accumulate(counts))
     average_s = round(total_us / _MICROSECONDS / sums[-1], 6) if sums[-1] else None
-    return {
-        "requests_per_second": round(requests / window_s, 3) if window_s > 0 else 0.0,
-        "success_rate": round(1 - change.failed / requests, 6) if requests else None,
-        "average_response_time": average_s,
-        **{name: percentile(sums, share) for name, share in PERCENTILES},
-    }
+    p50, p95, p99 = (percentile(sums, share) for _, share in PERCENTILES)
+    return RequestStatistics(
+        total_requests=total_requests,
+        requests_per_second=round(requests / window_s, 3) if window_s > 0 else 0.0,
+        success_rate=round(1 - change.failed / requests, 6) if requests else None,
+        average_response_time=average_s,
+        p50=p50,
+        p95=p95,
+        p99=p99,
+        active_servers=active_servers,
+    )
 
 
-def busiest_services(
-    old: TrafficSample, new: TrafficSample, most: int
-) -> list[tuple[str, float, float]]:
-    """Find the services with the most requests between two samples.
-
-    Returns:
-        The name, requests per second and failed share of up to `most` services, busiest first.
-    """
+def busiest_services(old: TrafficSample, new: TrafficSample, limit: int) -> list[ServiceRate]:
+    """Return the services with the most requests between two samples, busiest first."""
     window_s = new.at - old.at
     rows = []
     for name, counts in new.services.items():
@@ -137,8 +127,8 @@ def busiest_services(
         if requests > 0 and window_s > 0:
             requests_per_s = round(requests / window_s, 2)
             failed_share = round((counts.failed - before.failed) / requests, 4)
-            rows.append((name, requests_per_s, failed_share))
-    return sorted(rows, key=lambda row: -row[1])[:most]
+            rows.append(ServiceRate(name, requests_per_s, failed_share))
+    return sorted(rows, key=lambda row: -row.requests_per_s)[:limit]
 
 
 def response_times(old: TrafficSample, new: TrafficSample) -> Histogram:

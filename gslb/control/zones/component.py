@@ -311,7 +311,7 @@ class UpdateControl(Component):
         if not changed:
             return
         text = f"{update.key} changed {len(changed)} records of {update.zone}"
-        emit(log, "zone", update.zone, "updated", text, by=update.key, level=logging.INFO)
+        emit(log, "zone", update.zone, "updated", text, author=update.key, level=logging.INFO)
         try:
             async with asyncio.timeout(PATIENCE_S):
                 await self._until_served()

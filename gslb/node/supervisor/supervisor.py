@@ -381,7 +381,7 @@ class Supervisor:
                     self.context.node,
                     STOPPING,
                     text,
-                    by=_sender(reason),
+                    author=_sender(reason),
                     level=logging.INFO,
                 )
                 self._send_events()  # control reports it to the other nodes

@@ -9,8 +9,8 @@ from gslb.errors import ChangeRefused
 
 
 def test_texts_become_what_the_fields_are():
-    found = read_query(EventsQuery, URL("?from=2h&most=30&grouped=yes").query)
-    assert (found.begin, found.end, found.most, found.grouped) == ("2h", "", 30, "yes")
+    found = read_query(EventsQuery, URL("?from=2h&limit=30&grouped=yes").query)
+    assert (found.begin, found.end, found.limit, found.grouped) == ("2h", "", 30, "yes")
 
 
 @pytest.mark.parametrize(
@@ -19,9 +19,9 @@ def test_texts_become_what_the_fields_are():
         (ReloadQuery, "dryrun=yes", "dryrun= is unknown; known: dry_run, author, accept, now"),
         (ReloadQuery, "dry_run=true", "dry_run= should be 'yes' or 'no'"),
         (ReloadQuery, "dry_run=yes&dry_run=yes", "dry_run= stands twice in the URL"),
-        (EventsQuery, "begin=2h", "begin= is unknown; known: from, to, of, most, grouped"),
-        (EventsQuery, "most=0", "most= should be greater than or equal to 1"),
-        (EventsQuery, "most=9999", "most= should be less than or equal to 5000"),
+        (EventsQuery, "begin=2h", "begin= is unknown; known: from, to, subject, limit, grouped"),
+        (EventsQuery, "limit=0", "limit= should be greater than or equal to 1"),
+        (EventsQuery, "limit=9999", "limit= should be less than or equal to 5000"),
     ],
 )
 def test_what_would_be_misunderstood_is_refused(model, query, says):

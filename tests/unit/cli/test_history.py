@@ -1,57 +1,69 @@
-"""What `gslb history` prints: it fits into 80 columns, and names who gave an order."""
+"""What `gslb history` prints: it fits into 80 columns, and names the author of an override."""
 
 import time
+from dataclasses import replace
 
 import pytest
 
 from gslb.cli.history import LINES_MAX, _print, _summary
+from gslb.control.history.models import (
+    EventResponse,
+    HistoryResponse,
+    PastOverride,
+    PastProblem,
+    PeriodTraffic,
+    ServiceImpact,
+)
 
-NOTHING = {
-    "failures": [],
-    "problems": [],
-    "orders": [],
-    "counted_from": 1766570400,
-    "counted_to": 1766574000,
-    "unseen": [],
-}
-ROW = {
-    "node": "eu-west/a-host-with-a-long-name",
-    "kind": "override",
-    "subject": "eu-west",
-    "state": "drain",
-    "details": {"reason": "new disks"},
-}
+
+def response(failures=(), counted_from_unix_s=1766570400, **changes):
+    traffic = PeriodTraffic(
+        failures=failures,
+        totals=(),
+        counted_from_unix_s=counted_from_unix_s,
+        counted_to_unix_s=1766574000,
+    )
+    empty = HistoryResponse(
+        events=(),
+        has_more=False,
+        node="edge-1",
+        is_shared=True,
+        storage_error=None,
+        traffic=traffic,
+        problems=(),
+        overrides=(),
+        external_regions=(),
+    )
+    return replace(empty, **changes)
 
 
 def row(number=0, text="override: drain eu-west by root for ada"):
-    return ROW | {"at": 1766570712 + 60 * number, "text": text, "by": "root for ada"}
+    return EventResponse(
+        at=1766570712 + 60 * number,
+        node="eu-west/a-host-with-a-long-name",
+        kind="override",
+        subject="eu-west",
+        state="drain",
+        text=text,
+        author="root for ada",
+        details={"reason": "new disks"},
+    )
 
 
 @pytest.fixture
 def shown(capsys, monkeypatch):
-    def show(*rows, most=0, columns="80", **more):
+    def show(*rows, limit=0, columns="80", **more):
         monkeypatch.setenv("COLUMNS", columns)
-        _print(
-            {
-                "events": rows,
-                "more": False,
-                "shared": True,
-                "node": "edge-1",
-                "problem": "",
-                **NOTHING,
-                **more,
-            },
-            most,
-        )
+        _print(response(events=rows, **more), limit)
         first, second, *lines = capsys.readouterr().out.splitlines()
-        assert first.startswith("Clients noticed nothing from 12-24 ")
+        assert first.startswith("No client impact from 12-24 ")
         assert second == ""
         return lines
 
     return show
 
 
-def test_a_line_names_who_ordered_it_however_long_the_rest_is(shown):
+def test_a_line_names_the_author_however_long_the_rest_is(shown):
     long = "override: drain " + "api.example.com@eu-west " * 5
     day, first, second = shown(row(), row(1, f"{long}by root for ada"))
     assert "2025-12-24" in day
@@ -63,13 +75,13 @@ def test_a_line_names_who_ordered_it_however_long_the_rest_is(shown):
 def test_only_the_last_lines_are_shown_without_a_begin(shown):
     rows = [row(number) for number in range(LINES_MAX + 5)]
     assert len(shown(*rows)) == LINES_MAX + 5 + 1
-    *lines, hint = shown(*rows, most=LINES_MAX)
+    *lines, hint = shown(*rows, limit=LINES_MAX)
     assert len(lines) == LINES_MAX + 1
     assert "--from 24h shows all" in hint
 
 
 def test_it_says_what_is_missing(shown):
-    assert shown(shared=False, problem="no disk") == [
+    assert shown(is_shared=False, storage_error="no disk") == [
         "No events in this time range.",
         "The nodes share no Redis, so these are only the events of edge-1.",
         "edge-1 can't store its history: no disk",
@@ -80,37 +92,38 @@ def test_it_says_what_is_missing(shown):
 def summary(monkeypatch):
     monkeypatch.setenv("TZ", "UTC")
     time.tzset()
-    yield lambda **more: list(_summary(NOTHING | more))
+    yield lambda **more: list(_summary(response(**more)))
     monkeypatch.undo()
     time.tzset()
 
 
 def test_it_begins_with_what_clients_noticed(summary):
     at = 1766545320  # 03:02
-    failed = {
-        "service": "www",
-        "from": at,
-        "to": at + 420,
-        "requests": 1000,
-        "failed": 40,
-        "region": "eu-west",
-    }
-    order = {
-        "target": "us-east",
-        "action": "weight:10",
-        "by": "ada",
-        "reason": "canary",
-        "from": at,
-        "to": None,
-    }
-    problem = {
-        "rule": "region_lost",
-        "text": "region eu-west is down",
-        "level": "page",
-        "from": at,
-        "to": at + 60,
-    }
-    assert summary(failures=[failed], orders=[order]) == [
+    failed = ServiceImpact(
+        service="www",
+        from_unix_s=at,
+        to_unix_s=at + 420,
+        requests=1000,
+        failed=40,
+        region="eu-west",
+    )
+    override = PastOverride(
+        target="us-east",
+        action="weight:10",
+        author="ada",
+        reason="canary",
+        from_unix_s=at,
+        to_unix_s=None,
+    )
+    problem = PastProblem(
+        rule="region_lost",
+        component="eu-west",
+        text="region eu-west is down",
+        level="page",
+        from_unix_s=at,
+        to_unix_s=at + 60,
+    )
+    assert summary(failures=[failed], overrides=[override]) == [
         "www: 4% of the requests failed, mostly in eu-west, from 12-24 03:02 to 12-24 03:09",
         "Overrides:",
         "  12-24 03:02 to now    weight:10 us-east by ada: canary",
@@ -119,8 +132,8 @@ def test_it_begins_with_what_clients_noticed(summary):
     assert summary(problems=[problem])[0].startswith(
         "No requests failed in a region. Requests that reached no region"
     )
-    assert summary(counted_from=None, unseen=["ap-south"]) == [
+    assert summary(counted_from_unix_s=None, external_regions=["ap-south"]) == [
         "Client impact is unknown: no requests were counted in this time range.",
-        "Client impact is unknown for ap-south: other balancers serve there.",
+        "Client impact is unknown for ap-south: served by an external load balancer.",
         "",
     ]

@@ -50,7 +50,7 @@ def test_the_first_screen_says_what_is_wrong_and_what_to_do():
                 ),
                 event(
                     kind="override",
-                    by="ada",
+                    author="ada",
                     text="override: drain eu-west by ada",
                     details={"reason": "new disks"},
                 ),

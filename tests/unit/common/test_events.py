@@ -26,7 +26,7 @@ def node(tmp_path):
 def test_long_texts_are_cut_where_they_are_kept_and_not_in_the_log(node, caplog):
     reason = "x" * 100_000
     with node.activate():
-        emit(log, "files", "regions", "refused", reason, reason=reason)
+        emit(log, "configuration", "regions", "refused", reason, reason=reason)
     [event] = node.events
     assert len(event.text) == len(event.details["reason"]) == TEXT_MAX_CHARACTERS
     assert (caplog.records[-1].getMessage(), caplog.records[-1].reason) == (reason, reason)

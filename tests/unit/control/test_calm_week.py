@@ -21,7 +21,12 @@ from gslb.common.metrics import TIMES
 from gslb.config.compile.plan import alert_rules
 from gslb.config.schema.alerts import AlertsSection
 from gslb.control.alerts.rules import Alerts
-from gslb.control.history.problems import RegionTraffic, ServiceTraffic, find_unusual, problem_of
+from gslb.control.history.problems import (
+    RegionTraffic,
+    ServiceTraffic,
+    find_unusual,
+    unusual_traffic_problems,
+)
 from gslb.control.monitors.problems.checks import servers_down
 from gslb.control.monitors.region_monitor import RegionMonitor
 from gslb.control.monitors.server_monitor import ServerMonitor
@@ -197,7 +202,7 @@ class RegionNode:
         yield from self.traffic.find_problems(snapshot)
         for pool, down in self.down.items():
             yield servers_down(self.name, pool, len(pools[pool].servers), down, enough)
-        yield from problem_of(self.name, self.unusual)
+        yield from unusual_traffic_problems(self.name, self.unusual)
 
     def configure(self, replaced):
         self.replaced = replaced

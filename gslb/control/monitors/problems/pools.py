@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
-from typing import Any
+from collections.abc import Callable, Iterator
 
 from gslb.config.schema.alerts import RulesSection
 from gslb.control.monitors.problems.servers import BAD_MIN
+from gslb.control.traffic.models import RequestStatistics, TrafficSummary
 from gslb.control.traffic.summary import PERCENTILES
 from gslb.model.problems import Problem
 
 
 def pool_problems(
     region: str,
-    summary: Mapping[str, Any],
+    summary: TrafficSummary,
     rules: RulesSection,
     common_source: Callable[[str], str],
     common_fault: Callable[[str], str],
@@ -22,15 +22,15 @@ def pool_problems(
 
     Args:
         region: The region of this node.
-        summary: Its recent traffic: see control/traffic/summary.py.
+        summary: Its recent traffic.
         rules: The thresholds.
         common_source: Describes what nearly all failed requests to a pool share, or returns "".
         common_fault: Describes how all servers of a pool fail alike, or returns "".
     """
     command = f"gslb servers --region {region}"
-    for pool, traffic in summary["pools"].items():
+    for pool, traffic in summary.pools.items():
         component = f"{region}/{pool}"
-        if _exceeds_error_rate(traffic, summary["window_s"], rules):
+        if _exceeds_error_rate(traffic, summary.window_s, rules):
             text = f"{_failed_share(traffic):.1%} of the requests to pool {pool} fail at {{nodes}}"
             if source := common_source(pool):
                 text += f", nearly all of them {source}"
@@ -38,34 +38,34 @@ def pool_problems(
                 text += f"; {fault}"
             clients = f"requests to {pool} in {region} fail"
             yield Problem("error_rate", component, text, clients=clients, command=command)
-        if _exceeds_latency(traffic, summary["window_s"], rules):
+        if _exceeds_latency(traffic, summary.window_s, rules):
             percentile = rules.latency.percentile
-            text = f"pool {pool} is slow at {{nodes}}: {percentile} is {traffic[percentile]:.2f} s"
+            latency_s = getattr(traffic, percentile)
+            text = f"pool {pool} is slow at {{nodes}}: {percentile} is {latency_s:.2f} s"
             clients = f"clients wait for {pool} in {region}"
             yield Problem("latency", component, text, clients=clients, command=command)
 
 
-def _failed_share(traffic: Mapping[str, Any]) -> float:
-    success_rate: float | None = traffic["success_rate"]
-    return 0.0 if success_rate is None else 1 - success_rate
+def _failed_share(traffic: RequestStatistics) -> float:
+    return 0.0 if traffic.success_rate is None else 1 - traffic.success_rate
 
 
-def _exceeds_error_rate(traffic: Mapping[str, Any], window_s: float, rules: RulesSection) -> bool:
+def _exceeds_error_rate(traffic: RequestStatistics, window_s: float, rules: RulesSection) -> bool:
     share = _failed_share(traffic)
     if share <= rules.error_rate.above:
         return False
-    rate = traffic["requests_per_second"]
+    rate = traffic.requests_per_second
     return is_significant(share * (rate * window_s), rate, rules.error_rate.requests)
 
 
-def _exceeds_latency(traffic: Mapping[str, Any], window_s: float, rules: RulesSection) -> bool:
+def _exceeds_latency(traffic: RequestStatistics, window_s: float, rules: RulesSection) -> bool:
     rule = rules.latency
-    latency_s = traffic[rule.percentile]
+    latency_s = getattr(traffic, rule.percentile)
     if latency_s is None or latency_s <= rule.above:
         return False
-    rate = traffic["requests_per_second"]
+    rate = traffic.requests_per_second
     # The lowest percentile above the threshold gives a lower limit for the share of slow requests.
-    share = max(1 - quantile for key, quantile in PERCENTILES if traffic[key] > rule.above)
+    share = max(1 - quantile for key, quantile in PERCENTILES if getattr(traffic, key) > rule.above)
     return is_significant(share * (rate * window_s), rate, rule.requests)
 
 

@@ -45,7 +45,7 @@ class RegionLosses:
                 continue
             text = f"region {name} is down: {region.reason}"
             clients = effect_of_loss(name, services, status)
-            command = f"gslb history --of {name}"
+            command = f"gslb history --subject {name}"
             problems.append(Problem("region_lost", name, text, clients=clients, command=command))
         return problems
 
@@ -141,7 +141,7 @@ def addresses_down(targets_by_region: Mapping[str, Targets]) -> Iterator[Problem
                     "address_down",
                     f"{region} {address}",
                     f"{address} of region {region} is down, and left out of answers: {reason}",
-                    command=f"gslb history --of {region}",
+                    command=f"gslb history --subject {region}",
                 )
 
 

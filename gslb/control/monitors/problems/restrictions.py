@@ -48,5 +48,5 @@ def unclear_leaders(leaders: Mapping[str, Leadership]) -> Iterator[Problem]:
             service,
             f"{service} has {'several leaders' if several else 'no leader'}: {leader.reason}",
             clients=clients if leader.region else f"DNS queries for {service} get SERVFAIL",
-            command=f"gslb history --of {service}",
+            command=f"gslb history --subject {service}",
         )

@@ -43,7 +43,7 @@ def _service_down(service: Service, region: str, reason: str, status: Status) ->
         f"{text}: {reason}",
         level="page" if len(remaining) <= 1 else "",
         clients=clients,
-        command=f"gslb history --of {service.name}",
+        command=f"gslb history --subject {service.name}",
     )
 
 

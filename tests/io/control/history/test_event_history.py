@@ -33,8 +33,8 @@ pytestmark = pytest.mark.usefixtures("patient_redis")
 def fast(monkeypatch):
     monkeypatch.setattr(event_history, "MEET_S", 0.0)
     monkeypatch.setattr(shared_history, "MEET_S", 0.0)
-    monkeypatch.setattr(shared_history, "GONE_S", 0.5)
-    monkeypatch.setattr(shared_history, "APART_S", 0.1)
+    monkeypatch.setattr(shared_history, "UNREACHABLE_S", 0.5)
+    monkeypatch.setattr(shared_history, "RESEND_STAGGER_S", 0.1)
     monkeypatch.setattr(shared_history, "POLL_S", 0.05)
     monkeypatch.setattr(shared_history, "RETRY_S", 0.1)
 
@@ -70,16 +70,16 @@ class Node:
             self.events.append(Event("override", subject, "drain", "", "ada", {}, at_s))
 
     async def answer(self, query=""):
-        return await self.part._answer(read_query(EventsQuery, URL(query).query))
+        return await self.part._get_events(read_query(EventsQuery, URL(query).query))
 
     async def shows(self, *subjects, query=""):
         """Waits until it shows exactly these, the newest first."""
         found = None
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(20 * patience()):
-                while (
-                    found := [one["subject"] for one in (await self.answer(query))["events"]]
-                ) != list(subjects):
+                while (found := [one.subject for one in (await self.answer(query)).events]) != list(
+                    subjects
+                ):
                     await asyncio.sleep(0.02)
         assert found == list(subjects)
 
@@ -105,26 +105,26 @@ async def test_a_redis_that_was_away_or_lost_its_data_gets_all_events(tmp_path):
         # the node that saw them and all Redis are gone
         async with Node(tmp_path / "c", "edge-3") as third:
             await third.shows("ap-south", "us-east", "eu-west")
-            kept = await third.answer("?of=us-east")
-            assert [(row["node"], row["by"]) for row in kept["events"]] == [("edge-1", "ada")]
-            assert kept["shared"] is False
+            kept = await third.answer("?subject=us-east")
+            assert [(row.node, row.author) for row in kept.events] == [("edge-1", "ada")]
+            assert kept.is_shared is False
 
 
 @pytest.mark.needs("redis-server")
-async def test_the_events_of_a_node_that_is_gone_come_back_from_the_others(tmp_path):
+async def test_the_events_of_a_node_that_is_down_come_back_from_the_others(tmp_path):
     with RedisServer() as server:
         second, third = (Node(tmp_path / name, name, server.url) for name in ("edge-2", "edge-3"))
         async with second, third:
             async with Node(tmp_path / "a", "edge-1", server.url) as first:
                 first.drain(*(f"r{number}" for number in range(150)))  # more than one message
-                await second.shows("r149", query="?most=1")
-                await third.shows("r149", query="?most=1")
+                await second.shows("r149", query="?limit=1")
+                await third.shows("r149", query="?limit=1")
             server.stop()
             server.start()  # empty
             second.drain("eu-west")
             async with Node(tmp_path / "d", "edge-4", server.url) as new:
                 await new.shows("eu-west", *(f"r{number}" for number in range(149, -1, -1)))
-                assert {one["node"] for one in (await new.answer())["events"]} == {
+                assert {one.node for one in (await new.answer()).events} == {
                     "edge-1",
                     "edge-2",
                 }
@@ -134,7 +134,7 @@ async def test_the_events_of_a_node_that_is_gone_come_back_from_the_others(tmp_p
 async def test_they_come_back_in_a_large_cluster_and_if_redis_restarts_with_older_data(
     tmp_path, monkeypatch
 ):
-    monkeypatch.setattr(shared_history, "GONE_MAX", 1)
+    monkeypatch.setattr(shared_history, "RESEND_NODES_MAX", 1)
     with RedisServer() as server, Redis(port=server.port) as raw:
         async with Node(tmp_path / "b", "edge-2", server.url) as second:
             second.drain("eu-west")
@@ -155,7 +155,7 @@ async def test_they_come_back_in_a_large_cluster_and_if_redis_restarts_with_olde
 
 
 @pytest.mark.needs("redis-server")
-async def test_a_clock_that_is_wrong_until_others_are_heard_dates_nothing_wrongly(
+async def test_a_clock_that_is_wrong_until_others_report_dates_nothing_wrongly(
     tmp_path, monkeypatch
 ):
     monkeypatch.setattr(shared_history, "MEET_S", 2.0)
@@ -174,9 +174,7 @@ async def test_a_clock_that_is_wrong_until_others_are_heard_dates_nothing_wrongl
                 await asyncio.sleep(0.02)
             second.part._context.unix_s = time.time
             await second.shows("eu-west", "us-east")
-            found = [
-                (await one.answer("?of=eu-west"))["events"][0]["at"] for one in (first, second)
-            ]
+            found = [(await one.answer("?subject=eu-west")).events[0].at for one in (first, second)]
             assert found[0] == found[1]
 
 
@@ -234,7 +232,7 @@ async def test_junk_in_redis_harms_nothing(tmp_path):
 async def test_a_disk_that_takes_nothing_costs_old_events_only_and_others_hear_of_it(
     tmp_path, caplog, monkeypatch
 ):
-    monkeypatch.setattr(shared_history, "WAITING_MAX", 2)
+    monkeypatch.setattr(shared_history, "PENDING_MAX", 2)
     with RedisServer() as server:
         first, file = Node(tmp_path / "a", "edge-1", server.url), tmp_path / "a" / "history.db"
         file.mkdir()  # nobody can write this file, not even root
@@ -242,11 +240,11 @@ async def test_a_disk_that_takes_nothing_costs_old_events_only_and_others_hear_o
             first.drain("one", "two", "three")
             await first.shows("three", "two")
             await second.shows("three", "two")
-            while not (await first.answer())["problem"]:
+            while not (await first.answer()).storage_error:
                 await asyncio.sleep(0.02)
-            assert first.part.describe()["history"]["dropped"] == 1
+            assert first.part.describe().history.dropped == 1
             said = [one.message for one in caplog.records if one.name == "gslb.history"]
-            assert said == ["the history can't be written; the node goes on without it"]
+            assert said == ["the history can't be written; the node continues without it"]
             file.rmdir()
             first.drain("four")
             await first.shows("four", "three", "two")
@@ -257,10 +255,10 @@ async def test_a_problem_is_over_when_the_file_can_be_opened(tmp_path):
     file = tmp_path / "a" / "history.db"
     file.mkdir(parents=True)
     async with Node(tmp_path / "a", "edge-1") as node, asyncio.timeout(20 * patience()):
-        while not node.part.problem:
+        while not node.part.storage_error:
             await asyncio.sleep(0.02)
         file.rmdir()
-        while node.part.problem:
+        while node.part.storage_error:
             await asyncio.sleep(0.02)
 
 

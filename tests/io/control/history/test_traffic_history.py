@@ -126,10 +126,13 @@ async def test_a_whole_day_has_the_failures_of_the_last_minutes_too(tmp_path):
         await sums.in_thread(sums.table.open)
         encoded = [encode(sums.kind, one, SIGNER, labelled=True) for one in some]
         await sums.in_thread(sums.table.add, encoded, now_s * 1000)
-    found = await history._of_traffic(now_s - DAY_S, now_s, "", now_s)
-    assert [(one["failed"], one["from"]) for one in found["failures"]] == [(540, NOW_S)]
-    assert sum(one["requests"] for one in found["traffic"]) == 36_000 + 29 * 600
-    assert (found["counted_from"], found["counted_to"]) == (NOW_S - HOUR_S, NOW_S + 29 * MINUTE_S)
+    found = await history._summarize_traffic(now_s - DAY_S, now_s, "", now_s)
+    assert [(one.failed, one.from_unix_s) for one in found.failures] == [(540, NOW_S)]
+    assert sum(one.requests for one in found.totals) == 36_000 + 29 * 600
+    assert (found.counted_from_unix_s, found.counted_to_unix_s) == (
+        NOW_S - HOUR_S,
+        NOW_S + 29 * MINUTE_S,
+    )
     for sums in (minutes, hours):
         await sums.stop()
 
@@ -149,6 +152,6 @@ async def test_the_hours_before_a_restart_are_added(tmp_path):
     await hours._save()
     await part._add_hours(NOW_S)
     await part._add_hours(NOW_S)
-    assert [(NOW_S - one.at_s) // HOUR_S for one in hours._waiting] == [2, 1]
+    assert [(NOW_S - one.at_s) // HOUR_S for one in hours._pending] == [2, 1]
     for sums in (minutes, hours):
         await sums.stop()

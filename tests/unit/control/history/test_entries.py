@@ -8,15 +8,17 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gslb.common.events import Event
+from gslb.common.json_documents import json_fields
 from gslb.control.history.entries import (
     AHEAD_MAX_MS,
     BATCH_BYTES,
+    BATCH_EVENTS_MAX,
     BATCH_MAX_BYTES,
-    Dates,
+    EventClock,
     concerns,
     decode,
     encode,
-    fitting,
+    first_batch,
     grouped,
 )
 from gslb.store.senders import Senders
@@ -32,7 +34,7 @@ def event(at_s=1.0, subject="eu-west", **more):
         "kind": "region",
         "state": "down",
         "text": f"region {subject} is down",
-        "by": "",
+        "author": "",
         "details": {},
         **more,
     }
@@ -40,20 +42,20 @@ def event(at_s=1.0, subject="eu-west", **more):
 
 
 def entry(node="edge-1", at_ms=NOW_MS, **more):
-    return Dates(node, 7).entry(event(**more), at_ms, at_ms)
+    return EventClock(node, 7).entry(event(**more), at_ms, at_ms)
 
 
 # ---------------------------------------------------------------- dates
-def test_an_event_is_later_than_all_that_its_node_has_heard_of():
-    ours, theirs = Dates("edge-1", 1), Dates("edge-2", 2)
-    order = theirs.entry(event(), NOW_MS + 3000, NOW_MS + 3000)  # its clock is 3 s ahead
-    ours.receive([order])
+def test_an_event_is_later_than_all_that_its_node_has_received():
+    ours, theirs = EventClock("edge-1", 1), EventClock("edge-2", 2)
+    cause = theirs.entry(event(), NOW_MS + 3000, NOW_MS + 3000)  # its clock is 3 s ahead
+    ours.receive([cause])
     effect = ours.entry(event(), NOW_MS + 100, NOW_MS + 100)
-    assert (effect.at_ms, effect.count) == (order.at_ms, order.count + 1)
+    assert (effect.at_ms, effect.count) == (cause.at_ms, cause.count + 1)
 
 
 def test_a_clock_that_was_wrong_dates_nothing_wrongly_once_it_is_known():
-    dates = Dates("edge-1", 1)
+    dates = EventClock("edge-1", 1)
     dates.entry(event(), NOW_MS + 90_000, NOW_MS + 90_000)
     assert dates.entry(event(), NOW_MS, NOW_MS).at_ms == NOW_MS
 
@@ -68,21 +70,34 @@ def test_an_event_from_the_future_is_dated_now():
 # ---------------------------------------------------------------- in Redis
 def test_what_is_sent_is_read():
     sent = [
-        entry(subject=f"r{number}", by="ada", details={"reason": "new disks \ud800"})
+        entry(subject=f"r{number}", author="ada", details={"reason": "new disks \ud800"})
         for number in range(3)
     ]
     assert decode(encode("edge-1", sent, SIGNER), "edge-1", SIGNER, NOW_MS) == sent
 
 
-def test_one_value_has_a_bound():
+def test_a_batch_has_a_size_limit():
     many = [
         entry(text="😀" * 1000, details={str(n): "😀" * 1000 for n in range(50)})
         for _ in range(100)
     ]
-    assert len(fitting(many)) == 1
-    assert len(encode("edge-1", fitting(many), SIGNER)) <= BATCH_MAX_BYTES
-    small = fitting([entry()] * 1000)
+    assert len(first_batch(many)) == 1
+    assert len(encode("edge-1", first_batch(many), SIGNER)) <= BATCH_MAX_BYTES
+    small = first_batch([entry()] * 1000)
     assert BATCH_BYTES / 2 < len(encode("edge-1", small, SIGNER)) < BATCH_BYTES * 2
+
+
+def test_the_events_of_a_batch_are_limited_but_a_full_batch_is_read():
+    smallest = entry(at_ms=0, at_s=0.0, kind="", subject="", state="", text="")
+    full = first_batch([smallest] * 1000)
+    assert decode(encode("edge-1", full, SIGNER), "edge-1", SIGNER, NOW_MS) == full
+    body = json.dumps({"events": [*[{}] * BATCH_EVENTS_MAX, GOOD]}).encode()
+    assert decode(SIGNER.sign(f"{EVENTS}:edge-1", body), "edge-1", SIGNER, NOW_MS) == []
+
+
+def test_an_event_cannot_name_another_node():
+    body = json.dumps({"events": [GOOD | {"node": "edge-2"}]}).encode()
+    assert decode(SIGNER.sign(f"{EVENTS}:edge-1", body), "edge-1", SIGNER, NOW_MS) == [entry()]
 
 
 def test_only_the_node_itself_can_write_its_events():
@@ -134,7 +149,7 @@ def test_no_signed_value_raises(row):
     found = decode(SIGNER.sign(f"{EVENTS}:edge-1", body), "edge-1", SIGNER, NOW_MS)
     assert found[-1] == entry()
     for one in found:
-        json.dumps(one.shown(), ensure_ascii=False).encode()
+        json.dumps(json_fields(one.to_response()), ensure_ascii=False).encode()
 
 
 JUNK = [b"", b"[]", b"{", b'{"events": 1}', b'"x"', b"[" * 60_000, b"9" * 5000, b"x" * 70_000]
@@ -164,7 +179,7 @@ def test_what_concerns_a_region(subject, found):
 
 def test_a_change_that_many_nodes_report_is_one_row():
     def row(node, at, kind="region", state="down"):
-        return {"node": node, "at": at, "kind": kind, "subject": "x", "state": state, "by": ""}
+        return entry(node, at * 1000, kind=kind, state=state).to_response()
 
     rows = [
         row("b", 2),
@@ -176,7 +191,7 @@ def test_a_change_that_many_nodes_report_is_one_row():
         row("b", 7, "process"),
         row("b", 100),
     ]
-    assert [(one["at"], count) for one, count in grouped(rows)] == [
+    assert [(change.at, change.nodes) for change in grouped(rows)] == [
         (1, 3),
         (4, 1),
         (5, 1),

@@ -33,8 +33,8 @@ def entry(number, node="edge-1", subject="eu-west", text="", ago_ms=0):
     )
 
 
-def everything(table, name="", most=10_000):
-    return table.read(0, NOW_MS + 1, name, most)[0]
+def everything(table, name="", limit=10_000):
+    return table.read(0, NOW_MS + 1, name, limit)[0]
 
 
 def test_an_event_is_kept_once_whatever_the_order(table):
@@ -93,6 +93,15 @@ def test_a_damaged_file_is_replaced(table):
     table.delete()
     assert table.open() == {}
     table.add([entry(1)], NOW_MS)
+    assert everything(table) == [entry(1)]
+
+
+def test_a_file_of_the_first_schema_is_upgraded(table):
+    table.add([entry(1)], NOW_MS)
+    with table._changing() as connection:
+        connection.execute('ALTER TABLE events RENAME COLUMN author TO "by"')
+        connection.execute("PRAGMA user_version = 1")
+    table.open()
     assert everything(table) == [entry(1)]
 
 

@@ -70,5 +70,5 @@ def test_a_period(begin, end, found):
 
 
 def test_a_period_that_ends_before_it_begins():
-    with pytest.raises(GslbError, match="3h is before 2h"):
+    with pytest.raises(GslbError, match=r"the end \(3h\) is before the start \(2h\)"):
         period("2h", "3h", NOW, ZONE)

@@ -10,7 +10,7 @@ from gslb.control.history.problems import (
     ServiceTraffic,
     Unusual,
     find_unusual,
-    problem_of,
+    unusual_traffic_problems,
 )
 
 MINUTE, HOUR, DAY = 60, 3600, 86_400
@@ -121,7 +121,7 @@ def test_what_differs_clearly_is_found(now, what):
 
     minutes, calm = [region(now)] * 10, [region(CALM)] * 10
     found = find_unusual(minutes, calm, calm[:3])
-    assert [one.what for one in found] == ([what] if what else [])
+    assert [one.metric for one in found] == ([what] if what else [])
     assert find_unusual(minutes, minutes, calm[:3]) == []  # for an hour already
     assert find_unusual(minutes, calm, minutes[:1] + calm[:2]) == []  # as each week
     assert len(find_unusual(minutes, calm, calm[:3], {"www"})) == (what == "failed_share")
@@ -140,7 +140,7 @@ def test_a_node_that_is_not_heard_may_still_have_clients():
 def test_a_region_has_one_problem():
     found = [Unusual(f"s{number}", "failed_share", 0.08, 0.001, 0.002) for number in range(5)]
     found[1] = Unusual("www", "requests_per_s", 12.0, 240.0, None)
-    (problem,) = problem_of("eu-west", found)
+    (problem,) = unusual_traffic_problems("eu-west", found)
     assert problem.text.startswith(
         "8.0% of the requests to s0 in eu-west fail, an hour ago 0.1%, a week ago 0.2%; "
         "www in eu-west gets 12 requests/s, an hour ago 240; "

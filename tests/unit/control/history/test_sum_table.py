@@ -45,7 +45,7 @@ def test_the_nodes_of_a_region_and_the_edges(table):
 
     assert nodes() == {"eu-west/a", "eu-west-2/a"}
     assert nodes(region="eu-west", edges=True) == {"eu-west/a", "edge-1"}
-    assert [one.node for one in table.of_node("edge-1", AT_S, AT_S + 60)] == ["edge-1"]
+    assert [one.node for one in table.read_node("edge-1", AT_S, AT_S + 60)] == ["edge-1"]
 
 
 def test_a_redis_without_data_gets_the_last_rows_again_one_by_one(table):

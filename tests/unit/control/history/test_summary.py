@@ -1,11 +1,12 @@
-"""What a past time was like: failed requests, problems that lasted, orders in force."""
+"""The summary of a time range: failed requests, problems and overrides."""
 
 from dataclasses import replace
 
 import pytest
 
+from gslb.common.json_documents import to_json
 from gslb.control.history.entries import Entry
-from gslb.control.history.summary import concerning, failures, orders, problems, totals
+from gslb.control.history.summary import concerning, failures, past_overrides, past_problems, totals
 from gslb.control.history.sums import COUNTED, Labels, Sums
 from gslb.store.senders import Senders
 
@@ -17,11 +18,13 @@ def minute(number, failed=0, node="eu-west/a", requests=1000):
     return Sums(node, 60 * number, LABELS, [[10, requests], [0, failed], [2000, 50_000]])
 
 
-def entry(at_s, kind, subject, state, text="", node="edge-1", by="", **details):
-    return Entry(node, 7, int(at_s), int(at_s * 1000), 0, kind, subject, state, text, by, details)
+def entry(at_s, kind, subject, state, text="", node="edge-1", author="", **details):
+    return Entry(
+        node, 7, int(at_s), int(at_s * 1000), 0, kind, subject, state, text, author, details
+    )
 
 
-def test_the_service_the_time_and_the_place_of_failed_requests():
+def test_the_service_the_time_and_the_region_of_failed_requests():
     calm, other = (
         [minute(number) for number in range(20)],
         [minute(number, 2, "us-east/a") for number in range(20)],
@@ -29,18 +32,18 @@ def test_the_service_the_time_and_the_place_of_failed_requests():
     assert failures([*calm, *other], 60) == []
     bad = {5: 80, 6: 5, 7: 35}  # one minute between them is better
     rows = [minute(number, bad.get(number, 0)) for number in range(20)]
-    assert failures([*rows, *other], 60) == [
+    assert to_json(failures([*rows, *other], 60)) == [
         {
             "service": "www",
-            "from": 300,
-            "to": 480,
+            "from_unix_s": 300,
+            "to_unix_s": 480,
             "requests": 6000,
             "failed": 126,
             "region": "eu-west",
         }
     ]
     (found,) = failures([*rows, minute(3, 1, "us-east/a")], 60)
-    assert found["region"] == "eu-west"
+    assert found.region == "eu-west"
     assert failures(concerning([*rows, *other], "us-east"), 60) == []
     assert len(failures(concerning([*rows, *other], "www"), 60)) == 1
     assert failures(concerning([*rows, *other], "api"), 60) == []
@@ -49,14 +52,12 @@ def test_the_service_the_time_and_the_place_of_failed_requests():
 def test_the_traffic_by_region_and_service():
     answers = Sums("edge-1", 0, Labels(("www",), ("ap-south", "eu-west")), [[25], [75]])
     found = totals([minute(0, 5), minute(1), answers])
-    assert [
-        (one["region"], one["service"], one["requests"], one["client_share"]) for one in found
-    ] == [
+    assert [(one.region, one.service, one.requests, one.client_share) for one in found] == [
         ("ap-south", "www", 0, 0.25),
         ("eu-west", "api", 20, None),
         ("eu-west", "www", 2000, 0.75),
     ]
-    assert (found[2]["failed"], found[2]["p95_s"]) == (5, pytest.approx(0.05, rel=0.05))
+    assert (found[2].failed, found[2].p95_s) == (5, pytest.approx(0.05, rel=0.05))
 
 
 def alert(at_s, state="firing", node="edge-1", subject="eu-west"):
@@ -72,79 +73,88 @@ def test_a_problem_lasts_until_no_node_sends_it():
         alert(1300, "resolved"),
         alert(1400, "resolved", "edge-2"),
     ]
-    (found,) = problems(events[::-1], 1350, 1360, HOUR)
-    assert found == {
+    (found,) = past_problems(events[::-1], 1350, 1360, HOUR)
+    assert to_json(found) == {
+        "level": None,
         "rule": "region_lost",
-        "place": "eu-west",
-        "from": 1000,
-        "to": 1400,
+        "component": "eu-west",
+        "from_unix_s": 1000,
+        "to_unix_s": 1400,
         "text": "eu-west is down",
     }
-    assert problems(events, 1401, 2000, HOUR) == []
-    assert problems(events, 0, 999, HOUR) == []
-    assert [one["from"] for one in problems([*events, alert(2000)], 0, 3000, HOUR)] == [1000, 2000]
+    assert past_problems(events, 1401, 2000, HOUR) == []
+    assert past_problems(events, 0, 999, HOUR) == []
+    assert [one.from_unix_s for one in past_problems([*events, alert(2000)], 0, 3000, HOUR)] == [
+        1000,
+        2000,
+    ]
 
 
 def test_a_problem_ends_when_it_was_over_not_when_its_alert_was_resolved():
     resolved = alert(1430, "resolved")
     resolved = replace(resolved, details={**resolved.details, "over": "1970-01-01T00:23:20.000Z"})
-    assert problems([alert(1000), resolved], 0, 2000, HOUR)[0]["to"] == 1400
+    assert past_problems([alert(1000), resolved], 0, 2000, HOUR)[0].to_unix_s == 1400
 
 
-def test_a_problem_ends_if_the_node_that_saw_it_is_gone():
+def test_a_problem_ends_if_the_node_that_saw_it_is_down():
     events = [alert(1000), alert(1000 + HOUR)]
-    assert problems(events, 2 * HOUR, 2 * HOUR, HOUR)[0]["to"] is None
-    assert problems(events, 4 * HOUR, 5 * HOUR, HOUR) == []
-    assert [one["from"] for one in problems([*events, alert(6 * HOUR)], 0, 7 * HOUR, HOUR)] == [
+    assert past_problems(events, 2 * HOUR, 2 * HOUR, HOUR)[0].to_unix_s is None
+    assert past_problems(events, 4 * HOUR, 5 * HOUR, HOUR) == []
+    assert [
+        one.from_unix_s for one in past_problems([*events, alert(6 * HOUR)], 0, 7 * HOUR, HOUR)
+    ] == [
         1000,
         6 * HOUR,
     ]
 
 
-def order(at_s, state="drain", subject="eu-west", by="ada", node="edge-1", **details):
-    return entry(at_s, "override", subject, state, by=by, node=node, **details)
+def override(at_s, state="drain", subject="eu-west", author="ada", node="edge-1", **details):
+    return entry(at_s, "override", subject, state, author=author, node=node, **details)
 
 
-def test_an_order_is_in_force_until_it_is_removed_replaced_or_over():
-    events = [order(1000, reason="disks"), order(2000, "auto"), order(1500, "weight:10")]
-    (drain, weight) = orders(events, 1600, 1700)
-    assert drain == {
+def test_an_override_is_active_until_it_is_removed_replaced_or_expired():
+    events = [override(1000, reason="disks"), override(2000, "auto"), override(1500, "weight:10")]
+    (drain, weight) = past_overrides(events, 1600, 1700)
+    assert to_json(drain) == {
         "target": "eu-west",
         "action": "drain",
-        "by": "ada",
+        "author": "ada",
         "reason": "disks",
-        "from": 1000,
-        "to": 2000,
+        "from_unix_s": 1000,
+        "to_unix_s": 2000,
     }
-    assert (weight["action"], weight["to"]) == ("weight:10", None)
-    assert orders(events, 2001, 3000) == [weight]
-    assert orders([order(1000, until="1970-01-01T00:20:00Z")], 1201, 3000) == []
-    assert [one["action"] for one in orders([order(1000), order(1100, "down")], 1200, 3000)] == [
-        "down"
-    ]
+    assert (weight.action, weight.to_unix_s) == ("weight:10", None)
+    assert past_overrides(events, 2001, 3000) == [weight]
+    assert past_overrides([override(1000, until="1970-01-01T00:20:00Z")], 1201, 3000) == []
+    assert [
+        one.action for one in past_overrides([override(1000), override(1100, "down")], 1200, 3000)
+    ] == ["down"]
     # east of Greenwich, nobody can show the second one
     for until in ("it is removed", "9999-12-31T23:59:59Z"):
-        assert orders([order(1000, until=until)], 1201, 3000)[0]["to"] is None
+        assert past_overrides([override(1000, until=until)], 1201, 3000)[0].to_unix_s is None
 
 
-def test_the_place_of_failed_requests_is_where_they_failed_at_that_time():
+def test_the_region_of_failed_requests_is_where_they_failed_at_that_time():
     # more in a day than the incident
     usual = [minute(number, 4, "us-east/a") for number in range(1000)]
     (found,) = failures([*usual, minute(500, 300, "eu-west/a")], 60)
-    assert (found["from"], found["region"]) == (30_000, "eu-west")
+    assert (found.from_unix_s, found.region) == (30_000, "eu-west")
 
 
-def test_an_order_that_is_given_again_at_once_lasts_as_long_as_the_second_one_says():
+def test_an_override_that_is_set_again_has_the_new_expiry():
     short, long = (
-        order(at, until=f"1970-01-01T0{hour}:00:00Z") for at, hour in ((1000, 1), (1010, 5))
+        override(at, until=f"1970-01-01T0{hour}:00:00Z") for at, hour in ((1000, 1), (1010, 5))
     )
-    assert [one["to"] for one in orders([short, long], 9000, 9001)] == [5 * HOUR]
+    assert [one.to_unix_s for one in past_overrides([short, long], 9000, 9001)] == [5 * HOUR]
 
 
-def test_with_node_keys_a_region_node_cannot_end_the_order_of_another_region():
-    drain, end = order(1000, node="edge-1"), order(2000, "auto", node="us-east/a")
+def test_with_node_keys_a_region_node_cannot_end_the_override_of_another_region():
+    drain, end = override(1000, node="edge-1"), override(2000, "auto", node="us-east/a")
     for keys, count in (({}, 0), ({"us-east": frozenset({b"key"})}, 1)):
-        assert len(orders([drain, end], 3000, 3001, Senders(keys=keys))) == count
+        assert len(past_overrides([drain, end], 3000, 3001, Senders(keys=keys))) == count
     assert (
-        orders([drain, order(2000, "auto", node="eu-west/a")], 3000, 3001, Senders(keys=keys)) == []
+        past_overrides(
+            [drain, override(2000, "auto", node="eu-west/a")], 3000, 3001, Senders(keys=keys)
+        )
+        == []
     )

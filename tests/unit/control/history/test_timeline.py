@@ -1,7 +1,8 @@
 import pytest
 
+from gslb.common.json_documents import to_json
 from gslb.control.history.sums import COUNTED, Labels, Sums
-from gslb.control.history.timeline import POINTS_MAX, Moment, moments, to_json
+from gslb.control.history.timeline import POINTS_MAX, Moment, moments, time_series
 
 LABELS = Labels(("www", "api"), COUNTED)
 
@@ -24,10 +25,14 @@ def test_all_nodes_and_services_of_a_minute_are_one_moment():
 
 
 def test_series_have_a_value_for_each_moment():
-    found = to_json(
-        [Moment(1.0, 2.0, 0.1, 0.2, {"eu": 2.0}), Moment(2.0, 0.0, None, None, {"us": 0.0})]
+    found = time_series(
+        [Moment(1.0, 2.0, 0.1, 0.2, {"eu": 2.0}), Moment(2.0, 0.0, None, None, {"us": 0.0})],
+        0.0,
+        3.0,
     )
-    assert found == {
+    assert to_json(found) == {
+        "from_unix_s": 0.0,
+        "to_unix_s": 3.0,
         "times": [1.0, 2.0],
         "requests_per_s": [2.0, 0.0],
         "failed_share": [0.1, None],
@@ -38,6 +43,8 @@ def test_series_have_a_value_for_each_moment():
 
 
 def test_many_moments_are_thinned_out_and_the_newest_stays():
-    times = to_json([Moment(float(at), 0.0, None, None, {}) for at in range(1000)])["times"]
+    times = time_series(
+        [Moment(float(at), 0.0, None, None, {}) for at in range(2000)], 0, 999
+    ).times
     assert len(times) <= POINTS_MAX
     assert times[-1] == 999.0

@@ -89,11 +89,11 @@ def test_one_client_whose_requests_fail_is_named():
     node = Node()
     failed = FailedRequest("web", "web-3", "500", "www.example.com:80", "/buy", "192.0.2.1")
     node.monitor._receive_failures(1, FailedRequests(((failed, 4),)))
-    assert node.monitor.failing_place("web") == "for www.example.com/buy", "chance"
+    assert node.monitor.common_source("web") == "for www.example.com/buy", "chance"
     node.monitor._receive_failures(
         1, FailedRequests(((failed, 90), (failed._replace(client="192.0.2.2"), 5)))
     )
-    assert node.monitor.failing_place("web") == "for www.example.com/buy from one client, 192.0.2.1"
+    assert node.monitor.common_source("web") == "for www.example.com/buy from one client, 192.0.2.1"
 
 
 def test_a_fault_behind_all_servers_is_told_from_one_in_a_server():
@@ -121,7 +121,7 @@ def test_services_that_fail_are_reported_with_the_countries_of_their_clients():
     said = node.monitor.report()["traffic"]
     assert (said["requests_per_s"], said["servers"]) == (30.0, 3)
     assert said["failing"] == [["pool web", 30.0, 0.1, 1000, [["DE", 0.67], ["GB", 0.33]]]]
-    assert node.monitor.failing_place("web") == "for www.example.com/buy"
+    assert node.monitor.common_source("web") == "for www.example.com/buy"
     node.go_on(failed=(0, 0, 0))
     assert node.monitor.report()["traffic"]["failing"][0][3] == 1000
 

@@ -103,7 +103,7 @@ def test_an_hour_adds_its_minutes():
     ]
     (hour,) = hourly(minutes)
     assert moments([hour], 3600)[0].p95_s == close_to(0.01)
-    assert totals(minutes)[0]["p95_s"] == close_to(0.01)
+    assert totals(minutes)[0].p95_s == close_to(0.01)
 
 
 def test_with_many_services_the_total_is_exact_and_the_row_stays_small():

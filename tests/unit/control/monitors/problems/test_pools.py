@@ -4,6 +4,7 @@ import pytest
 
 from gslb.config.schema.alerts import RulesSection
 from gslb.control.monitors.problems.pools import is_significant, pool_problems
+from gslb.control.traffic.models import RequestStatistics, TrafficSummary
 
 
 @pytest.mark.parametrize(
@@ -29,8 +30,13 @@ def texts(**figures):
         "p50": 0.1,
         "p95": 0.1,
         "p99": 0.1,
+        "total_requests": 6000,
+        "average_response_time": 0.1,
+        "active_servers": 3,
     }
-    summary = {"window_s": 60.0, "pools": {"web": healthy | figures}}
+    summary = TrafficSummary(
+        **healthy, window_s=60.0, pools={"web": RequestStatistics(**healthy | figures)}
+    )
     problems = pool_problems("eu", summary, RulesSection(), lambda _: "for /cart", lambda _: "")
     return [problem.text for problem in problems]
 
