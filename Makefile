@@ -123,7 +123,7 @@ clients: .venv/.tools  ## measure when clients of a lost region are served again
 
 drill-report: .venv/.runtime  ## run each drill RUNS times and print percentiles; KINDS="kill,slow" runs some
 	.ci/apt redis-server:redis-server
-	$(BIN)/gslb drill eu-west --many $(or $(RUNS),50) --kinds $(or $(KINDS),all) --for 10s
+	$(BIN)/gslb drill eu-west --runs $(or $(RUNS),50) --kinds $(or $(KINDS),all) --for 10s
 
 attack: .venv/.tools  ## attack a cluster from every position while it loses a region; ATTACK=--short tries one of each class
 	.ci/apt redis-server:redis-server

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from datetime import UTC, datetime
 from pathlib import Path
@@ -26,18 +26,20 @@ from gslb.cli.options import (
 )
 from gslb.cli.terminal import new_console
 from gslb.config.load import load
-from gslb.tools.drill.history import DrillHistory, due
+from gslb.tools.drill.history import DrillHistory, DrillResult, due
 from gslb.tools.drill.html_report import html_report
 from gslb.tools.drill.report import (
-    BALANCER_LIVES,
+    BALANCER_RUNNING_KINDS,
     DEMO_KINDS,
+    FAILOVER_KINDS,
     LAST_WRONG_MAX_S,
     LIVE_KINDS,
-    MOVES,
     DrillReport,
+    DrillSeries,
     DrillSpec,
-    percentile,
-    rows_of,
+    Percentiles,
+    measurement_rows,
+    summarize_series,
 )
 from gslb.tools.drill.run import LiveTarget, PreCheckFailed, demo_drills, run_drill
 
@@ -89,7 +91,7 @@ HISTORY_ROWS = 20  # how many results --history shows
     "--due", is_flag=True, help="Run the scheduled `drills` of the configuration that are due."
 )
 @click.option(
-    "--many",
+    "--runs",
     type=click.IntRange(1, 1000),
     metavar="N",
     help="Run N drills of each kind, and print percentiles.",
@@ -99,7 +101,7 @@ HISTORY_ROWS = 20  # how many results --history shows
     default="all",
     show_default=True,
     metavar="KINDS",
-    help="With --many: a comma-separated list of kinds.",
+    help="With --runs: a comma-separated list of kinds.",
 )
 @state_option
 @config_option
@@ -133,9 +135,9 @@ def drill(
         raise click.UsageError(
             f"--for {duration_s:g}s: a drill lasts from {DURATION_MIN_S:g} s to an hour"
         )
-    if options["many"] is not None:
+    if options["runs"] is not None:
         return drills.run_series(
-            region, _parse_kinds(options["kinds"]), options["many"], duration_s
+            region, _parse_kinds(options["kinds"]), options["runs"], duration_s
         )
     kind = options["kind"] or ("down" if node else "kill")
     min_capacity = options["min_capacity"] / 100
@@ -162,7 +164,7 @@ class _Drills:
     def run(self, spec: DrillSpec, node: str | None, html: Path | None = None) -> int:
         """Run one drill. Return 0 if it passed, 1 if it failed or the cluster wasn't ready."""
         try:
-            with self._history.alone(), _progress() as progress:
+            with self._history.lock(), _progress() as progress:
                 if node is None:
                     report, observations = next(demo_drills(self._directory, spec, progress))
                 else:
@@ -176,35 +178,32 @@ class _Drills:
         self._history.add(report, when, node or "demo")
         if html is not None:
             html.write_text(html_report(report, observations))
-        show(report.to_dict(), lambda _: _print_report(report), as_json=self._as_json)
+        show(report, _print_report, as_json=self._as_json)
         return EXIT_OK if report.ok else EXIT_FAILURE
 
     def run_series(self, region: str, kinds: tuple[str, ...], runs: int, duration_s: float) -> int:
         """Run several drills of each kind and print percentiles. Return 0 if all passed."""
-        table: list[dict[str, Any]] = []
+        table: list[DrillSeries] = []
         with _progress() as progress:
             for kind in kinds:
                 spec = DrillSpec(region, kind, duration_s)
                 reports = []
                 results = demo_drills(self._directory, spec, progress, runs)
                 for number, (report, _) in enumerate(results, 1):
-                    verdict = "passed" if report.ok else "; ".join(report.missed)
+                    verdict = "passed" if report.ok else "; ".join(report.violations)
                     progress(f"{kind}: {number} of {runs}, {verdict}")
                     reports.append(report)
-                table.append(_summarize(kind, reports))
+                table.append(summarize_series(kind, reports))
         show(table, _print_table, as_json=self._as_json)
-        return EXIT_OK if all(row["held"] == row["runs"] for row in table) else EXIT_FAILURE
+        return EXIT_OK if all(series.passed == series.runs for series in table) else EXIT_FAILURE
 
     def run_due(self) -> int:
         """Run the scheduled drills that are due. Return 0 if all passed or none is due."""
-        scheduled = self._config.drills
-        indexes = due(
-            [entry.scheduled() for entry in scheduled], self._history.results(), time.time()
-        )
-        if not indexes:
+        drills = due(self._config.drills, self._history.results(), time.time())
+        if not drills:
             click.echo("no drill is due", err=True)
         codes = [EXIT_OK]
-        for planned in (scheduled[index] for index in indexes):
+        for planned in drills:
             spec = DrillSpec(planned.region, planned.kind, planned.lasting, service=planned.service)
             codes.append(self.run(spec, planned.node))
         return max(codes)
@@ -228,60 +227,40 @@ def _progress() -> Iterator[Callable[[str], None]]:
 def _print_report(report: DrillReport) -> None:
     console = render.console
     title = f"{report.kind} of {escape(report.region)}"
-    console.print(f"[bold]{title}[/]: {escape(report.how)}, for {report.lasted_s:.1f} s")
-    for name, value in rows_of(report):
+    console.print(f"[bold]{title}[/]: {escape(report.description)}, for {report.duration_s:.1f} s")
+    for name, value in measurement_rows(report):
         console.print(f"  {name:<40} {escape(value)}")
-    for missed in report.missed:
-        console.print(f"[red]{escape(missed)}[/]")
+    for violation in report.violations:
+        console.print(f"[red]{escape(violation)}[/]")
     if report.aborted:
         console.print(f"[red]{escape(report.aborted)}[/]")
     if report.ok:
         console.print("[green]passed[/]")
-    if report.page:
-        console.print(f"Timeline on the node's dashboard: {escape(report.page)}")
+    if report.dashboard_url:
+        console.print(f"Timeline on the node's dashboard: {escape(report.dashboard_url)}")
 
 
-def _print_results(results: Sequence[Mapping[str, Any]]) -> None:
-    rows = render.table("when", "region", "kind", "where", "verdict", "last wrong answer")
-    for row in results:
-        last_wrong_s = row.get("figures", {}).get("last_wrong_dns_s")
-        when = datetime.fromtimestamp(row["at"], UTC).strftime("%Y-%m-%d %H:%M")
-        failure = "; ".join(row.get("missed", [])) or str(row.get("aborted", ""))
-        verdict = "passed" if row.get("ok") else failure
-        last_wrong = "never" if last_wrong_s is None else f"{last_wrong_s:.2f} s"
+def _print_results(results: Sequence[DrillResult]) -> None:
+    rows = render.table("time", "region", "kind", "cluster", "result", "last wrong answer")
+    for result in results:
+        last_wrong_s = result.measurements.last_wrong_dns_s
+        failure = "; ".join(result.violations) or result.aborted
         rows.add_row(
-            when,
-            str(row["region"]),
-            str(row["kind"]),
-            str(row.get("where", "")),
-            escape(verdict),
-            last_wrong,
+            datetime.fromtimestamp(result.at, UTC).strftime("%Y-%m-%d %H:%M"),
+            result.region,
+            result.kind,
+            result.cluster,
+            "passed" if result.ok else escape(failure),
+            "never" if last_wrong_s is None else f"{last_wrong_s:.2f} s",
         )
     render.console.print(rows if results else "no drill has been run yet")
 
 
-def _summarize(kind: str, reports: list[DrillReport]) -> dict[str, Any]:
-    """Return the row of ``--many`` for the drills of one kind."""
-    figures = [report.figures for report in reports]
-    row: dict[str, Any] = {
-        "kind": kind,
-        "runs": len(reports),
-        "held": sum(report.ok for report in reports),
-    }
-    for name in ("detect_s", "decide_s", "last_wrong_dns_s", "last_wrong_front_s", "recovered_s"):
-        values = [getattr(run, name) for run in figures]
-        measured = [value for value in values if value is not None]
-        row[f"{name}_p50"] = percentile(measured, 0.5)
-        row[f"{name}_p99"] = percentile(measured, 0.99)
-    row["success_least"] = min(
-        (share for run in figures for share in run.success.values()), default=None
-    )
-    row["failed_answers"] = sum(run.failed_answers for run in figures)
-    row["missed"] = sorted({missed for report in reports for missed in report.missed})
-    return row
+def _format_percentiles(times: Percentiles | None) -> str:
+    return "-" if times is None else f"{times.p50:.2f} / {times.p99:.2f} s"
 
 
-def _print_table(table: list[dict[str, Any]]) -> None:
+def _print_table(table: Sequence[DrillSeries]) -> None:
     rows = render.table(
         "kind",
         "passed",
@@ -291,36 +270,26 @@ def _print_table(table: list[dict[str, Any]]) -> None:
         "recovered",
         "lowest success",
     )
-
-    def percentiles(row: dict[str, Any], name: str) -> str:
-        p50 = row[f"{name}_p50"]
-        p99 = row[f"{name}_p99"]
-        return "-" if p50 is None else f"{p50:.2f} / {p99:.2f} s"
-
-    for row in table:
-        served = "-" if row["success_least"] is None else f"{row['success_least']:.2%}"
-        moved = row["kind"] in MOVES
-        times = [
-            percentiles(row, name) if moved else "-"
-            for name in ("detect_s", "last_wrong_dns_s", "last_wrong_front_s")
-        ]
+    for series in table:
+        failover = (series.detect_s, series.last_wrong_dns_s, series.last_wrong_front_door_s)
+        has_failover = series.kind in FAILOVER_KINDS
         rows.add_row(
-            row["kind"],
-            f"{row['held']} of {row['runs']}",
-            *times,
-            percentiles(row, "recovered_s"),
-            served,
+            series.kind,
+            f"{series.passed} of {series.runs}",
+            *(_format_percentiles(times) if has_failover else "-" for times in failover),
+            _format_percentiles(series.recovered_s),
+            "-" if series.success_min is None else f"{series.success_min:.2%}",
         )
     console = new_console(width=140)
     console.print(rows)
-    kinds = ", ".join(sorted(BALANCER_LIVES))
+    kinds = ", ".join(sorted(BALANCER_RUNNING_KINDS))
     console.print(
         f"Times are p50 / p99. Limits: last wrong answer within {LAST_WRONG_MAX_S:g} s; 99.9 % "
         f"success for {kinds}."
     )
-    for row in table:
-        for missed in row["missed"]:
-            console.print(f"[red]{row['kind']}: {escape(missed)}[/]")
+    for series in table:
+        for violation in series.violations:
+            console.print(f"[red]{series.kind}: {escape(violation)}[/]")
 
 
 def _parse_kinds(text: str) -> tuple[str, ...]:

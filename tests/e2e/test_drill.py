@@ -70,10 +70,10 @@ def test_a_region_with_another_balancer_is_drilled_without_touching_it(box):
     done = drill(box, "--kind", "kill", "--for", "6s", "--json")
     assert done.stdout, done.stderr
     report = json.loads(done.stdout)
-    assert done.exit_code == 0, report["missed"]
-    assert 0 < report["figures"]["last_wrong_dns_s"] <= 8
-    assert report["figures"]["recovered_s"] is not None
-    assert report["figures"]["served_before"] > 0.5
+    assert done.exit_code == 0, report["violations"]
+    assert 0 < report["measurements"]["last_wrong_dns_s"] <= 8
+    assert report["measurements"]["recovered_s"] is not None
+    assert report["measurements"]["success_before"] > 0.5
 
 
 def test_clients_that_stay_in_their_fence_are_explained_and_fail_no_drill(box):
@@ -83,7 +83,7 @@ def test_clients_that_stay_in_their_fence_are_explained_and_fail_no_drill(box):
     done = drill(box, "--kind", "kill", "--for", "8s", "--json")
     assert done.stdout, done.stderr
     report = json.loads(done.stdout)
-    assert done.exit_code == 0, report["missed"]
+    assert done.exit_code == 0, report["violations"]
     assert "from country DE, unknown location stay in eu-west" in report["notes"][0]
 
 
@@ -93,16 +93,16 @@ def test_a_region_that_loses_its_servers_is_drilled_and_leaves_nothing_behind(bo
     )
     assert done.stdout, done.stderr
     report = json.loads(done.stdout)
-    assert done.exit_code == 0, report["missed"]
+    assert done.exit_code == 0, report["violations"]
     assert report["ok"] is True
-    figures = report["figures"]
-    assert 0 < figures["last_wrong_dns_s"] <= 8
-    assert 0 <= figures["detect_s"] <= 8
-    assert figures["recovered_s"] > 0
-    assert figures["requests"] > 20
-    assert set(figures["success"]) == {"honest", "stubborn", "front door"}
-    assert min(figures["success"].values()) >= 0.999
-    # an event that the edge told
+    measurements = report["measurements"]
+    assert 0 < measurements["last_wrong_dns_s"] <= 8
+    assert 0 <= measurements["detect_s"] <= 8
+    assert measurements["recovered_s"] > 0
+    assert measurements["requests"] > 20
+    assert set(measurements["success"]) == {"TTL-respecting", "TTL-ignoring", "front door"}
+    assert min(measurements["success"].values()) >= 0.999
+    # an event of the edge
     assert "region eu-west is down" in (tmp_path / "page.html").read_text()
     assert ours(tmp_path) == []
     assert "eu-west" in box.gslb_here("drill", "--history").stdout
@@ -116,7 +116,7 @@ def test_without_health_checks_it_fails(box):
     box.edit("gslb.yaml", " fall: 3,", "")
     done = drill(box, "--kind", "partition", "--for", "4s", "--json")
     assert done.exit_code == 1, done.stderr
-    assert "DNS still had eu-west at the end" in json.loads(done.stdout)["missed"]
+    assert "DNS still returned eu-west at the end" in json.loads(done.stdout)["violations"]
 
 
 @pytest.mark.parametrize(
@@ -152,7 +152,7 @@ def serve_only_a_login_page_over_https(box):
     box.edit("gslb.yaml", "probe: {", f'probe: {{ca: "{authority.file}", ')
 
 
-def test_a_real_cluster_is_taken_out_by_an_operators_word_which_is_taken_back(
+def test_a_real_cluster_is_drilled_with_an_override_that_is_removed_afterwards(
     box, tmp_path, monkeypatch
 ):
     serve_only_a_login_page_over_https(box)
@@ -163,7 +163,7 @@ def test_a_real_cluster_is_taken_out_by_an_operators_word_which_is_taken_back(
             refused = drill(box, "--node", box.admin)
         assert refused.exit_code == 1
         assert (
-            "clients are not served: 0% of the requests of honest clients are served"
+            "clients are not served: 0% of the requests of TTL-respecting clients are served"
             in refused.stderr
         )
         assert "x status 404, expected 200-399" in refused.stderr
@@ -175,9 +175,9 @@ def test_a_real_cluster_is_taken_out_by_an_operators_word_which_is_taken_back(
         done = drill(box, "--node", box.admin, "--for", "3s", "--json")
         assert done.exit_code == 0, done.stdout + done.stderr
         report = json.loads(done.stdout)
-        assert report["figures"]["served_before"] == 1.0
-        assert min(report["figures"]["success"].values()) == 1.0
-        assert report["page"].startswith(f"{box.admin}/#time/")
+        assert report["measurements"]["success_before"] == 1.0
+        assert min(report["measurements"]["success"].values()) == 1.0
+        assert report["dashboard_url"].startswith(f"{box.admin}/#time/")
         assert box.status()["overrides"] == []
         assert (
             json.loads(box.gslb("alerts", "--json", "--node", box.admin).stdout)["node"]["silences"]
@@ -214,7 +214,7 @@ def test_a_real_cluster_is_taken_out_by_an_operators_word_which_is_taken_back(
 
 
 @pytest.mark.parametrize(
-    ("words", "says"),
+    ("words", "message"),
     [
         (("--for", "1s"), "a drill lasts from 3 s"),
         (
@@ -226,7 +226,7 @@ def test_a_real_cluster_is_taken_out_by_an_operators_word_which_is_taken_back(
         (("--kind", "kill", "--node", "http://127.0.0.1:1"), "no real fault is injected"),
     ],
 )
-def test_what_can_not_be_meant_is_refused(box, words, says):
+def test_what_can_not_be_meant_is_refused(box, words, message):
     done = box.gslb("drill", "eu-west", *words)
     assert done.returncode == 2
-    assert says in done.stderr
+    assert message in done.stderr

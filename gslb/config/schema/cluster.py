@@ -299,16 +299,11 @@ class DrillSection(Section):
             )
         return self
 
-    def scheduled(self) -> dict[str, Any]:
-        """Return the drill in the form that `due` in tools/drill/history.py takes."""
+    @property
+    def at_minute(self) -> int:
+        """The earliest time of day, in minutes since midnight."""
         hour, minute = self.at.split(":")
-        at_minute = int(hour) * 60 + int(minute)
-        return {
-            "region": self.region,
-            "kind": self.kind,
-            "every_s": self.every,
-            "at_minute": at_minute,
-        }
+        return int(hour) * 60 + int(minute)
 
 
 # ---------------------------------------------------------------- secrets, reloads and logs

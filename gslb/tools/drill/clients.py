@@ -1,7 +1,7 @@
 """The simulated clients of a drill.
 
-There are three kinds: "honest" clients have a resolver that respects TTLs, "stubborn" clients have
-one that ignores them, and "front door" clients follow the front door's redirects.
+There are three kinds: "TTL-respecting" and "TTL-ignoring" clients differ in how long their resolver
+caches an answer, and "front door" clients follow the front door's redirects.
 
 Each client runs in a thread. It resolves the name, caches the answer as its resolver would, and
 sends requests with one retry, as browsers do. Two watchers query continuously without a cache, so
@@ -23,7 +23,7 @@ from gslb.tools.drill.report import CLIENTS, DrillAnswer, DrillRequest, failures
 
 PAUSE_S = 0.1  # time between two requests of a client
 WATCH_S = 0.05  # time between two queries of a watcher
-STUBBORN_S = 300.0  # how long a resolver that ignores TTLs caches an answer
+IGNORED_TTL_S = 300.0  # how long a resolver that ignores TTLs caches an answer
 SAMPLES_MAX = 1_000_000
 
 
@@ -41,18 +41,18 @@ class ClientSimulator:
 
     def start(self, state: Callable[[], str]) -> None:
         """Start the clients. `state` returns the state of the failing region on an edge."""
-        first_location = self.environment.places[0]
+        first_location = self.environment.locations[0]
         loops = [
             self._watcher("dns", lambda: self.environment.region_for(first_location)[0]),
             self._state_watcher(state),
         ]
-        if self.environment.front:
+        if self.environment.front_door_url:
             loops.append(self._watcher("front door", self._front_door_region))
             loops += [self._through_front_door] * 2
-        for location in self.environment.places:
+        for location in self.environment.locations:
             loops += [
-                self._dns_client("honest", location, None),
-                self._dns_client("stubborn", location, STUBBORN_S),
+                self._dns_client("TTL-respecting", location, None),
+                self._dns_client("TTL-ignoring", location, IGNORED_TTL_S),
             ]
         for loop in loops:
             thread = threading.Thread(target=self._until_stopped, args=(loop,), daemon=True)
@@ -67,7 +67,7 @@ class ClientSimulator:
 
     @property
     def kinds(self) -> tuple[str, ...]:
-        return CLIENTS if self.environment.front else CLIENTS[:2]
+        return CLIENTS if self.environment.front_door_url else CLIENTS[:2]
 
     def success(self, last_s: float) -> float:
         """Return the share of successful requests in the last `last_s` seconds; 1 if none."""
@@ -75,13 +75,13 @@ class ClientSimulator:
         outcomes = [request.ok for request in self.requests[-1000:] if request.at >= since]
         return sum(outcomes) / len(outcomes) if outcomes else 1.0
 
-    def unserved(self, least: float) -> str:
-        """Describe the first kind of client with a success rate below `least`; "" if none."""
+    def unserved(self, success_min: float) -> str:
+        """Describe the first kind of client with a success rate below `success_min`; "" if none."""
         for client in self.kinds:
             requests = [request for request in self.requests if request.client == client]
             share = sum(request.ok for request in requests) / (len(requests) or 1)
-            if share < least:
-                reasons = "; ".join(failures(requests)) or "no request has ended"
+            if share < success_min:
+                reasons = "; ".join(failures(requests)) or "no request has finished"
                 return f"{share:.0%} of the requests of {client} clients are served: {reasons}"
         return ""
 
@@ -117,7 +117,7 @@ class ClientSimulator:
         return step
 
     def _front_door_region(self) -> str:
-        reply = self.environment.get(self.environment.front, self.environment.host)
+        reply = self.environment.get(self.environment.front_door_url, self.environment.host)
         return reply.headers.get("x-gslb-region", "")
 
     # ------------------------------------------------------------ clients
@@ -135,20 +135,22 @@ class ClientSimulator:
                 region, ttl_s = self.environment.region_for(location)
                 expires_at = now + (ttl_s if cache_s is None else cache_s)
             return region, self.environment.get(
-                self.environment.doors[region], self.environment.host
+                self.environment.region_urls[region], self.environment.host
             )
 
         return lambda: self._visit(client, visit)
 
     def _through_front_door(self) -> None:
         def follow() -> tuple[str, HttpReply]:
-            redirect = self.environment.get(self.environment.front, self.environment.host)
+            redirect = self.environment.get(self.environment.front_door_url, self.environment.host)
             region = redirect.headers.get("x-gslb-region", "")
             url = urlsplit(redirect.headers.get("location", ""))
-            if region not in self.environment.doors:
+            if region not in self.environment.region_urls:
                 raise NoAnswer(f"the front door answers {redirect.status} and names no region")
             target = url.path + (f"?{url.query}" if url.query else "")
-            return region, self.environment.get(self.environment.doors[region], url.netloc, target)
+            return region, self.environment.get(
+                self.environment.region_urls[region], url.netloc, target
+            )
 
         self._visit("front door", follow)
 

@@ -15,10 +15,10 @@ import subprocess
 import tempfile
 from collections.abc import Iterator, Mapping
 from pathlib import Path
-from typing import Any
 from urllib.parse import urlsplit
 
 from ruamel.yaml import YAML
+from ruamel.yaml.comments import CommentedMap
 
 from gslb.config.compile.plan import compile_plan, edge_settings
 from gslb.config.load import load
@@ -26,6 +26,7 @@ from gslb.errors import NodeError
 from gslb.tools.demo.cluster import Cluster
 from gslb.tools.demo.ports import free_port
 from gslb.tools.demo.redis_server import redis_server
+from gslb.tools.drill.admin import DrilledEdge
 from gslb.tools.drill.environment import make_environment
 from gslb.tools.drill.hop import FaultyHop, FaultyHops, Mode
 from gslb.tools.drill.report import DrillSpec
@@ -70,7 +71,7 @@ def copy_configuration(directory: Path, folder: Path) -> dict[str, int]:
     return ports
 
 
-def _move_listener(region: dict[str, Any]) -> int:
+def _move_listener(region: CommentedMap) -> int:
     """Move the listener at the region's `url` to a new port, and return the port.
 
     Raises:
@@ -89,7 +90,7 @@ def _move_listener(region: dict[str, Any]) -> int:
     )
 
 
-def _use_stand_in(region: dict[str, Any], address: str) -> int:
+def _use_stand_in(region: CommentedMap, address: str) -> int:
     """Point a region at a hop on `address`, and return a port for the sample server behind it."""
     check = region["check"]
     timing = {
@@ -138,17 +139,17 @@ class DemoTarget:
         self._redis = redis
         self.plan = compile_plan(config, generation=1, region=None, geo=None)
         # By region: the hop for probes, and the hop for clients.
-        self._hops_of: dict[str, tuple[FaultyHop, FaultyHop]] = {}
-        doors = {}
+        self._region_hops: dict[str, tuple[FaultyHop, FaultyHop]] = {}
+        region_urls = {}
         for name, region in config.regions.items():
             parts = urlsplit(region.url)
             target = ("127.0.0.1", ports[name])
             client_hop = hops.add(("127.0.0.1", free_port()), target)
             probe_hop = hops.add((parts.hostname or "127.0.0.1", parts.port or 80), target)
-            self._hops_of[name] = (probe_hop, client_hop)
-            doors[name] = f"{parts.scheme}://127.0.0.1:{client_hop.listen[1]}"
-        self.environment = make_environment(config, self.plan, spec, doors)
-        self.admin = f"http://{edge_settings(config, cluster.edges[0]).admin}"
+            self._region_hops[name] = (probe_hop, client_hop)
+            region_urls[name] = f"{parts.scheme}://127.0.0.1:{client_hop.listen[1]}"
+        self.environment = make_environment(config, self.plan, spec, region_urls)
+        self.edge = DrilledEdge(f"http://{edge_settings(config, cluster.edges[0]).admin}")
 
     # ------------------------------------------------------------ faults
     def inject(self) -> str:
@@ -156,7 +157,7 @@ class DemoTarget:
         kind = self._spec.kind
         region = self._spec.region
         cluster = self._cluster
-        region_hops = self._hops_of[region]
+        region_hops = self._region_hops[region]
         if kind == "kill":
             cluster.kill(region)
             cluster.kill(f"{region}-backends")
@@ -167,14 +168,14 @@ class DemoTarget:
             cluster.kill(f"{region}-backends")
             return "SIGKILL of the region's servers; its balancer is running"
         if kind == "blackhole":
-            self._hops.set("swallow", *region_hops)
+            self._hops.set("discard", *region_hops)
             return "the network accepts the region's connections, but loses all data"
         if kind == "slow":
             self._hops.set("delay", *region_hops)
             return "the network delays all data to and from the region by 3 s"
         if kind == "partition":
             self._hops.set("refuse", region_hops[0])
-            return "no probe reaches the region; clients do, and its heartbeats arrive"
+            return "no probe reaches the region; clients do, and its reports arrive"
         if kind == "redis-loss":
             assert self._redis is not None
             self._redis.kill()
@@ -189,14 +190,14 @@ class DemoTarget:
         """Maintain the fault. This is called repeatedly, with the time since the injection."""
         if self._spec.kind == "flap":
             mode: Mode = "refuse" if int(since_s / FLAP_S) % 2 == 0 else "pass"
-            region_hops = self._hops_of[self._spec.region]
+            region_hops = self._region_hops[self._spec.region]
             if region_hops[0].mode != mode:
                 self._hops.set(mode, *region_hops)
 
     def heal(self) -> None:
         """End the fault: restore the network, and restart the region's processes."""
         region = self._spec.region
-        self._hops.set("pass", *self._hops_of[region])
+        self._hops.set("pass", *self._region_hops[region])
         self._cluster.start(region, f"{region}-backends")
 
 
@@ -212,9 +213,9 @@ def running(directory: Path, spec: DrillSpec) -> Iterator[DemoTarget]:
     """
     with contextlib.ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="gslb-drill-")))
-        (folder / "files").mkdir()
-        ports = copy_configuration(directory, folder / "files")
-        copy = folder / "files" / directory.absolute().name
+        (folder / "config").mkdir()
+        ports = copy_configuration(directory, folder / "config")
+        copy = folder / "config" / directory.absolute().name
         config = load(copy, environment=dict(os.environ))
         urls = []
         redis = None

@@ -8,7 +8,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from urllib.parse import urlsplit
 
-from gslb.admin import client
 from gslb.config.compile.plan import NodeSettings, edge_settings
 from gslb.config.schema.config import Config
 from gslb.config.schema.services import ServiceSection
@@ -20,6 +19,7 @@ from gslb.model.units import host_port
 from gslb.runtime.sockets import split
 from gslb.steering.restrictions import fenced_groups, fences, follows_leader
 from gslb.tools.demo.clients import LOCATIONS, ClientLocation, HttpReply, NoAnswer, ask, get
+from gslb.tools.drill.admin import DrilledEdge
 from gslb.tools.drill.report import DrillSpec
 
 NEAR_MAX = 3  # clients that get the failing region; one more client gets another region
@@ -32,28 +32,28 @@ class ClientEnvironment:
 
     Attributes:
         dns: The address and port of the edge's name server.
-        front: The URL of the front door; "" if there is none to use.
+        front_door_url: The URL of the front door; "" if there is none to use.
         service: The name that clients resolve.
         host: The service's public name, which is sent in requests.
-        doors: By region, the URL that stands for the region's addresses.
+        region_urls: By region, the URL that stands for the region's addresses.
         addresses: The region of each address.
         check: Provides the path of all requests, and evaluates the responses.
         tls: The context for HTTPS requests.
-        places: The locations of the clients. The first one gets the failing region.
+        locations: The locations of the clients. The first one gets the failing region.
         notes: Describes the clients that don't fail over, by design.
         has_fence: Whether the service has a fence.
         is_host_fenced_in: Whether the fence keeps this host's requests in the failing region.
     """
 
     dns: tuple[str, int]
-    front: str
+    front_door_url: str
     service: str
     host: str
-    doors: Mapping[str, str]
+    region_urls: Mapping[str, str]
     addresses: dict[str, str]
     check: HttpCheck = field(default_factory=HttpCheck)
     tls: ssl.SSLContext | None = None
-    places: tuple[ClientLocation, ...] = ()
+    locations: tuple[ClientLocation, ...] = ()
     notes: tuple[str, ...] = ()
     has_fence: bool = False
     is_host_fenced_in: bool = False
@@ -67,8 +67,8 @@ class ClientEnvironment:
         addresses, ttl_s, _ = ask(self.dns, self.service, "A", location.subnet)
         if not addresses or addresses[0] not in self.addresses:
             raise NoAnswer(
-                f"DNS gives {addresses[0] if addresses else 'no address'} for {self.service}, "
-                "which no region has"
+                f"DNS returns {addresses[0] if addresses else 'no address'} for {self.service}, "
+                "which belongs to no region"
             )
         return self.addresses[addresses[0]], ttl_s
 
@@ -80,14 +80,14 @@ class ClientEnvironment:
         """
         return get(f"{base}{self.check.path if path is None else path}", host, self.tls)
 
-    def locate(self, region: str, admin: str) -> None:
-        """Choose the locations of the clients, and store them in `places`.
+    def locate(self, region: str, edge: DrilledEdge) -> None:
+        """Choose the locations of the clients, and store them in `locations`.
 
         A few of them currently get `region` and may leave it. One more gets another region.
 
         Args:
             region: The region that will fail.
-            admin: The admin URL of the edge.
+            edge: The edge that explains its answers.
 
         Raises:
             NoAnswer: If DNS doesn't answer, or no sample client would fail over.
@@ -103,19 +103,19 @@ class ClientEnvironment:
                 unaffected.append(location)
         if not affected:
             raise NoAnswer(
-                f"DNS gives {region} to no sample client, so a drill would not show its loss"
+                f"no sample client is steered to {region}, so a drill would measure nothing"
             )
         movable = [
-            location for location in affected if not self._is_fenced_in(location, region, admin)
+            location for location in affected if not self._is_fenced_in(location, region, edge)
         ]
         if not movable:
             raise NoAnswer(
                 f"a fence of {self.service} keeps all sample clients that get {region} there: "
-                "none can move"
+                "none can fail over"
             )
-        self.places = (*movable[:NEAR_MAX], *unaffected[:1])
-        if not self.is_host_fenced_in and self._is_fenced_in(HERE, region, admin):
-            self.front = ""
+        self.locations = (*movable[:NEAR_MAX], *unaffected[:1])
+        if not self.is_host_fenced_in and self._is_fenced_in(HERE, region, edge):
+            self.front_door_url = ""
             self.is_host_fenced_in = True
             effect = (
                 "the front door is not measured, "
@@ -123,21 +123,11 @@ class ClientEnvironment:
             )
             self.notes += (f"this host is in that fence: {effect}",)
 
-    def _is_fenced_in(self, location: ClientLocation, region: str, admin: str) -> bool:
+    def _is_fenced_in(self, location: ClientLocation, region: str, edge: DrilledEdge) -> bool:
         """Return whether a fence leaves a client no other region, as the edge explains it."""
         if not self.has_fence:
             return False
-        explanation = client.request_json(
-            admin, "/explain", name=self.service, client=location.subnet or self._own_address()
-        )
-        return all(
-            any(
-                note["stage"] in {"fence", "address"} and not note["kept"]
-                for note in other["notes"]
-            )
-            for other in explanation["regions"]
-            if other["name"] != region
-        )
+        return edge.is_fenced_in(self.service, location.subnet or self._own_address(), region)
 
     def _own_address(self) -> str:
         """Return the source address from which this host reaches the edge."""
@@ -148,7 +138,7 @@ class ClientEnvironment:
 
 
 def make_environment(
-    config: Config, plan: Plan, spec: DrillSpec, doors: Mapping[str, str], node: str = ""
+    config: Config, plan: Plan, spec: DrillSpec, region_urls: Mapping[str, str], node: str = ""
 ) -> ClientEnvironment:
     """Build the client environment for a drill.
 
@@ -156,7 +146,7 @@ def make_environment(
         config: The configuration of the cluster.
         plan: The compiled configuration.
         spec: The drill to run.
-        doors: By region, the URL that stands for the region's addresses.
+        region_urls: By region, the URL that stands for the region's addresses.
         node: The admin URL of the edge to query; "" for the first edge.
 
     Raises:
@@ -199,13 +189,16 @@ def make_environment(
     if config.probe.ca:
         tls.load_verify_locations(config.probe.ca)
     if node:
-        doors = {**doors, **{key: host_of(url) for key, url in plan.services[name].urls.items()}}
+        region_urls = {
+            **region_urls,
+            **{key: host_of(url) for key, url in plan.services[name].urls.items()},
+        }
     return ClientEnvironment(
         dns=_reachable_address(edge.dns_listen[0], host),
-        front=_front_door_url(edge, host),
+        front_door_url=_front_door_url(edge, host),
         service=name,
         host=_checked_host(config.services[name]) or plan.services[name].public_name,
-        doors=doors,
+        region_urls=region_urls,
         addresses={
             address: member.name for member in regions for address in (*member.ipv4, *member.ipv6)
         },

@@ -6,8 +6,10 @@ import { link, section, sentence, table } from "/page/components.js";
 import { timelineView } from "/page/timeline.js";
 
 const drill = JSON.parse(document.getElementById("drill").textContent);
+const { report } = drill;
+const { from_unix_s, to_unix_s, times, regions, ...totals } = drill.timeline;
 // A multiple of six, so that the ticks of the axis are whole seconds.
-const drillSpan_s = Math.ceil((drill.to - drill.from) / 6) * 6;
+const drillSpan_s = Math.ceil((to_unix_s - from_unix_s) / 6) * 6;
 const isoTime = (unix_s) => new Date(unix_s * 1000).toISOString().slice(0, -1);
 
 // Like a node, this returns only the data in the requested time range.
@@ -16,16 +18,16 @@ offline.respond = (path, { from, to }) => {
     const isInRange = (event) => (event.until || event.at) >= from && event.at <= to;
     return { events: drill.events.filter(isInRange) };
   }
-  const { times, regions, ...totals } = drill.timeline;
   const clip = (values) => values.filter((_, index) => times[index] >= from && times[index] <= to);
   const clipAll = (series) =>
     Object.fromEntries(Object.entries(series).map(([name, values]) => [name, clip(values)]));
   return { times: clip(times), regions: clipAll(regions), ...clipAll(totals) };
 };
-state.cluster = { at: drill.to };
+state.cluster = { at: to_unix_s };
 
 function summary() {
-  const start = isoTime(drill.from).slice(0, 16).replace("T", " ");
+  const start = isoTime(from_unix_s).slice(0, 16).replace("T", " ");
+  const failures = [...report.violations, report.aborted].filter(Boolean);
   return h(
     "section.summary",
     { "aria-label": "Summary" },
@@ -35,39 +37,45 @@ function summary() {
       h(
         "h1",
         {},
-        icon(drill.ok ? "well" : "down", { decorative: true }),
-        `Drill of ${drill.region} (${drill.kind}): ${drill.ok ? "passed" : "failed"}`,
+        icon(report.ok ? "well" : "down", { decorative: true }),
+        `Drill of ${report.region} (${report.kind}): ${report.ok ? "passed" : "failed"}`,
       ),
-      drill.missed.map((expectation) => h("p", {}, h("b", {}, sentence(expectation)))),
+      failures.map((failure) => h("p", {}, h("b", {}, sentence(failure)))),
       h(
         "p",
         {},
-        `${start} UTC, for ${drill.lasted_s.toFixed(1)} s: ${drill.how}. `,
+        `${start} UTC, for ${report.duration_s.toFixed(1)} s: ${report.description}. `,
         "The charts show the requests of the drill's clients. ",
-        drill.page && link(drill.page, "All requests in this time range, on the dashboard"),
+        report.dashboard_url &&
+          link(report.dashboard_url, "All requests in this time range, on the dashboard"),
       ),
     ),
   );
 }
 
-const FIGURE_COLUMNS = [
-  ["~Figure", ([name]) => name],
+const MEASUREMENT_COLUMNS = [
+  ["~Measurement", ([name]) => name],
   ["~Value", ([, value]) => value],
 ];
 
 async function render() {
   const [, center, span_s] = location.hash.split("/");
   const [header, timeline, events] = await timelineView.render(
-    center || isoTime(drill.to - drillSpan_s / 2),
+    center || isoTime(to_unix_s - drillSpan_s / 2),
     span_s || drillSpan_s,
   );
   header.querySelector("nav").replaceWith(center ? link("#", "The whole drill") : "");
-  const figureTable = table("Measured", FIGURE_COLUMNS, drill.figures);
-  const figures = section("figures", "Measured", null, figureTable);
+  const measurementTable = table("Measured", MEASUREMENT_COLUMNS, drill.rows);
+  const measurements = section("figures", "Measured", null, measurementTable);
   const main = document.getElementById("main");
-  main.replaceChildren(summary(), header, timeline, h("div.columns.even", {}, figures, events));
+  main.replaceChildren(
+    summary(),
+    header,
+    timeline,
+    h("div.columns.even", {}, measurements, events),
+  );
 }
 
-document.title = `Drill of ${drill.region}`;
+document.title = `Drill of ${report.region}`;
 addEventListener("hashchange", render);
 render();

@@ -15,7 +15,7 @@ from typing import Literal
 
 from gslb.errors import NodeError
 
-Mode = Literal["pass", "refuse", "swallow", "delay"]
+Mode = Literal["pass", "refuse", "discard", "delay"]
 DELAY_S = 3.0  # longer than any probe's timeout
 CONNECTIONS_MAX = 2_000
 _CHUNK_BYTES = 65_536
@@ -68,7 +68,7 @@ class FaultyHop:
             return
         self.writers.add(writer)
         try:
-            if self.mode == "swallow":
+            if self.mode == "discard":
                 while await reader.read(_CHUNK_BYTES):
                     pass
                 return
@@ -91,7 +91,7 @@ class FaultyHop:
         while data := await reader.read(_CHUNK_BYTES):
             if self.mode == "delay":
                 await asyncio.sleep(DELAY_S)
-            elif self.mode == "swallow":
+            elif self.mode == "discard":
                 continue
             writer.write(data)
             await writer.drain()

@@ -11,14 +11,23 @@ from __future__ import annotations
 
 import json
 from base64 import b64encode
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
 from hashlib import blake2b
 from importlib.resources import files
 from math import ceil, floor
-from typing import Any
 
-from gslb.control.history.timeline import POINTS_MAX, Moment, to_json
-from gslb.tools.drill.report import MOVES, Drill, DrillReport, DrillRequest, percentile, rows_of
+from gslb.common.json_documents import dumps
+from gslb.control.history.models import EventResponse, TimelineResponse
+from gslb.control.history.timeline import POINTS_MAX, Moment, time_series
+from gslb.tools.drill.report import (
+    FAILOVER_KINDS,
+    Drill,
+    DrillReport,
+    DrillRequest,
+    measurement_rows,
+    percentile,
+)
 
 # The Content Security Policy: nothing is fetched, and injected markup can't run.
 _POLICY = "default-src 'none'; script-src 'nonce-{0}'; style-src 'nonce-{0}'; img-src data:"
@@ -40,6 +49,29 @@ _FRAME = """<!doctype html>
 """
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _DrillEvent(EventResponse):
+    """An event of the drill itself.
+
+    Attributes:
+        label: If there is one, it marks the event on the timeline.
+        until: The end of an event that covers a time range, in Unix time.
+    """
+
+    label: str
+    until: float | None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Content:
+    """The data for frame.js. `rows` are the formatted measurements."""
+
+    report: DrillReport
+    rows: Sequence[tuple[str, str]]
+    timeline: TimelineResponse
+    events: Sequence[EventResponse]
+
+
 def html_report(report: DrillReport, drill: Drill) -> str:
     """Render the report and the records of a drill as an HTML document."""
     dashboard = {
@@ -51,7 +83,7 @@ def html_report(report: DrillReport, drill: Drill) -> str:
         f"page/{name}": _data_url(text) for name, text in dashboard.items() if name.endswith(".js")
     }
     # Names may contain markup.
-    data = json.dumps(_content(report, drill)).replace("<", "\\u003c")
+    data = dumps(_content(report, drill)).replace("<", "\\u003c")
     nonce = blake2b(data.encode(), digest_size=16).hexdigest()
     return _FRAME.format(
         nonce=nonce,
@@ -72,27 +104,18 @@ def _data_url(module: str) -> str:
     return f"data:text/javascript;base64,{b64encode(_with_bare_imports(module).encode()).decode()}"
 
 
-def _content(report: DrillReport, drill: Drill) -> dict[str, Any]:
-    """Build the data for frame.js. `timeline` and `events` have the format of the node's API."""
+def _content(report: DrillReport, drill: Drill) -> _Content:
     times = [answer.at for answer in drill.answers] + [request.at for request in drill.requests]
     begin = ceil(min(times, default=0.0))
-    end = ceil(max(times, default=drill.lasted_s))
-    return {
-        "region": report.region,
-        "kind": report.kind,
-        "how": report.how,
-        "ok": report.ok,
-        "page": report.page,
-        "lasted_s": report.lasted_s,
-        "missed": [*report.missed, *filter(None, [report.aborted])],
-        "figures": rows_of(report),
-        "from": drill.began_s + begin,
-        "to": drill.began_s + end,
-        "timeline": to_json(list(_moments(drill, begin, end))),
-        "events": sorted(
-            [*drill.events, *_drill_events(report, drill)], key=lambda event: -event["at"]
-        ),
-    }
+    end = ceil(max(times, default=drill.duration_s))
+    points = list(_moments(drill, begin, end))
+    events = [*drill.events, *_drill_events(report, drill)]
+    return _Content(
+        report=report,
+        rows=measurement_rows(report),
+        timeline=time_series(points, drill.started_unix_s + begin, drill.started_unix_s + end),
+        events=sorted(events, key=lambda event: -event.at),
+    )
 
 
 def _moments(drill: Drill, begin: int, end: int) -> Iterator[Moment]:
@@ -110,48 +133,56 @@ def _moments(drill: Drill, begin: int, end: int) -> Iterator[Moment]:
         rates = {
             name: sum(request.region == name for request in requests) / step for name in regions
         }
-        p95_s = percentile((request.took_s for request in requests), 0.95)
-        yield Moment(drill.began_s + at + step / 2, len(requests) / step, failed, p95_s, rates)
+        p95_s = percentile((request.latency_s for request in requests), 0.95)
+        yield Moment(
+            drill.started_unix_s + at + step / 2, len(requests) / step, failed, p95_s, rates
+        )
 
 
-def _drill_events(report: DrillReport, drill: Drill) -> Iterator[Mapping[str, Any]]:
-    """Generate the events of the drill itself.
+def _drill_events(report: DrillReport, drill: Drill) -> Iterator[_DrillEvent]:
+    """Generate the events of the drill itself."""
 
-    Events with a `label` are marked on the timeline. Those with `until` cover a time range.
-    """
-    figures = report.figures
-    end_s = report.lasted_s
+    def event(
+        at: float,
+        state: str,
+        text: str,
+        *,
+        kind: str = "drill",
+        label: str = "",
+        until: float | None = None,
+    ) -> _DrillEvent:
+        return _DrillEvent(
+            at=drill.started_unix_s + at,
+            node="the drill",
+            kind=kind,
+            subject=report.region,
+            state=state,
+            text=text,
+            author="",
+            details={},
+            label=label,
+            until=None if until is None else drill.started_unix_s + until,
+        )
 
-    def event(at: float, text: str, **fields: Any) -> Mapping[str, Any]:
-        return {
-            "at": drill.began_s + at,
-            "kind": "drill",
-            "node": "the drill",
-            "text": text,
-            **fields,
-        }
-
-    yield event(
-        0.0,
-        f"the fault begins: {report.how}",
-        state="down",
-        label="fault",
-        until=drill.began_s + end_s,
-    )
+    end_s = report.duration_s
+    yield event(0.0, "down", f"the fault begins: {report.description}", label="fault", until=end_s)
     last_s = _last_wrong(report, drill)
     if last_s:
-        yield event(last_s, "the last wrong answer", kind="clients", label="last wrong answer")
-    yield event(end_s, "the fault ends", state="ended")
-    if figures.recovered_s is not None:
-        yield event(end_s + figures.recovered_s, f"answers have {report.region} again", state="up")
+        yield event(
+            last_s, "left", "the last wrong answer", kind="clients", label="last wrong answer"
+        )
+    yield event(end_s, "ended", "the fault ends")
+    recovered_s = report.measurements.recovered_s
+    if recovered_s is not None:
+        yield event(end_s + recovered_s, "up", f"answers include {report.region} again")
 
 
 def _last_wrong(report: DrillReport, drill: Drill) -> float | None:
     """Return when DNS or the front door last returned the region; None if one never stopped."""
-    if report.kind not in MOVES:
+    if report.kind not in FAILOVER_KINDS:
         return None
-    last_times = [report.figures.last_wrong_dns_s]
+    last_times = [report.measurements.last_wrong_dns_s]
     if any(answer.source != "dns" for answer in drill.answers):
-        last_times.append(report.figures.last_wrong_front_s)
+        last_times.append(report.measurements.last_wrong_front_door_s)
     measured = [at for at in last_times if at is not None]
     return max(measured) if len(measured) == len(last_times) else None

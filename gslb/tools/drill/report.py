@@ -8,14 +8,15 @@ from __future__ import annotations
 import itertools
 import math
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import asdict, dataclass, field
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, field
 from datetime import UTC, datetime
-from typing import Any
+
+from gslb.control.history.models import EventResponse
 
 DEMO_KINDS = ("kill", "servers", "blackhole", "slow", "flap", "partition", "redis-loss")
 LIVE_KINDS = ("down", "drain")
-CLIENTS = ("honest", "stubborn", "front door")
+CLIENTS = ("TTL-respecting", "TTL-ignoring", "front door")
 LAST_WRONG_MAX_S = 8.0
 SUCCESS_MIN = 0.999
 FAILURES_MAX = 5  # reasons in a report
@@ -23,9 +24,9 @@ FAILURES_MAX = 5  # reasons in a report
 DASHBOARD_SPANS_S = (900, 3600, 21_600)
 FLAPS_MAX = 2  # changes of the answer while a region flaps
 # With these kinds, the region's balancer keeps running, so all clients must be served.
-BALANCER_LIVES = frozenset({"servers", "partition", "redis-loss", "down", "drain"})
+BALANCER_RUNNING_KINDS = frozenset({"servers", "partition", "redis-loss", "down", "drain"})
 # With these kinds, the answers must change to another region.
-MOVES = frozenset({"kill", "servers", "blackhole", "slow", "partition", "down", "drain"})
+FAILOVER_KINDS = frozenset({"kill", "servers", "blackhole", "slow", "partition", "down", "drain"})
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,7 +36,7 @@ class DrillSpec:
     Attributes:
         region: The region that fails.
         kind: One of DEMO_KINDS or LIVE_KINDS.
-        lasts_s: The duration of the fault.
+        duration_s: The duration of the fault.
         min_capacity: The share of a real cluster's capacity that must remain.
         abort_below: Below this success rate, a drill doesn't start, and one on a real cluster ends.
         service: The service that clients use; None for the first one with the region.
@@ -43,7 +44,7 @@ class DrillSpec:
 
     region: str
     kind: str
-    lasts_s: float
+    duration_s: float
     min_capacity: float = 0.5
     abort_below: float = 0.9
     service: str | None = None
@@ -56,7 +57,7 @@ class DrillAnswer:
     at: float
     source: str
     region: str
-    took_s: float = 0.0
+    latency_s: float = 0.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,7 +72,7 @@ class DrillRequest:
     ok: bool
     reason: str = ""
     region: str = ""
-    took_s: float = 0.0
+    latency_s: float = 0.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,130 +82,163 @@ class Drill:
     Attributes:
         region: The region that failed.
         kind: The kind of fault.
-        lasted_s: The actual duration of the fault.
+        duration_s: The actual duration of the fault.
         answers: The answers that the watchers received.
         requests: The requests of the simulated clients.
         states: The failed region's state changes as (time, state), as observed on an edge.
-        how: A human-readable description of the fault.
+        description: A human-readable description of the fault.
         aborted: Why the drill was aborted; "" if it wasn't.
-        began_s: The Unix time of the fault, by the clock of that edge.
-        events: The response of that edge's `/events`.
+        started_unix_s: The Unix time of the fault, by the clock of that edge.
+        events: The events that this edge has for the time of the drill.
         notes: Describes the clients that don't fail over, by design.
         is_host_fenced_in: Whether a fence keeps this host's requests in the failed region.
     """
 
     region: str
     kind: str
-    lasted_s: float
+    duration_s: float
     answers: Sequence[DrillAnswer]
     requests: Sequence[DrillRequest]
     states: Sequence[tuple[float, str]]
-    how: str = ""
+    description: str = ""
     aborted: str = ""
-    began_s: float = 0.0
-    events: Sequence[Mapping[str, Any]] = ()
+    started_unix_s: float = 0.0
+    events: Sequence[EventResponse] = ()
     notes: Sequence[str] = ()
     is_host_fenced_in: bool = False
 
 
 @dataclass(slots=True)
-class DrillFigures:
+class DrillMeasurements:
     """The measurements of a drill. A time is None if its event didn't happen."""
 
     detect_s: float | None = None  # when an edge detected that the region isn't up
     decide_s: float | None = None  # the first answer with another region
     # the last answer with the failed region; 0 if there was none
     last_wrong_dns_s: float | None = None
-    last_wrong_front_s: float | None = None
+    last_wrong_front_door_s: float | None = None
     # from the end of the fault until answers have the region again
     recovered_s: float | None = None
     changes: int = 0  # how often the answer changed to another region during the fault
     failed_answers: int = 0
     success: dict[str, float] = field(default_factory=dict)  # during the fault, by kind of client
     requests: int = 0
-    served_before: float | None = None  # the share of successful requests before the fault
+    success_before: float | None = None  # the share of successful requests before the fault
     # why requests failed during the fault, the most frequent first
     failures: list[str] = field(default_factory=list)
 
 
-@dataclass(slots=True)
+@dataclass(frozen=True, slots=True, kw_only=True)
 class DrillReport:
-    """The result of a drill. `missed` lists the requirements that weren't met."""
+    """The result of a drill, as `--json` prints it.
+
+    Attributes:
+        description: Describes the fault.
+        duration_s: The actual duration of the fault.
+        is_balancer_running: Whether the region's balancer kept running during the fault.
+        ok: Whether the drill has passed: it has no violations, and wasn't aborted.
+        violations: The requirements that weren't met.
+        aborted: Why the drill was aborted; "" if it wasn't.
+        dashboard_url: The drill's time range on the dashboard; "" if the cluster no longer runs.
+        notes: Describes the clients that don't fail over, by design.
+    """
 
     region: str
     kind: str
-    how: str
-    lasted_s: float
-    balancer_lives: bool
-    figures: DrillFigures
-    missed: list[str]
+    description: str
+    duration_s: float
+    is_balancer_running: bool
+    measurements: DrillMeasurements
+    ok: bool
+    violations: Sequence[str]
     aborted: str = ""
-    page: str = ""  # the drill's time range on the dashboard; "" if the cluster no longer runs
-    notes: Sequence[str] = ()  # which clients don't fail over, by design
-
-    @property
-    def ok(self) -> bool:
-        """Whether the drill has passed."""
-        return not self.missed and not self.aborted
-
-    def to_dict(self) -> dict[str, Any]:
-        """Return the report as `--json` prints it."""
-        return {**asdict(self), "ok": self.ok}
+    dashboard_url: str = ""
+    notes: Sequence[str] = ()
 
 
-def measure(drill: Drill) -> DrillFigures:
+@dataclass(frozen=True, slots=True)
+class Percentiles:
+    """The median and the 99th percentile of a time, in seconds."""
+
+    p50: float
+    p99: float
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DrillSeries:
+    """The results of several drills of one kind. A time is None if no drill has measured it.
+
+    Attributes:
+        passed: How many of the `runs` have passed.
+        success_min: The lowest success rate of any kind of client in any run.
+    """
+
+    kind: str
+    runs: int
+    passed: int
+    detect_s: Percentiles | None
+    decide_s: Percentiles | None
+    last_wrong_dns_s: Percentiles | None
+    last_wrong_front_door_s: Percentiles | None
+    recovered_s: Percentiles | None
+    success_min: float | None
+    failed_answers: int
+    violations: Sequence[str]
+
+
+def measure(drill: Drill) -> DrillMeasurements:
     """Compute the measurements of a drill."""
-    figures = DrillFigures()
+    measurements = DrillMeasurements()
 
     # Failover. An answer that arrived after the fault had ended may rightly have the region again.
     during = [
         answer
         for answer in drill.answers
-        if 0 <= answer.at < drill.lasted_s
-        and (answer.region != drill.region or answer.at + answer.took_s < drill.lasted_s)
+        if 0 <= answer.at < drill.duration_s
+        and (answer.region != drill.region or answer.at + answer.latency_s < drill.duration_s)
     ]
     dns = [answer for answer in during if answer.source == "dns"]
     front_door = [answer for answer in during if answer.source != "dns"]
-    figures.failed_answers = sum(not answer.region for answer in during)
-    figures.detect_s = _first(
-        at for at, state in drill.states if 0 <= at < drill.lasted_s and state != "up"
+    measurements.failed_answers = sum(not answer.region for answer in during)
+    measurements.detect_s = _first(
+        at for at, state in drill.states if 0 <= at < drill.duration_s and state != "up"
     )
-    figures.decide_s = _first(
+    measurements.decide_s = _first(
         answer.at for answer in dns if answer.region not in {"", drill.region}
     )
-    figures.last_wrong_dns_s = _last_wrong(dns, drill.region)
-    figures.last_wrong_front_s = _last_wrong(front_door, drill.region)
+    measurements.last_wrong_dns_s = _last_wrong(dns, drill.region)
+    measurements.last_wrong_front_door_s = _last_wrong(front_door, drill.region)
     regions = [answer.region for answer in dns if answer.region]
-    figures.changes = sum(old != new for old, new in itertools.pairwise(regions))
+    measurements.changes = sum(old != new for old, new in itertools.pairwise(regions))
 
     # Recovery
-    sources = leading_to(drill.region, (answer for answer in drill.answers if answer.at < 0))
+    sources = sources_returning(drill.region, (answer for answer in drill.answers if answer.at < 0))
     after = [
         answer
         for answer in drill.answers
-        if answer.at >= drill.lasted_s and answer.source in sources
+        if answer.at >= drill.duration_s and answer.source in sources
     ]
     last_miss = max(
         (answer.at for answer in after if answer.region != drill.region), default=-math.inf
     )
     recovered_at = _first(answer.at for answer in after if answer.at > last_miss)
     if recovered_at is not None:
-        figures.recovered_s = recovered_at - drill.lasted_s
+        measurements.recovered_s = recovered_at - drill.duration_s
 
     # Requests
-    requests = [request for request in drill.requests if 0 <= request.at < drill.lasted_s]
-    figures.requests = len(requests)
-    figures.failures = failures(requests)
+    requests = [request for request in drill.requests if 0 <= request.at < drill.duration_s]
+    measurements.requests = len(requests)
+    measurements.failures = failures(requests)
     served = [request.ok for request in drill.requests if request.at < 0]
-    figures.served_before = sum(served) / len(served) if served else None
+    measurements.success_before = sum(served) / len(served) if served else None
     for client in CLIENTS:
         outcomes = [request.ok for request in requests if request.client == client]
         if outcomes:
-            figures.success[client] = sum(outcomes) / len(outcomes)
-    return figures
+            measurements.success[client] = sum(outcomes) / len(outcomes)
+    return measurements
 
 
-def leading_to(region: str, answers: Iterable[DrillAnswer]) -> set[str]:
+def sources_returning(region: str, answers: Iterable[DrillAnswer]) -> set[str]:
     """Return the sources that answered with `region`, or all sources if none did.
 
     The front door may send its clients to a different region than DNS does.
@@ -234,87 +268,117 @@ def _last_wrong(answers: Sequence[DrillAnswer], region: str) -> float | None:
     return max((answer.at for answer in answers if answer.region == region), default=0.0)
 
 
-def judge(drill: Drill) -> DrillReport:
+def evaluate(drill: Drill) -> DrillReport:
     """Evaluate a drill: compare its measurements with the requirements."""
-    figures = measure(drill)
-    missed = []
-    if drill.kind in MOVES:
+    measurements = measure(drill)
+    violations = []
+    if drill.kind in FAILOVER_KINDS:
         sources = {answer.source for answer in drill.answers}
         for source, last_wrong_s in (
-            ("DNS", figures.last_wrong_dns_s),
-            ("the front door", figures.last_wrong_front_s),
+            ("DNS", measurements.last_wrong_dns_s),
+            ("the front door", measurements.last_wrong_front_door_s),
         ):
             if "dns" in sources and "front door" not in sources and source != "DNS":
                 continue  # the drill has no front door
             if last_wrong_s is None:
-                missed.append(f"{source} still had {drill.region} at the end")
+                violations.append(f"{source} still returned {drill.region} at the end")
             elif last_wrong_s > LAST_WRONG_MAX_S:
-                missed.append(
-                    f"{source} led to {drill.region} for {last_wrong_s:.2f} s, "
+                violations.append(
+                    f"{source} returned {drill.region} for {last_wrong_s:.2f} s, "
                     f"the limit is {LAST_WRONG_MAX_S:g} s"
                 )
-    if drill.kind == "flap" and figures.changes > FLAPS_MAX:
-        missed.append(f"the answer changed {figures.changes} times, the limit is {FLAPS_MAX}")
-    if drill.kind == "redis-loss" and figures.failed_answers:
-        missed.append(f"{figures.failed_answers} answers failed, the limit is 0")
+    if drill.kind == "flap" and measurements.changes > FLAPS_MAX:
+        violations.append(
+            f"the answer changed {measurements.changes} times, the limit is {FLAPS_MAX}"
+        )
+    if drill.kind == "redis-loss" and measurements.failed_answers:
+        violations.append(f"{measurements.failed_answers} answers failed, the limit is 0")
     # The fence forbids the region to forward these requests.
     must_fail = drill.kind == "servers" and drill.is_host_fenced_in
-    if drill.kind in BALANCER_LIVES and not must_fail:
-        for client, success in figures.success.items():
+    if drill.kind in BALANCER_RUNNING_KINDS and not must_fail:
+        for client, success in measurements.success.items():
             if success < SUCCESS_MIN:
-                missed.append(
+                violations.append(
                     f"{success:.2%} of {client} clients' requests succeeded, "
                     f"the limit is {SUCCESS_MIN:.1%}"
                 )
     if not drill.answers or not drill.requests:
-        missed.append("there were no requests")
-    balancer_lives = drill.kind in BALANCER_LIVES
+        violations.append("there were no requests")
     return DrillReport(
-        drill.region,
-        drill.kind,
-        drill.how,
-        drill.lasted_s,
-        balancer_lives,
-        figures,
-        missed,
-        drill.aborted,
+        region=drill.region,
+        kind=drill.kind,
+        description=drill.description,
+        duration_s=drill.duration_s,
+        is_balancer_running=drill.kind in BALANCER_RUNNING_KINDS,
+        measurements=measurements,
+        ok=not violations and not drill.aborted,
+        violations=violations,
+        aborted=drill.aborted,
         notes=drill.notes,
     )
 
 
-def rows_of(report: DrillReport) -> list[tuple[str, str]]:
+def summarize_series(kind: str, reports: Sequence[DrillReport]) -> DrillSeries:
+    """Summarize several drills of one kind."""
+    runs = [report.measurements for report in reports]
+    return DrillSeries(
+        kind=kind,
+        runs=len(reports),
+        passed=sum(report.ok for report in reports),
+        detect_s=_percentiles(run.detect_s for run in runs),
+        decide_s=_percentiles(run.decide_s for run in runs),
+        last_wrong_dns_s=_percentiles(run.last_wrong_dns_s for run in runs),
+        last_wrong_front_door_s=_percentiles(run.last_wrong_front_door_s for run in runs),
+        recovered_s=_percentiles(run.recovered_s for run in runs),
+        success_min=min((share for run in runs for share in run.success.values()), default=None),
+        failed_answers=sum(run.failed_answers for run in runs),
+        violations=sorted({violation for report in reports for violation in report.violations}),
+    )
+
+
+def _percentiles(times: Iterable[float | None]) -> Percentiles | None:
+    measured = [time_s for time_s in times if time_s is not None]
+    p50 = percentile(measured, 0.5)
+    p99 = percentile(measured, 0.99)
+    return None if p50 is None or p99 is None else Percentiles(p50, p99)
+
+
+def measurement_rows(report: DrillReport) -> list[tuple[str, str]]:
     """Format the measurements as (label, value) rows, for the HTML report and the terminal."""
-    figures = report.figures
+    measurements = report.measurements
 
     def seconds(value: float | None) -> str:
         return "never" if value is None else f"{value:.2f} s"
 
     rows: list[tuple[str, str]] = []
-    if report.kind in MOVES:
+    if report.kind in FAILOVER_KINDS:
         rows += [
-            ("detected (an edge's status)", seconds(figures.detect_s)),
-            ("first answer with another region", seconds(figures.decide_s)),
-            ("last wrong answer of DNS", seconds(figures.last_wrong_dns_s)),
-            ("last wrong redirect of the front door", seconds(figures.last_wrong_front_s)),
+            ("detected (an edge's status)", seconds(measurements.detect_s)),
+            ("first answer with another region", seconds(measurements.decide_s)),
+            ("last wrong answer of DNS", seconds(measurements.last_wrong_dns_s)),
+            (
+                "last wrong redirect of the front door",
+                seconds(measurements.last_wrong_front_door_s),
+            ),
         ]
-    balancer_state = "lives" if report.balancer_lives else "is gone"
+    balancer_state = "is running" if report.is_balancer_running else "is down"
     rows += [
-        ("back after the end of the fault", seconds(figures.recovered_s)),
-        ("changes of the answer during the fault", str(figures.changes)),
-        ("failed answers", str(figures.failed_answers)),
+        ("recovered after the end of the fault", seconds(measurements.recovered_s)),
+        ("changes of the answer during the fault", str(measurements.changes)),
+        ("failed answers", str(measurements.failed_answers)),
         (
             "requests of clients during the fault",
-            f"{figures.requests}; the region's balancer {balancer_state}",
+            f"{measurements.requests}; the region's balancer {balancer_state}",
         ),
     ]
-    if figures.served_before is not None:
-        rows.append(("served before the fault", f"{figures.served_before:.2%}"))
+    if measurements.success_before is not None:
+        rows.append(("success rate before the fault", f"{measurements.success_before:.2%}"))
     rows += [
-        (f"served, {client} clients", f"{figures.success[client]:.2%}")
+        (f"success rate, {client} clients", f"{measurements.success[client]:.2%}")
         for client in CLIENTS
-        if client in figures.success
+        if client in measurements.success
     ]
-    rows += [("failed requests", reason) for reason in figures.failures]
+    rows += [("failed requests", reason) for reason in measurements.failures]
     rows += [("no failover", note) for note in report.notes]
     return rows
 

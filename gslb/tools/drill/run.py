@@ -4,18 +4,19 @@ from __future__ import annotations
 
 import contextlib
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from http import HTTPStatus
 from pathlib import Path
-from typing import Any
 
 from gslb.admin import client
 from gslb.common import linux
 from gslb.config.compile.plan import compile_plan
 from gslb.config.schema.config import Config
+from gslb.control.history.models import EventResponse
 from gslb.errors import GslbError, NodeError
 from gslb.tools.demo.clients import NoAnswer
+from gslb.tools.drill.admin import DrilledEdge, DrilledEdgeStatus
 from gslb.tools.drill.clients import ClientSimulator
 from gslb.tools.drill.cluster import DemoTarget, running
 from gslb.tools.drill.environment import make_environment
@@ -26,9 +27,9 @@ from gslb.tools.drill.report import (
     DrillReport,
     DrillSpec,
     dashboard_url,
+    evaluate,
     failures,
-    judge,
-    leading_to,
+    sources_returning,
 )
 
 READY_S = 30.0
@@ -37,9 +38,8 @@ BEFORE_MAX_S = 5.0  # how much longer they may need until most requests succeed
 RECOVER_MAX_S = 45.0  # how long to wait for the region after the fault
 STEP_S = 0.1
 SUCCESS_OVER_S = 3.0
-EVENTS_MAX = 300
 
-Say = Callable[[str], None]
+Progress = Callable[[str], None]
 
 
 class PreCheckFailed(GslbError):
@@ -57,27 +57,19 @@ class LiveTarget:
                 f"with --node no real fault is injected: --kind is {' or '.join(LIVE_KINDS)}"
             )
         self.plan = compile_plan(config, generation=1, region=None, geo=None)
-        doors = {name: region.url for name, region in self.plan.regions.items()}
+        region_urls = {name: region.url for name, region in self.plan.regions.items()}
         self._spec = spec
-        self.admin = node
-        self.environment = make_environment(config, self.plan, spec, doors, node)
+        self.edge = DrilledEdge(node)
+        self.environment = make_environment(config, self.plan, spec, region_urls, node)
         if any(region.names for region in self.plan.regions.values()):
-            targets = client.request_json(node, "/status")["targets"]
+            targets = self.edge.status().targets
             self.environment.addresses |= {
                 address: region.name
                 for region in self.plan.regions.values()
                 for name in region.names
-                for address in targets.get(name, {}).get("addresses", ())
+                if name in targets
+                for address in targets[name].addresses
             }
-
-    def _override(self, action: str, **fields: Any) -> None:
-        override = {
-            "target": self._spec.region,
-            "action": action,
-            "author": client.operator(),
-            "reason": "a drill",
-        }
-        client.request_json(self.admin, "/overrides", method="POST", body=override | fields)
 
     def inject(self) -> str:
         """Set the override, and return its description.
@@ -87,7 +79,9 @@ class LiveTarget:
         """
         action = "drain" if self._spec.kind == "drain" else "down"
         try:
-            self._override(action, **{"for": f"{int(self._spec.lasts_s) + 60}s"})
+            self.edge.set_override(
+                self._spec.region, action, "a drill", int(self._spec.duration_s) + 60
+            )
         except client.NodeRefused as error:
             if error.status != HTTPStatus.CONFLICT:
                 raise
@@ -101,35 +95,36 @@ class LiveTarget:
 
     def heal(self) -> None:
         """Remove the override."""
-        self._override("auto")
+        self.edge.set_override(self._spec.region, "auto", "a drill")
 
 
 DrillTarget = DemoTarget | LiveTarget
 
 
 # ---------------------------------------------------------------- pre-checks
-def _reasons_against(status: Mapping[str, Any], target: DrillTarget, spec: DrillSpec) -> list[str]:
+def _unmet_preconditions(
+    status: DrilledEdgeStatus, target: DrillTarget, spec: DrillSpec
+) -> list[str]:
     """List what in a node's status prevents a drill.
 
     Alerts and the remaining capacity count only on a real cluster.
     """
     reasons = [
-        f"region {name} is {region['state']}: {region['reason']}"
-        for name, region in status.get("regions", {}).items()
-        if region["state"] != "up"
+        f"region {name} is {region.state}: {region.reason}"
+        for name, region in status.regions.items()
+        if region.state != "up"
     ]
-    reasons += [f"the node is {name}" for name in ("stale", "isolated") if status.get(name)]
+    if status.stale:
+        reasons.append("the node is stale")
+    if status.isolated:
+        reasons.append("the node is isolated")
     reasons += [
-        f"an override is in force: {override['action']} {override['target']} by "
-        f"{override['author']}"
-        for override in status.get("overrides", ())
+        f"an override is active: {override.action} {override.target} by {override.author}"
+        for override in status.overrides
     ]
     if not target.live:
         return reasons
-    reasons += [
-        f"an alert is active: {alert['rule']} {alert['subject']}"
-        for alert in status.get("alerts", ())
-    ]
+    reasons += [f"an alert is active: {alert.rule} {alert.subject}" for alert in status.alerts]
     regions = target.plan.regions
     lacks_capacity = any(not region.capacity for region in regions.values())
     weights = {name: 1.0 if lacks_capacity else region.capacity for name, region in regions.items()}
@@ -153,12 +148,12 @@ def _wait_until_ready(target: DrillTarget, spec: DrillSpec) -> None:
     deadline = time.monotonic() + (0.0 if target.live else READY_S)
     while True:
         try:
-            reasons = _reasons_against(client.request_json(target.admin, "/status"), target, spec)
+            reasons = _unmet_preconditions(target.edge.status(), target, spec)
         except (client.NodeUnreachable, client.NodeRefused) as error:
             reasons = [str(error)]
         if not reasons:
             try:
-                target.environment.locate(spec.region, target.admin)
+                target.environment.locate(spec.region, target.edge)
             except (NoAnswer, client.NodeUnreachable, client.NodeRefused) as error:
                 # The first answers of a cluster that has just started may lack the region.
                 reasons = [str(error)]
@@ -174,21 +169,14 @@ def _silenced(target: DrillTarget, spec: DrillSpec) -> Iterator[None]:
     """Silence all alerts during a drill. An existing silence for all alerts is left unchanged."""
 
     def silence(for_s: float) -> None:
-        body = {
-            "rule": "*",
-            "for_s": for_s,
-            "reason": f"a drill of {spec.region}",
-            "author": "gslb drill",
-        }
         with contextlib.suppress(client.NodeUnreachable, client.NodeRefused):
-            client.request_json(target.admin, "/silence", method="POST", body=body)
+            target.edge.silence_all_alerts(for_s, f"a drill of {spec.region}")
 
     was_silenced = False
     with contextlib.suppress(client.NodeUnreachable, client.NodeRefused):
-        silences = client.request_json(target.admin, "/alerts").get("silences", ())
-        was_silenced = any(entry["rule"] == "*" for entry in silences)
+        was_silenced = target.edge.are_all_alerts_silenced()
     if not was_silenced:
-        silence(spec.lasts_s + RECOVER_MAX_S + 60)
+        silence(spec.duration_s + RECOVER_MAX_S + 60)
     try:
         yield
     finally:
@@ -197,13 +185,15 @@ def _silenced(target: DrillTarget, spec: DrillSpec) -> Iterator[None]:
 
 
 # ---------------------------------------------------------------- one drill
-def run_drill(target: DrillTarget, spec: DrillSpec, say: Say) -> tuple[DrillReport, Drill]:
+def run_drill(
+    target: DrillTarget, spec: DrillSpec, progress: Progress
+) -> tuple[DrillReport, Drill]:
     """Run one drill on a running cluster. The fault is always ended, even after an error.
 
     Args:
         target: The cluster.
         spec: The drill to run.
-        say: Receives progress messages.
+        progress: Receives progress messages.
 
     Returns:
         The report, and the records on which it is based.
@@ -211,16 +201,16 @@ def run_drill(target: DrillTarget, spec: DrillSpec, say: Say) -> tuple[DrillRepo
     Raises:
         PreCheckFailed: If the cluster isn't ready for a drill.
     """
-    say("checking that the cluster is ready")
+    progress("checking that the cluster is ready")
     _wait_until_ready(target, spec)
     clients = ClientSimulator(target.environment)
 
     def state() -> str:
         try:
-            regions = client.request_json(target.admin, "/status")["regions"]
+            regions = target.edge.status().regions
         except (client.NodeUnreachable, client.NodeRefused):
             return ""
-        return str(regions.get(spec.region, {}).get("state", ""))
+        return regions[spec.region].state if spec.region in regions else ""
 
     aborted = ""
     description = ""
@@ -228,11 +218,11 @@ def run_drill(target: DrillTarget, spec: DrillSpec, say: Say) -> tuple[DrillRepo
         stack.callback(clients.stop)  # also if the fault is refused
         clients.start(state)
         _wait_until_served(clients, spec)
-        began = time.monotonic()
+        started = time.monotonic()
         try:
             description = target.inject()
-            say(f"{spec.region}: {description}")
-            while (since_s := time.monotonic() - began) < spec.lasts_s:
+            progress(f"{spec.region}: {description}")
+            while (since_s := time.monotonic() - started) < spec.duration_s:
                 target.keep_injecting(since_s)
                 success = 1.0
                 if target.live and since_s > SUCCESS_OVER_S:
@@ -243,47 +233,45 @@ def run_drill(target: DrillTarget, spec: DrillSpec, say: Say) -> tuple[DrillRepo
                         f"aborted after {since_s:.1f} s: "
                         f"{success:.0%} of the requests were served: {reasons}"
                     )
-                    say(aborted)
+                    progress(aborted)
                     break
                 time.sleep(STEP_S)
         finally:
             ended = time.monotonic()
             target.heal()
-        say("the fault has ended; waiting until answers have the region again")
-        _wait_for_recovery(clients, spec.region, began, ended)
+        progress("the fault has ended; waiting until answers include the region again")
+        _wait_for_recovery(clients, spec.region, started, ended)
         clients.stop()
         now_s = _node_time(target)
-        began_s = now_s - (time.monotonic() - began)
-        events = _events(target, began_s - BEFORE_S)
+        started_unix_s = now_s - (time.monotonic() - started)
+        events = _events(target, started_unix_s - BEFORE_S)
     drill = replace(
-        _collect_records(clients, spec, began, ended, description, aborted),
-        began_s=began_s,
+        _collect_records(clients, spec, started, ended, description, aborted),
+        started_unix_s=started_unix_s,
         events=events,
     )
-    report = judge(drill)
+    report = evaluate(drill)
     if target.live:
-        report.page = dashboard_url(target.admin, began_s, now_s)
+        report = replace(
+            report, dashboard_url=dashboard_url(target.edge.url, started_unix_s, now_s)
+        )
     return report, drill
 
 
 def _node_time(target: DrillTarget) -> float:
-    """Return the Unix time by the node's clock, which also timestamps its events."""
+    """Return the Unix time by the edge's clock, or by this host's if the edge doesn't answer."""
     try:
-        return float(client.request_json(target.admin, "/cluster")["at"])
+        return target.edge.unix_s()
     except (client.NodeUnreachable, client.NodeRefused):
         return time.time()
 
 
-def _events(target: DrillTarget, from_s: float) -> Sequence[Mapping[str, Any]]:
+def _events(target: DrillTarget, from_s: float) -> Sequence[EventResponse]:
     """Fetch the node's events since `from_s`. There are none if the node doesn't answer."""
-    begin: Any = {"from": f"{from_s:.3f}"}  # `from` is a Python keyword
     try:
-        response = client.request_json(
-            target.admin, "/events", grouped="yes", most=str(EVENTS_MAX), **begin
-        )
+        return target.edge.events_since(from_s)
     except (client.NodeUnreachable, client.NodeRefused):
         return ()
-    return list(response["events"])
 
 
 def _wait_until_served(clients: ClientSimulator, spec: DrillSpec) -> None:
@@ -296,10 +284,12 @@ def _wait_until_served(clients: ClientSimulator, spec: DrillSpec) -> None:
         time.sleep(STEP_S)
 
 
-def _wait_for_recovery(clients: ClientSimulator, region: str, began: float, ended: float) -> None:
-    """Wait until the answers have the region again, for at most RECOVER_MAX_S."""
+def _wait_for_recovery(clients: ClientSimulator, region: str, started: float, ended: float) -> None:
+    """Wait until the answers include the region again, for at most RECOVER_MAX_S."""
     deadline = time.monotonic() + RECOVER_MAX_S
-    sources = leading_to(region, (answer for answer in clients.answers if answer.at < began))
+    sources = sources_returning(
+        region, (answer for answer in clients.answers if answer.at < started)
+    )
     while time.monotonic() < deadline:
         recent = [
             answer.region
@@ -314,22 +304,22 @@ def _wait_for_recovery(clients: ClientSimulator, region: str, began: float, ende
 def _collect_records(
     clients: ClientSimulator,
     spec: DrillSpec,
-    began: float,
+    started: float,
     ended: float,
     description: str,
     aborted: str,
 ) -> Drill:
     """Collect the clients' records, with times relative to the injection of the fault."""
-    answers = (replace(answer, at=answer.at - began) for answer in clients.answers)
-    requests = (replace(request, at=request.at - began) for request in clients.requests)
+    answers = (replace(answer, at=answer.at - started) for answer in clients.answers)
+    requests = (replace(request, at=request.at - started) for request in clients.requests)
     return Drill(
         region=spec.region,
         kind=spec.kind,
-        lasted_s=ended - began,
+        duration_s=ended - started,
         answers=sorted(answers, key=lambda answer: answer.at),
         requests=sorted(requests, key=lambda request: request.at),
-        states=[(at - began, state) for at, state in clients.states],
-        how=description,
+        states=[(at - started, state) for at, state in clients.states],
+        description=description,
         aborted=aborted,
         notes=clients.environment.notes,
         is_host_fenced_in=clients.environment.is_host_fenced_in,
@@ -337,7 +327,7 @@ def _collect_records(
 
 
 def demo_drills(
-    directory: Path, spec: DrillSpec, say: Say, runs: int = 1
+    directory: Path, spec: DrillSpec, progress: Progress, runs: int = 1
 ) -> Iterator[tuple[DrillReport, Drill]]:
     """Run a drill `runs` times on the demo cluster.
 
@@ -355,8 +345,8 @@ def demo_drills(
     remaining = runs
     while remaining:
         runs_per_cluster = 1 if spec.kind == "redis-loss" else remaining
-        say("starting the cluster")
+        progress("starting the cluster")
         with running(directory, spec) as target:
             for _ in range(runs_per_cluster):
-                yield run_drill(target, spec, say)
+                yield run_drill(target, spec, progress)
         remaining -= runs_per_cluster

@@ -51,7 +51,7 @@ def test_a_night_in_which_the_clocks_change():
     "text", ["", "3", "25:00", "03:61", "2026-13-01", "yesterday", "-2h", "9999999d", "٣:٠٠x"]
 )
 def test_what_is_no_time(text):
-    with pytest.raises(GslbError, match="is not a time: write"):
+    with pytest.raises(GslbError, match="is not a time: use"):
         moment(text, NOW, ZONE)
 
 

@@ -3,6 +3,7 @@
 import pytest
 
 from gslb.admin import client
+from gslb.common.json_documents import to_json
 from gslb.config.compile.plan import compile_plan, geo_source
 from gslb.control.plans.plan_comparison import locator_of
 from gslb.control.status.explain import ExplainInput, explain
@@ -10,6 +11,7 @@ from gslb.errors import NodeError
 from gslb.model import Status, World
 from gslb.tools.demo.clients import NoAnswer
 from gslb.tools.drill import run
+from gslb.tools.drill.admin import DrilledEdge
 from gslb.tools.drill.environment import ClientEnvironment, make_environment
 from gslb.tools.drill.report import DrillSpec
 from tests.support.config_files import changed, loaded
@@ -32,16 +34,18 @@ def located(folder, monkeypatch, fence):
     edge = ExplainInput(World(plan, Status()), locator_of(plan))
 
     def region_for(self, place):
-        return explain(edge, self.service, place.subnet or "127.0.0.1", 0.0)["answers"]["A"][
-            "regions"
-        ][0], 10
+        return to_json(explain(edge, self.service, place.subnet or "127.0.0.1", 0.0))["answers"][
+            "A"
+        ]["regions"][0], 10
 
     monkeypatch.setattr(ClientEnvironment, "region_for", region_for)
     monkeypatch.setattr(
-        client, "request_json", lambda _node, _path, name, client: explain(edge, name, client, 0.0)
+        client,
+        "request_json",
+        lambda _node, _path, name, client: to_json(explain(edge, name, client, 0.0)),
     )
     environment = make_environment(config, plan, SPEC, {})
-    environment.locate("west", "http://edge")
+    environment.locate("west", DrilledEdge("http://edge"))
     return environment
 
 
@@ -59,19 +63,19 @@ def test_a_service_with_a_leader_is_not_drilled_and_the_report_says_why(tmp_path
 
 def test_only_clients_that_may_leave_the_region_are_measured(tmp_path, monkeypatch):
     environment = located(tmp_path, monkeypatch, "{countries: {DE: [west], FR: [west, east]}}")
-    assert [place.country for place in environment.places][:3] == [
+    assert [place.country for place in environment.locations][:3] == [
         "Japan",
         "United Kingdom",
         "France",
     ]
-    assert environment.front
+    assert environment.front_door_url
     (note,) = environment.notes
     assert note.startswith("clients of www.example.com from country DE stay in west")
 
 
 def test_the_front_door_is_not_measured_from_a_host_that_is_fenced_in(tmp_path, monkeypatch):
     environment = located(tmp_path, monkeypatch, "{unknown: [west]}")
-    assert (environment.front, environment.is_host_fenced_in) == ("", True)
+    assert (environment.front_door_url, environment.is_host_fenced_in) == ("", True)
     assert "this host is in that fence" in environment.notes[-1]
 
 
@@ -91,7 +95,8 @@ def test_a_safety_rule_against_the_override_is_a_reason_not_to_start(monkeypatch
 
     monkeypatch.setattr(client, "request_json", ask)
     target = object.__new__(run.LiveTarget)
-    target._spec, target.admin = DrillSpec("west", "down", 5.0), "http://edge"
+    target._spec = DrillSpec("west", "down", 5.0)
+    target.edge = DrilledEdge("http://edge")
     with pytest.raises(
         run.PreCheckFailed, match=r"^the edge refuses the override: west is the leader of db$"
     ):

@@ -7,8 +7,9 @@ from dataclasses import replace
 
 import pytest
 
+from gslb.control.history.models import EventResponse
 from gslb.tools.drill.html_report import html_report
-from gslb.tools.drill.report import Drill, DrillRequest, dashboard_url, judge, rows_of
+from gslb.tools.drill.report import Drill, DrillRequest, dashboard_url, evaluate, measurement_rows
 from tests.support.browser import Browser
 from tests.support.sample_drill import drill
 from tests.support.sandbox import patience
@@ -21,23 +22,28 @@ EVIL = (
 
 def seen(**changes):
     requests = [
-        DrillRequest(at / 10, "honest", not 0 <= at < 20, "", "" if 0 <= at < 20 else "us", 0.05)
+        DrillRequest(
+            at / 10, "TTL-respecting", not 0 <= at < 20, "", "" if 0 <= at < 20 else "us", 0.05
+        )
         for at in range(-20, 160)
     ]
     events = [
-        {
-            "at": BEGAN_S + 2,
-            "kind": "region",
-            "state": "down",
-            "node": "edge-1",
-            "text": f"{EVIL} is down",
-        }
+        EventResponse(
+            at=BEGAN_S + 2,
+            node="edge-1",
+            kind="region",
+            subject="eu",
+            state="down",
+            text=f"{EVIL} is down",
+            author="",
+            details={},
+        )
     ]
-    return replace(drill(requests=requests), began_s=BEGAN_S, events=events, **changes)
+    return replace(drill(requests=requests), started_unix_s=BEGAN_S, events=events, **changes)
 
 
 def content(found):
-    text = html_report(judge(found), found)
+    text = html_report(evaluate(found), found)
     return json.loads(
         re.search(r'<script type="application/json" id="drill">(.*?)</script>', text)[1]
     )
@@ -52,26 +58,28 @@ def test_the_curves_are_the_requests_of_the_drills_clients():
 
 
 def test_a_long_drill_has_few_points():
-    requests = [DrillRequest(at, "honest", True, "", "us") for at in range(-2, 3600)]
+    requests = [DrillRequest(at, "TTL-respecting", True, "", "us") for at in range(-2, 3600)]
     assert (
         300
-        < len(content(replace(seen(), requests=requests, lasted_s=3590.0))["timeline"]["times"])
+        < len(content(replace(seen(), requests=requests, duration_s=3590.0))["timeline"]["times"])
         <= 400
     )
 
 
 def test_the_last_wrong_answer_is_marked_only_if_there_was_a_last_one():
     labels = {
-        each["label"]: each["at"] - BEGAN_S for each in content(seen())["events"] if "label" in each
+        each["label"]: each["at"] - BEGAN_S
+        for each in content(seen())["events"]
+        if each.get("label")
     }
     assert labels == {"fault": 0, "last wrong answer": pytest.approx(1.9)}
     late = [one if one.source == "dns" else replace(one, region="eu") for one in drill().answers]
-    assert [each["label"] for each in content(seen(answers=late))["events"] if "label" in each] == [
-        "fault"
-    ]
+    assert [
+        each["label"] for each in content(seen(answers=late))["events"] if each.get("label")
+    ] == ["fault"]
 
 
-def test_the_time_of_a_drill_on_the_page_of_a_node():
+def test_the_time_of_a_drill_on_the_dashboard_of_a_node():
     assert (
         dashboard_url("http://127.0.0.1:9470/", BEGAN_S, BEGAN_S + 20)
         == "http://127.0.0.1:9470/#time/2026-12-24T18:57:16/900"
@@ -81,7 +89,7 @@ def test_the_time_of_a_drill_on_the_page_of_a_node():
 
 async def opened(browser, file, found, fragment=""):
     """The text of the report."""
-    file.write_text(html_report(judge(found), found))
+    file.write_text(html_report(evaluate(found), found))
     await browser.open("about:blank")
     await browser.open(f"file://{file}{fragment}")
     async with asyncio.timeout(15 * patience()):
@@ -93,10 +101,10 @@ async def opened(browser, file, found, fragment=""):
 @pytest.mark.needs("chromium")
 @pytest.mark.slow
 async def test_the_file_has_all_that_it_needs_also_for_a_drill_of_nothing(tmp_path):
-    file, found = tmp_path / "drill.html", seen(how=EVIL)
+    file, found = tmp_path / "drill.html", seen(description=EVIL)
     async with Browser(tmp_path / "browser") as browser:
         text = (await opened(browser, file, found)).replace("\xa0", " ")
-        for name, value in rows_of(judge(found)):
+        for name, value in measurement_rows(evaluate(found)):
             assert name in text and value in text
         assert "last wrong answer" in text and "Drill of eu (kill): passed" in text
         assert await browser.look("document.querySelectorAll('.chart').length") >= 3

@@ -1,4 +1,4 @@
-"""The figures and the verdict of a drill, with examples and properties."""
+"""The measurements and the verdict of a drill, with examples and properties."""
 
 from dataclasses import replace
 
@@ -12,22 +12,24 @@ from gslb.tools.drill.report import (
     Drill,
     DrillAnswer,
     DrillRequest,
-    judge,
+    Percentiles,
+    evaluate,
     measure,
+    measurement_rows,
     percentile,
-    rows_of,
+    summarize_series,
 )
 from tests.support.sample_drill import drill
 
 
 def test_a_failover_is_measured():
-    figures = measure(drill())
-    assert (figures.detect_s, figures.decide_s) == (2.1, 2.0)
-    assert figures.last_wrong_dns_s == figures.last_wrong_front_s == 1.9
-    assert figures.recovered_s == pytest.approx(3.0)
-    assert figures.changes == 1
-    assert figures.success == {"honest": 1.0, "stubborn": 1.0}
-    assert judge(drill()).ok
+    measurements = measure(drill())
+    assert (measurements.detect_s, measurements.decide_s) == (2.1, 2.0)
+    assert measurements.last_wrong_dns_s == measurements.last_wrong_front_door_s == 1.9
+    assert measurements.recovered_s == pytest.approx(3.0)
+    assert measurements.changes == 1
+    assert measurements.success == {"TTL-respecting": 1.0, "TTL-ignoring": 1.0}
+    assert evaluate(drill()).ok
 
 
 def test_a_front_door_that_never_led_to_the_region_does_not_delay_its_return():
@@ -37,67 +39,74 @@ def test_a_front_door_that_never_led_to_the_region_does_not_delay_its_return():
 
 
 def test_answers_that_change_too_late_or_never_fail_the_drill():
-    late = judge(drill(lasted_s=12.0, moves_s=LAST_WRONG_MAX_S + 0.5))
-    assert [one for one in late.missed if "DNS led to eu for 8.40 s" in one]
-    never = judge(drill(moves_s=None))
-    assert never.missed == ["DNS still had eu at the end", "the front door still had eu at the end"]
-    assert never.figures.recovered_s == pytest.approx(0.0)
+    late = evaluate(drill(duration_s=12.0, moves_s=LAST_WRONG_MAX_S + 0.5))
+    assert [one for one in late.violations if "DNS returned eu for 8.40 s" in one]
+    never = evaluate(drill(moves_s=None))
+    assert never.violations == [
+        "DNS still returned eu at the end",
+        "the front door still returned eu at the end",
+    ]
+    assert never.measurements.recovered_s == pytest.approx(0.0)
 
 
 def test_an_answer_that_comes_back_too_early_is_the_last_wrong_one():
     seen = drill()
     relapse = [DrillAnswer(6.0, "dns", "eu"), *seen.answers]
-    figures = measure(
+    measurements = measure(
         Drill(
             "eu", "kill", 10.0, sorted(relapse, key=lambda one: one.at), seen.requests, seen.states
         )
     )
-    assert figures.last_wrong_dns_s == 6.0
-    assert figures.changes == 3
+    assert measurements.last_wrong_dns_s == 6.0
+    assert measurements.changes == 3
 
 
 @pytest.mark.parametrize(
-    ("region", "took_s", "ok"), [("eu", 0.3, True), ("eu", 0.01, False), ("", 0.3, False)]
+    ("region", "latency_s", "ok"), [("eu", 0.3, True), ("eu", 0.01, False), ("", 0.3, False)]
 )
-def test_an_answer_that_arrives_after_the_end_of_the_fault_may_have_the_region(region, took_s, ok):
+def test_an_answer_that_arrives_after_the_end_of_the_fault_may_have_the_region(
+    region, latency_s, ok
+):
     seen = drill()
     answers = sorted(
-        [*seen.answers, DrillAnswer(9.95, "front door", region, took_s)], key=lambda one: one.at
+        [*seen.answers, DrillAnswer(9.95, "front door", region, latency_s)], key=lambda one: one.at
     )
-    assert judge(replace(seen, answers=answers)).ok is ok
+    assert evaluate(replace(seen, answers=answers)).ok is ok
 
 
 def test_all_clients_must_be_served_while_the_balancer_runs():
-    requests = [DrillRequest(step / 100, "stubborn", step % 500 != 0) for step in range(1000)]
-    assert judge(drill("servers", requests=requests)).missed == [
-        "99.80% of stubborn clients' requests succeeded, the limit is 99.9%"
+    requests = [DrillRequest(step / 100, "TTL-ignoring", step % 500 != 0) for step in range(1000)]
+    assert evaluate(drill("servers", requests=requests)).violations == [
+        "99.80% of TTL-ignoring clients' requests succeeded, the limit is 99.9%"
     ]
-    assert judge(drill("kill", requests=requests)).ok, (
+    assert evaluate(drill("kill", requests=requests)).ok, (
         "no balancer can serve them before their TTL is over"
     )
 
 
 def test_a_lost_redis_may_cost_no_answer():
     seen = drill("redis-loss", moves_s=None)
-    assert judge(seen).ok
+    assert evaluate(seen).ok
     failed = Drill(
         "eu", "redis-loss", 10.0, [*seen.answers, DrillAnswer(5.0, "dns", "")], seen.requests, ()
     )
-    assert judge(failed).missed == ["1 answers failed, the limit is 0"]
+    assert evaluate(failed).violations == ["1 answers failed, the limit is 0"]
 
 
 def test_a_region_that_flaps_goes_once_and_comes_back_once():
-    assert judge(drill("flap")).ok
+    assert evaluate(drill("flap")).ok
     answers = [
         DrillAnswer(step / 10, "dns", "eu" if step // 20 % 2 else "us") for step in range(100)
     ]
-    assert judge(Drill("eu", "flap", 10.0, answers, drill().requests, ())).missed == [
+    assert evaluate(Drill("eu", "flap", 10.0, answers, drill().requests, ())).violations == [
         "the answer changed 4 times, the limit is 2"
     ]
 
 
 def test_a_drill_without_requests_has_failed():
-    assert "there were no requests" in judge(Drill("eu", "redis-loss", 10.0, (), (), ())).missed
+    assert (
+        "there were no requests" in evaluate(Drill("eu", "redis-loss", 10.0, (), (), ())).violations
+    )
 
 
 ANSWERS = st.lists(
@@ -113,7 +122,7 @@ REQUESTS = st.lists(
     st.builds(
         DrillRequest,
         st.floats(-5, 30),
-        st.sampled_from(["honest", "stubborn", "front door"]),
+        st.sampled_from(["TTL-respecting", "TTL-ignoring", "front door"]),
         st.booleans(),
     ),
     max_size=60,
@@ -121,16 +130,23 @@ REQUESTS = st.lists(
 
 
 @given(st.sampled_from(DEMO_KINDS), ANSWERS, REQUESTS, st.floats(3, 25))
-def test_whatever_was_seen_the_figures_are_of_the_fault_alone(kind, answers, requests, lasted_s):
+def test_whatever_was_seen_the_figures_are_of_the_fault_alone(kind, answers, requests, duration_s):
     answers = sorted(answers, key=lambda one: one.at)
-    report = judge(Drill("eu", kind, lasted_s, answers, requests, ()))
-    figures = report.figures
-    for value in (figures.decide_s, figures.last_wrong_dns_s, figures.last_wrong_front_s):
-        assert value is None or 0 <= value < lasted_s
-    assert figures.recovered_s is None or figures.recovered_s >= 0
-    assert all(0 <= share <= 1 for share in figures.success.values())
-    before = [one for one in answers if 0 <= one.at < lasted_s]
-    assert measure(Drill("eu", kind, lasted_s, before, requests, ())).decide_s == figures.decide_s
+    report = evaluate(Drill("eu", kind, duration_s, answers, requests, ()))
+    measurements = report.measurements
+    for value in (
+        measurements.decide_s,
+        measurements.last_wrong_dns_s,
+        measurements.last_wrong_front_door_s,
+    ):
+        assert value is None or 0 <= value < duration_s
+    assert measurements.recovered_s is None or measurements.recovered_s >= 0
+    assert all(0 <= share <= 1 for share in measurements.success.values())
+    before = [one for one in answers if 0 <= one.at < duration_s]
+    assert (
+        measure(Drill("eu", kind, duration_s, before, requests, ())).decide_s
+        == measurements.decide_s
+    )
 
 
 @given(st.lists(st.floats(0, 100), min_size=1), st.floats(0.01, 1.0))
@@ -138,6 +154,15 @@ def test_a_percentile_is_a_value_that_so_many_do_not_exceed(values, share):
     found = percentile(values, share)
     assert found in values
     assert sum(value <= found for value in values) >= share * len(values) - 1e-9
+
+
+def test_a_series_has_percentiles_of_the_times_that_were_measured():
+    reports = [evaluate(drill(moves_s=moves_s)) for moves_s in (1.0, 2.0, 3.0, None)]
+    series = summarize_series("kill", reports)
+    assert (series.runs, series.passed, series.success_min) == (4, 3, 1.0)
+    assert series.last_wrong_dns_s == Percentiles(1.9, 2.9)
+    assert series.violations == reports[-1].violations
+    assert summarize_series("kill", reports[-1:]).last_wrong_dns_s is None
 
 
 def test_no_percentile_of_nothing():
@@ -148,29 +173,29 @@ def test_it_says_why_requests_failed_and_what_was_served_before():
     requests = [
         DrillRequest(
             step / 10,
-            "honest",
+            "TTL-respecting",
             step < 0 or step % 3 > 0,
             "" if step % 3 else f"status 50{step % 2}",
         )
         for step in range(-20, 100)
     ]
-    figures = measure(drill(requests=requests))
-    assert figures.served_before == 1.0
-    assert figures.failures == ["17 x status 500", "17 x status 501"]
+    measurements = measure(drill(requests=requests))
+    assert measurements.success_before == 1.0
+    assert measurements.failures == ["17 x status 500", "17 x status 501"]
 
 
-def test_without_a_front_door_only_dns_is_judged():
+def test_without_a_front_door_only_dns_is_evaluated():
     seen = drill()
     answers = [one for one in seen.answers if one.source == "dns"]
-    assert judge(Drill("eu", "kill", 10.0, answers, seen.requests, seen.states)).missed == []
+    assert evaluate(Drill("eu", "kill", 10.0, answers, seen.requests, seen.states)).violations == []
 
 
 def test_requests_that_a_fence_keeps_in_a_region_without_servers_are_explained_and_fail_no_drill():
-    seen = drill("servers", requests=[DrillRequest(1.0, "stubborn", False, "status 503")])
-    assert not judge(seen).ok
-    report = judge(replace(seen, is_host_fenced_in=True, notes=("reason",)))
-    assert (report.ok, report.figures.success) == (True, {"stubborn": 0.0})
-    assert ("no failover", "reason") in rows_of(report)
-    assert not judge(replace(seen, kind="drain", is_host_fenced_in=True)).ok, (
+    seen = drill("servers", requests=[DrillRequest(1.0, "TTL-ignoring", False, "status 503")])
+    assert not evaluate(seen).ok
+    report = evaluate(replace(seen, is_host_fenced_in=True, notes=("reason",)))
+    assert (report.ok, report.measurements.success) == (True, {"TTL-ignoring": 0.0})
+    assert ("no failover", "reason") in measurement_rows(report)
+    assert not evaluate(replace(seen, kind="drain", is_host_fenced_in=True)).ok, (
         "a region that drains serves them itself"
     )
