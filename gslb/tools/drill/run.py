@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import secrets
 import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
@@ -59,6 +60,7 @@ class LiveTarget:
         self.plan = compile_plan(config, generation=1, region=None, geo=None)
         region_urls = {name: region.url for name, region in self.plan.regions.items()}
         self._spec = spec
+        self._reason = f"drill {secrets.token_hex(4)}"  # identifies the override of this drill
         self.edge = DrilledEdge(node)
         self.environment = make_environment(config, self.plan, spec, region_urls, node)
         if any(region.names for region in self.plan.regions.values()):
@@ -75,12 +77,15 @@ class LiveTarget:
         """Set the override, and return its description.
 
         Raises:
-            PreCheckFailed: If the override violates a safety rule.
+            PreCheckFailed: If another override is active, or this one violates a safety rule.
         """
+        # Seconds have passed since the pre-checks, and a new override replaces an existing one.
+        if active := _active_overrides(self.edge.status()):
+            raise PreCheckFailed("; ".join(active))
         action = "drain" if self._spec.kind == "drain" else "down"
         try:
             self.edge.set_override(
-                self._spec.region, action, "a drill", int(self._spec.duration_s) + 60
+                self._spec.region, action, self._reason, int(self._spec.duration_s) + 60
             )
         except client.NodeRefused as error:
             if error.status != HTTPStatus.CONFLICT:
@@ -94,8 +99,9 @@ class LiveTarget:
         """Do nothing: an override stays active by itself."""
 
     def heal(self) -> None:
-        """Remove the override."""
-        self.edge.set_override(self._spec.region, "auto", "a drill")
+        """Remove the override of this drill, unless it was refused or has been replaced."""
+        if any(override.reason == self._reason for override in self.edge.status().overrides):
+            self.edge.set_override(self._spec.region, "auto", self._reason)
 
 
 DrillTarget = DemoTarget | LiveTarget
@@ -118,10 +124,7 @@ def _unmet_preconditions(
         reasons.append("the node is stale")
     if status.isolated:
         reasons.append("the node is isolated")
-    reasons += [
-        f"an override is active: {override.action} {override.target} by {override.author}"
-        for override in status.overrides
-    ]
+    reasons += _active_overrides(status)
     if not target.live:
         return reasons
     reasons += [f"an alert is active: {alert.rule} {alert.subject}" for alert in status.alerts]
@@ -135,6 +138,13 @@ def _unmet_preconditions(
             f"at least {spec.min_capacity:.0%} is required"
         )
     return reasons
+
+
+def _active_overrides(status: DrilledEdgeStatus) -> list[str]:
+    return [
+        f"an override is active: {override.action} {override.target} by {override.author}"
+        for override in status.overrides
+    ]
 
 
 def _wait_until_ready(target: DrillTarget, spec: DrillSpec) -> None:

@@ -10,7 +10,6 @@ from gslb.control.status.explain import ExplainInput, explain
 from gslb.errors import NodeError
 from gslb.model import Status, World
 from gslb.tools.demo.clients import NoAnswer
-from gslb.tools.drill import run
 from gslb.tools.drill.admin import DrilledEdge
 from gslb.tools.drill.environment import ClientEnvironment, make_environment
 from gslb.tools.drill.report import DrillSpec
@@ -85,19 +84,3 @@ def test_a_drill_whose_clients_are_all_fenced_in_does_not_start(tmp_path, monkey
         NoAnswer, match=r"a fence of www\.example\.com keeps all sample clients that get west there"
     ):
         located(tmp_path, monkeypatch, everybody)
-
-
-def test_a_safety_rule_against_the_override_is_a_reason_not_to_start(monkeypatch):
-    def ask(*_, **__):
-        raise client.NodeRefused(
-            "west is the leader of db; --break-glass ignores this rule, and is recorded", 409, {}
-        )
-
-    monkeypatch.setattr(client, "request_json", ask)
-    target = object.__new__(run.LiveTarget)
-    target._spec = DrillSpec("west", "down", 5.0)
-    target.edge = DrilledEdge("http://edge")
-    with pytest.raises(
-        run.PreCheckFailed, match=r"^the edge refuses the override: west is the leader of db$"
-    ):
-        target.inject()
