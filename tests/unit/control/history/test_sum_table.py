@@ -50,11 +50,11 @@ def test_the_nodes_of_a_region_and_the_edges(table):
 
 def test_a_redis_without_data_gets_the_last_rows_again_one_by_one(table):
     assert (table.newest_key("eu-west/a"), table.after("eu-west/a", "")) == ("", [])
-    table.add([row(number) for number in range(SumTable.resent + 5)], NOW_MS)
-    assert table.newest_key("eu-west/a") == row(SumTable.resent + 4).key
+    table.add([row(number) for number in range(SumTable.resend_rows + 5)], NOW_MS)
+    assert table.newest_key("eu-west/a") == row(SumTable.resend_rows + 4).key
     assert [one.at_s for one in table.after("eu-west/a", "")] == [AT_S + 5 * 60]
     assert table.after("eu-west/a", row(5).key) == [row(6)]
-    assert table.after("eu-west/a", row(SumTable.resent + 4).key) == []
+    assert table.after("eu-west/a", row(SumTable.resend_rows + 4).key) == []
     assert table.after("eu-west/a", "5") is None
 
 
