@@ -239,4 +239,4 @@ export function nodeCount() {
 
 /** A chart of a series of `state.recent`; null until that has been fetched. */
 export const recentPlot = (values, scale) =>
-  state.recent && plot(values ?? [], state.recent.times, state.recent.to, scale);
+  state.recent && plot(values ?? [], state.recent.times, state.recent.to_unix_s, scale);
