@@ -12,6 +12,7 @@ from pydantic import PlainValidator, Strict
 
 from gslb.model.autoscaling import ScalingRule
 from gslb.model.breakers import BreakerRule, OutlierRule, SlowStart
+from gslb.model.identifiers import ServerKey
 from gslb.model.keys import IN_FILES, FromText, Hint, Internal, NullIs, doc, refusal
 from gslb.model.limits import Limits
 from gslb.model.listeners import ServerTls
@@ -608,6 +609,6 @@ class Registration:
     zone: str | None = None
 
     @property
-    def key(self) -> tuple[str, str]:
+    def key(self) -> ServerKey:
         """The pool and the server's ID, which is unique within a pool."""
-        return self.pool, self.server_id
+        return ServerKey(self.pool, self.server_id)

@@ -27,11 +27,10 @@ from gslb.control.autoscaling.pool_views import PoolViews
 from gslb.control.autoscaling.reconciler import PoolView, Reconciler, ScalingAction
 from gslb.control.autoscaling.region_peers import RegionPeers
 from gslb.control.hooks import HookFailed, call
-from gslb.control.plans.pools import ServerKey
 from gslb.control.servers.component import ServerRegistry
 from gslb.control.servers.models import NewServer
 from gslb.errors import ChangeRefused, GslbError
-from gslb.model import MAINTENANCE, Balancer, Plan
+from gslb.model import MAINTENANCE, Balancer, Plan, ServerKey
 from gslb.model.problems import Problem
 from gslb.model.units import iso_time
 from gslb.runtime.component import Component, NodeSnapshot

@@ -10,7 +10,7 @@ from gslb.control.autoscaling.models import PoolServer
 from gslb.control.autoscaling.reconciler import PoolView
 from gslb.control.plans.component import Plans
 from gslb.control.servers.component import ServerRegistry
-from gslb.model import Balancer, Pool, State
+from gslb.model import Balancer, Pool, ServerKey, State
 from gslb.runtime.publisher import Publisher
 
 
@@ -35,7 +35,7 @@ class PoolViews:
         self._publisher = publisher
         self._registry = registry
         self._forced = forced
-        self._previous_stats: dict[tuple[str, str], ServerStats] = {}
+        self._previous_stats: dict[ServerKey, ServerStats] = {}
         self._measured_at = 0.0
 
     def look(
@@ -72,7 +72,7 @@ class PoolViews:
             samples = []
             for server in pool.servers:
                 if not server.draining and server.weight:
-                    key = (name, server.id)
+                    key = ServerKey(name, server.id)
                     stats = self._registry.traffic.of(key)
                     self._previous_stats[key] = stats
                     samples.append((stats, previous_stats.get(key, stats)))
@@ -96,19 +96,18 @@ class PoolViews:
         declared_ids = {server.id for server in declared.servers}
         servers = {}
         for server in pool.servers:
-            key = f"{pool.name}/{server.id}"
-            state = states.get(key, State.UP)
-            draining = (
-                server.draining or not server.weight or (key in forced and state is not State.UP)
-            )
-            row = None if server.id in declared_ids else rows.get((pool.name, server.id))
+            key = ServerKey(pool.name, server.id)
+            is_forced = str(key) in forced
+            state = states.get(str(key), State.UP)
+            draining = server.draining or not server.weight or (is_forced and state is not State.UP)
+            row = None if server.id in declared_ids else rows.get(key)
             servers[server.id] = PoolServer(
                 server.id,
                 server.host,
                 server.port,
-                State.UP if key in forced else state,
+                State.UP if is_forced else state,
                 draining,
-                self._registry.traffic.of((pool.name, server.id)).active,
+                self._registry.traffic.of(key).active,
                 row.created_at if row is not None else 0.0,
             )
         return servers

@@ -12,7 +12,7 @@ from typing import Any
 from gslb.control.monitors.probes import Probes, SendProbe
 from gslb.health.haproxy_agent import AgentQuery, AgentReply, update_reply
 from gslb.health.probing.probes import ProbeTarget
-from gslb.model import Balancer, Plan, State
+from gslb.model import Balancer, Plan, ServerKey, State
 from gslb.model.units import host_port
 from gslb.runtime.component import Component
 
@@ -31,7 +31,7 @@ class AgentMonitor(Component):
         self.probes = Probes(self.take_reply, in_doubt=lambda _: False, probe=probe)
         # By pool and server id: the last reply, the error of the last query, and the reply's time.
         self._replies: dict[tuple[str, str], tuple[AgentReply, str, float]] = {}
-        self._shares: dict[tuple[str, str], float] = {}
+        self._shares: dict[ServerKey, float] = {}
         self._shares_changed_at = -SHARES_APART_S
 
     def configure(self, plan: Plan) -> None:
@@ -79,7 +79,7 @@ class AgentMonitor(Component):
             if reply.state is not None
         }
 
-    def shares(self, now: float) -> dict[tuple[str, str], float]:
+    def shares(self, now: float) -> dict[ServerKey, float]:
         """Returns the weight factors that agents request, by pool and server id.
 
         Each change makes a new Plan, so the factors are rounded, and change at most once in
@@ -89,7 +89,7 @@ class AgentMonitor(Component):
             rounded = {
                 key: _round_share(reply.share) for key, (reply, _, _) in self._replies.items()
             }
-            shares = {key: share for key, share in rounded.items() if share != 1.0}
+            shares = {ServerKey(*key): share for key, share in rounded.items() if share != 1.0}
             if shares != self._shares:
                 self._shares = shares
                 self._shares_changed_at = now

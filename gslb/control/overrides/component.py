@@ -24,10 +24,9 @@ from gslb.control.overrides.failback import FailbackDrain, failback_drains
 from gslb.control.overrides.models import OVERRIDES, OverrideChange
 from gslb.control.overrides.problems import forced_up, forgotten_overrides, ready_to_return
 from gslb.control.plans.component import Plans
-from gslb.control.plans.pools import ServerKey
 from gslb.errors import ChangeRefused
 from gslb.health.overrides import FAILBACK, STATES, Override, Overrides
-from gslb.model import RegionStatus, State
+from gslb.model import RegionStatus, ServerKey, State
 from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext

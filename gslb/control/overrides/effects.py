@@ -5,9 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
 
-from gslb.control.plans.pools import ServerKey
 from gslb.health.overrides import STATES, Override, Overrides, latest_match, latest_of_server
-from gslb.model import Plan, RegionStatus
+from gslb.model import Plan, RegionStatus, ServerKey
 
 
 def server_keys(plan: Plan) -> list[ServerKey]:
@@ -15,7 +14,7 @@ def server_keys(plan: Plan) -> list[ServerKey]:
     if plan.balancer is None:
         return []
     pools = plan.balancer.pools.values()
-    return [(pool.name, server.id) for pool in pools for server in pool.servers]
+    return [ServerKey(pool.name, server.id) for pool in pools for server in pool.servers]
 
 
 def overrides_by_region(

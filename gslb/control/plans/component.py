@@ -25,12 +25,12 @@ from gslb.config.files.texts import PackedTexts
 from gslb.config.schema.config import Config
 from gslb.control.plans.geo_database_copy import GeoDatabaseCopies
 from gslb.control.plans.plan_comparison import sample_answers
-from gslb.control.plans.pools import Rows, ServerKey, merge, with_discovered, with_weights
+from gslb.control.plans.pools import Rows, merge, with_discovered, with_weights
 from gslb.control.plans.problems import geo_database_unusable, restart_needed
 from gslb.control.plans.recent_networks import RecentNetworkCollector
 from gslb.errors import ConfigError, ConfigProblem, UnknownName
 from gslb.http.probe_token import probe_tokens
-from gslb.model import UNIX, Balancer, GeoSource, Plan, Pool, Server
+from gslb.model import UNIX, Balancer, GeoSource, Plan, Pool, Server, ServerKey
 from gslb.model.problems import Problem
 from gslb.model.units import host_port
 from gslb.runtime.component import Component, NodeSnapshot
@@ -153,7 +153,7 @@ class Plans(Component):
     def servers(self) -> Iterable[ServerKey]:
         """Returns every configured, discovered and registered server, once."""
         pools = self.declared.values()
-        declared = [(pool.name, server.id) for pool in pools for server in pool.servers]
+        declared = [ServerKey(pool.name, server.id) for pool in pools for server in pool.servers]
         return dict.fromkeys([*declared, *self.rows])
 
     async def in_thread(self, work: Callable[[], T]) -> T:

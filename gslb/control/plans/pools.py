@@ -10,14 +10,13 @@ from dataclasses import replace
 from urllib.parse import urlsplit
 
 from gslb.health.check import CHECKS
-from gslb.model import INACTIVE, MAINTENANCE, HealthCheck, Pool, Registration, Server
+from gslb.model import INACTIVE, MAINTENANCE, HealthCheck, Pool, Registration, Server, ServerKey
 
 URL_MAX_CHARACTERS = 1024
 HUNDREDTHS = 100
 # The fields that a Registration and a Server have in common.
 _SERVER_FIELDS = ("weight", "max_connections", "priority", "zone")
 
-ServerKey = tuple[str, str]  # pool and server id
 Rows = Mapping[ServerKey, Registration]
 
 
@@ -103,7 +102,8 @@ def with_weights(pools: Mapping[str, Pool], factors: Mapping[ServerKey, float]) 
 def _scale_weights(pool: Pool, factors: Mapping[ServerKey, float]) -> Pool:
     servers = []
     for server in pool.servers:
-        weight = round(server.weight * HUNDREDTHS * factors.get((pool.name, server.id), 1.0))
+        factor = factors.get(ServerKey(pool.name, server.id), 1.0)
+        weight = round(server.weight * HUNDREDTHS * factor)
         servers.append(replace(server, weight=weight, scale=HUNDREDTHS))
     return replace(pool, servers=tuple(servers))
 

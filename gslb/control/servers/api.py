@@ -16,7 +16,7 @@ from gslb.control.servers.component import ServerRegistry
 from gslb.control.servers.models import NewServer, ServerChange
 from gslb.control.servers.overlay import CHANGEABLE, ServerPreview
 from gslb.errors import ChangeRefused
-from gslb.model import MAINTENANCE
+from gslb.model import MAINTENANCE, ServerKey
 from gslb.runtime.component import Component
 
 # The summary of each action, and the settings that it changes. None restores the configured value.
@@ -104,7 +104,7 @@ class ServersApi(Component):
         return respond(self._registry.server(body.pool, body.id), 201 if is_new else 200)
 
     def _preview_register(self, body: NewServer) -> ServerPreview:
-        key = (body.pool, body.id)
+        key = ServerKey(body.pool, body.id)
         decide = self._registry.registration(key, body.host, body.port, body.changes())
         return self._registry.preview(key, decide)
 
@@ -113,7 +113,7 @@ class ServersApi(Component):
         return self._show(pool, server_id)
 
     def _preview_change(self, pool: str, server_id: str, body: ServerChange) -> ServerPreview:
-        key = (pool, server_id)
+        key = ServerKey(pool, server_id)
         return self._registry.preview(key, self._registry.alteration(key, body.changes()))
 
     async def _remove(self, pool: str, server_id: str) -> dict[str, Any]:
@@ -122,7 +122,7 @@ class ServersApi(Component):
         return {**before, "removed": True}
 
     def _preview_remove(self, pool: str, server_id: str) -> ServerPreview:
-        key = (pool, server_id)
+        key = ServerKey(pool, server_id)
         return self._registry.preview(key, self._registry.removal(key))
 
     def _action_handlers(self, changes: Mapping[str, Any]) -> tuple[Function, Function]:
@@ -133,7 +133,7 @@ class ServersApi(Component):
             return self._show(pool, server_id)
 
         def preview(pool: str, server_id: str) -> ServerPreview:
-            key = (pool, server_id)
+            key = ServerKey(pool, server_id)
             return self._registry.preview(key, self._registry.alteration(key, changes))
 
         return apply, preview

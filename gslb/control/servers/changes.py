@@ -10,10 +10,10 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
-from gslb.control.plans.pools import Rows, ServerKey
+from gslb.control.plans.pools import Rows
 from gslb.control.servers.overlay import CHANGEABLE, declared_server
 from gslb.errors import ChangeRefused
-from gslb.model import Pool, Registration
+from gslb.model import Pool, Registration, ServerKey
 
 ROWS_MAX = 10_000  # rows in one node's registry
 
@@ -93,14 +93,16 @@ def remove_server(pools: Mapping[str, Pool], rows: Rows, key: ServerKey) -> Regi
     row = rows.get(key)
     if declared_server(pools, key) is not None:
         remedy = "remove it there and reload; until then: status INACTIVE, or drain"
-        raise ChangeRefused(f"{key[1]} is declared in the files, or found by DNS: {remedy}", 409)
+        raise ChangeRefused(
+            f"{key.server} is declared in the files, or found by DNS: {remedy}", 409
+        )
     if row is None:
         raise _not_found(key)
     return row
 
 
 def _not_found(key: ServerKey) -> ChangeRefused:
-    return ChangeRefused(f"there is no server {key[1]!r} in pool {key[0]!r}", 404)
+    return ChangeRefused(f"there is no server {key.server!r} in pool {key.pool!r}", 404)
 
 
 def _get_or_create_row(rows: Rows, key: ServerKey) -> Registration:

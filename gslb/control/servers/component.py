@@ -26,7 +26,6 @@ from gslb.common.signals import Signal
 from gslb.common.tasks import run_once
 from gslb.control.monitors.server_monitor import ServerMonitor
 from gslb.control.plans.component import Plans
-from gslb.control.plans.pools import ServerKey
 from gslb.control.servers.changes import change_server, register_server, remove_server
 from gslb.control.servers.database import FILE, HISTORY_MAX, ServerTable
 from gslb.control.servers.models import problem_of
@@ -40,7 +39,7 @@ from gslb.control.servers.overlay import (
 from gslb.control.servers.traffic import Traffic
 from gslb.errors import ChangeRefused, DatabaseUnavailable
 from gslb.health.probing.runner import TARGETS_MAX
-from gslb.model import INACTIVE, Balancer, Registration, State
+from gslb.model import INACTIVE, Balancer, Registration, ServerKey, State
 from gslb.model.units import iso_time
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
@@ -214,7 +213,7 @@ class ServerRegistry(Component):
             ChangeRefused: If the registration is invalid, or exceeds a limit.
             DatabaseUnavailable: If it can't be saved.
         """
-        key = (pool, server_id)
+        key = ServerKey(pool, server_id)
         is_new = find_server(self._plans.declared, self.rows, key) is None
         await self._change(key, self.registration(key, host, port, changes))
         return is_new
@@ -226,7 +225,7 @@ class ServerRegistry(Component):
             ChangeRefused: If the server doesn't exist, or the registry is full.
             DatabaseUnavailable: If the change can't be saved.
         """
-        key = (pool, server_id)
+        key = ServerKey(pool, server_id)
         await self._change(key, self.alteration(key, changes))
 
     async def remove(self, pool: str, server_id: str) -> None:
@@ -236,7 +235,7 @@ class ServerRegistry(Component):
             ChangeRefused: If the server doesn't exist, or is configured or discovered.
             DatabaseUnavailable: If the change can't be saved.
         """
-        key = (pool, server_id)
+        key = ServerKey(pool, server_id)
         await self._change(key, self.removal(key))
         self.removed.send(key)
 
@@ -391,7 +390,7 @@ class ServerRegistry(Component):
 
     def server(self, pool: str, server_id: str) -> dict[str, Any]:
         """Returns one entry of `servers`. Raises ChangeRefused if the server doesn't exist."""
-        listing = find_server(self._plans.declared, self.rows, (pool, server_id))
+        listing = find_server(self._plans.declared, self.rows, ServerKey(pool, server_id))
         if listing is None:
             raise ChangeRefused(f"there is no server {server_id!r} in pool {pool!r}", 404)
         return self._describe_server(listing, self._monitor.rows())
@@ -403,7 +402,7 @@ class ServerRegistry(Component):
         health = states.get(
             key, {"state": "inactive" if inactive else "unused", "reason": listing.note}
         )
-        stats = self.traffic.of((listing.pool, listing.server_id))
+        stats = self.traffic.of(ServerKey(listing.pool, listing.server_id))
         average_s = stats.average_s(NOTHING)
         return {
             "pool": listing.pool,
@@ -447,7 +446,7 @@ class ServerRegistry(Component):
         for result, count in self.changes.items():
             put("gslb_registry_changes_total", count, result=result)
         for pool, server in self._plans.servers():
-            stats = self.traffic.of((pool, server))
+            stats = self.traffic.of(ServerKey(pool, server))
             labels = {"pool": pool, "server": server}
             put("gslb_server_active_requests", stats.active, **labels)
             put("gslb_server_requests_total", stats.total, **labels)

@@ -10,8 +10,8 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from gslb.control.plans.pools import Rows, ServerKey
-from gslb.model import ACTIVE, HealthCheck, Pool, Registration, Server
+from gslb.control.plans.pools import Rows
+from gslb.model import ACTIVE, HealthCheck, Pool, Registration, Server, ServerKey
 
 CHANGEABLE = (
     "weight",
@@ -82,14 +82,16 @@ def list_servers(pools: Mapping[str, Pool], rows: Rows) -> Iterator[ServerListin
     remaining = dict(rows)
     for pool in pools.values():
         for server in pool.servers:
-            yield _declared_listing(pool, server, remaining.pop((pool.name, server.id), None))
+            yield _declared_listing(
+                pool, server, remaining.pop(ServerKey(pool.name, server.id), None)
+            )
     for row in remaining.values():
         yield _row_listing(pools.get(row.pool), row)
 
 
 def find_server(pools: Mapping[str, Pool], rows: Rows, key: ServerKey) -> ServerListing | None:
     """Returns a server; None if it is neither configured nor registered."""
-    pool = pools.get(key[0])
+    pool = pools.get(key.pool)
     server = declared_server(pools, key)
     row = rows.get(key)
     if pool is not None and server is not None:

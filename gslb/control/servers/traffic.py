@@ -25,10 +25,9 @@ from gslb.common.metrics import TCP_RESULTS, TIMES
 from gslb.common.telemetry import SERVER_CELLS, Cells, summed
 from gslb.config.compile.region_failover import POOL as FAILOVER_POOL
 from gslb.control.plans.component import Plans
-from gslb.control.plans.pools import ServerKey
 from gslb.control.servers.database import ServerMetrics
 from gslb.control.traffic.summary import WINDOW_S, PoolSample, ServiceSample, TrafficSample, summary
-from gslb.model import Plan
+from gslb.model import Plan, ServerKey
 from gslb.runtime.shared_memory import Scoreboard
 
 SAMPLE_INTERVAL_S = 5.0
@@ -64,14 +63,14 @@ class Traffic:
 
     def of(self, key: ServerKey) -> ServerStats:
         """Returns the counters of one server since the node started."""
-        first = self._plans.series.servers.get("/".join(key))
+        first = self._plans.series.servers.get(str(key))
         return NOTHING if first is None else stats_of(self._scoreboard.counters, first)
 
     def servers(self) -> dict[str, PoolCounters]:
         """Returns the counters of all servers in the Plan, by pool."""
         pools: dict[str, dict[str, int]] = {}
         for key, first in self._plans.series.servers.items():
-            pool, _, server = key.partition("/")
+            pool, server = ServerKey.parse(key)
             pools.setdefault(pool, {})[server] = first
         rows = [row.cells for row in self._scoreboard.workers]
         return {pool: pool_counters(rows, firsts) for pool, firsts in pools.items()}
@@ -92,7 +91,7 @@ class Traffic:
             A count for each of SERVER_TIMES, and one for slower responses. The list is empty if
             the server is newer than the snapshot.
         """
-        first = self._plans.series.servers.get("/".join(key))
+        first = self._plans.series.servers.get(str(key))
         if first is None or first + SERVER_CELLS > len(before[0]):
             return []  # a new server
         rows = [row.cells for row in self._scoreboard.workers]

@@ -37,7 +37,7 @@ from gslb.control.status.server_table import (
 from gslb.control.sync.store_sync import StoreSync
 from gslb.control.traffic.latency import percentile
 from gslb.errors import ChangeRefused
-from gslb.model import Plan
+from gslb.model import Plan, ServerKey
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
 from gslb.store.senders import name_of
@@ -215,7 +215,7 @@ class ServerTables(Component):
         def p95_s(row: ServerRow) -> float | None:
             if row.average_s is None:
                 return None
-            times = traffic.response_times((row.pool, row.server), before)
+            times = traffic.response_times(ServerKey(row.pool, row.server), before)
             return percentile(list(accumulate(times)), 0.95, SERVER_TIMES) if times else None
 
         return table._replace(

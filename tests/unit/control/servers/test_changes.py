@@ -9,10 +9,10 @@ from gslb.control.servers import changes as registry_changes
 from gslb.control.servers.changes import change_server, register_server, remove_server
 from gslb.control.servers.overlay import CHANGEABLE
 from gslb.errors import ChangeRefused
-from gslb.model import MAINTENANCE, Pool, Registration, Server
+from gslb.model import MAINTENANCE, Pool, Registration, Server, ServerKey
 
 POOLS = {"web": Pool("web", (Server("a", "h", 80),), RoundRobin())}
-NEW = ("web", "n")
+NEW = ServerKey("web", "n")
 
 
 def put(rows, key, row):
@@ -31,15 +31,17 @@ def test_registering_is_idempotent_and_keeps_other_settings():
 
 
 def test_a_declared_server_may_register_at_its_own_address_only():
-    assert register_server(POOLS, {}, ("web", "a"), "h", 80, {}, 1.0) is None
-    assert register_server(POOLS, {}, ("web", "a"), "h", 80, {"weight": 2}, 1.0).host is None
+    assert register_server(POOLS, {}, ServerKey("web", "a"), "h", 80, {}, 1.0) is None
+    assert (
+        register_server(POOLS, {}, ServerKey("web", "a"), "h", 80, {"weight": 2}, 1.0).host is None
+    )
     with pytest.raises(ChangeRefused) as refused:
-        register_server(POOLS, {}, ("web", "a"), "h", 81, {}, 1.0)
+        register_server(POOLS, {}, ServerKey("web", "a"), "h", 81, {}, 1.0)
     assert (refused.value.status, refused.value.field) == (409, "host")
 
 
 def test_a_row_without_changes_of_a_declared_server_is_deleted():
-    row = change_server(POOLS, {}, ("web", "a"), {"weight": 9}, 1.0)
+    row = change_server(POOLS, {}, ServerKey("web", "a"), {"weight": 9}, 1.0)
     rows = {row.key: row}
     assert change_server(POOLS, rows, row.key, {"weight": None}, 2.0) is None
     assert change_server(POOLS, rows, row.key, {"weight": 9}, 2.0) is row
@@ -48,13 +50,15 @@ def test_a_row_without_changes_of_a_declared_server_is_deleted():
 @pytest.mark.parametrize(
     ("call", "status", "field"),
     [
-        (lambda: register_server(POOLS, {}, ("no", "n"), "h", 1, {}, 0.0), 400, "pool"),
+        (lambda: register_server(POOLS, {}, ServerKey("no", "n"), "h", 1, {}, 0.0), 400, "pool"),
         (lambda: change_server(POOLS, {}, NEW, {"weight": 1}, 0.0), 404, ""),
         (lambda: remove_server(POOLS, {}, NEW), 404, ""),
-        (lambda: remove_server(POOLS, {}, ("web", "a")), 409, ""),
+        (lambda: remove_server(POOLS, {}, ServerKey("web", "a")), 409, ""),
         (
             lambda: remove_server(
-                POOLS, {("web", "a"): Registration("web", "a", weight=1)}, ("web", "a")
+                POOLS,
+                {ServerKey("web", "a"): Registration("web", "a", weight=1)},
+                ServerKey("web", "a"),
             ),
             409,
             "",
@@ -73,8 +77,8 @@ def test_the_registry_has_a_bound(monkeypatch):
     rows = {NEW: row}
     assert register_server(POOLS, rows, NEW, "h", 82, {}, 1.0).port == 82
     for call in (
-        lambda: register_server(POOLS, rows, ("web", "m"), "h", 83, {}, 1.0),
-        lambda: change_server(POOLS, rows, ("web", "a"), {"weight": 1}, 1.0),
+        lambda: register_server(POOLS, rows, ServerKey("web", "m"), "h", 83, {}, 1.0),
+        lambda: change_server(POOLS, rows, ServerKey("web", "a"), {"weight": 1}, 1.0),
     ):
         with pytest.raises(ChangeRefused, match="full") as refused:
             call()
@@ -89,11 +93,11 @@ words = st.dictionaries(st.sampled_from(CHANGEABLE), st.none() | st.integers(1, 
 def test_after_any_changes_a_row_has_the_last_settings(steps, now):
     rows, said = {NEW: register_server(POOLS, {}, NEW, "h", 81, {}, 0.0)}, {"a": {}, "n": {}}
     for server_id, new in steps:
-        key = ("web", server_id)
+        key = ServerKey("web", server_id)
         said[server_id] |= new
         rows = put(rows, key, change_server(POOLS, rows, key, new, now))
     for server_id, last in said.items():
-        row = rows.get(("web", server_id))
+        row = rows.get(ServerKey("web", server_id))
         left = {word: value for word, value in last.items() if value is not None}
         assert (row is None) == (server_id == "a" and not left)
         assert {

@@ -10,7 +10,16 @@ from gslb.balancer.algorithms.round_robin import RoundRobin
 from gslb.control.plans.pools import merge
 from gslb.control.servers.overlay import CHANGEABLE, ServerPreview, find_server, list_servers
 from gslb.health.checks.http import HttpCheck
-from gslb.model import ACTIVE, INACTIVE, MAINTENANCE, HealthCheck, Pool, Registration, Server
+from gslb.model import (
+    ACTIVE,
+    INACTIVE,
+    MAINTENANCE,
+    HealthCheck,
+    Pool,
+    Registration,
+    Server,
+    ServerKey,
+)
 
 HEALTH = HealthCheck(HttpCheck("/health", expect="200"), timeout_s=0.5)
 A, B = Server("a", "10.0.0.1", 80, weight=2), Server("b", "10.0.0.2", 80)
@@ -76,8 +85,8 @@ def test_what_differs_stands_beside_what_is_declared():
     one = find_server(POOLS, {row.key: row}, row.key)
     assert (one.declared["weight"], one.effective["weight"], one.differs) == (2, 5, ("weight",))
     assert one.effective["health_check_url"] == "/health"
-    assert find_server(POOLS, {}, ("web", "a")).differs == ()
-    assert find_server(POOLS, {}, ("web", "nobody")) is None
+    assert find_server(POOLS, {}, ServerKey("web", "a")).differs == ()
+    assert find_server(POOLS, {}, ServerKey("web", "nobody")) is None
 
 
 @given(st.lists(rows, unique_by=lambda row: row.key))
@@ -107,15 +116,17 @@ def test_the_list_and_the_pools_agree(said):
         (one.pool, one.server_id) for one in shown
     }
     for one in shown:
-        assert one == find_server(POOLS, table, (one.pool, one.server_id))
+        assert one == find_server(POOLS, table, ServerKey(one.pool, one.server_id))
         for word in CHANGEABLE:
             if one.row is not None and (value := getattr(one.row, word)) is not None:
                 assert one.effective[word] == value
 
 
 def test_a_preview_has_what_would_be_different():
-    now = find_server(POOLS, {}, ("web", "a"))
-    after = find_server(POOLS, {("web", "a"): Registration("web", "a", weight=5)}, ("web", "a"))
+    now = find_server(POOLS, {}, ServerKey("web", "a"))
+    after = find_server(
+        POOLS, {ServerKey("web", "a"): Registration("web", "a", weight=5)}, ServerKey("web", "a")
+    )
     assert ServerPreview.of(now, after) == ServerPreview({"weight": 2}, {"weight": 5})
     assert ServerPreview.of(now, now) == ServerPreview({}, {})
     assert ServerPreview.of(None, now) == ServerPreview(None, now.effective)
