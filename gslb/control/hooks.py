@@ -116,7 +116,8 @@ async def _post(driver: ScalingDriver, body: bytes) -> bytes:
     except aiohttp.ClientConnectorError as error:
         raise HookFailed(f"can't reach it: {error}") from error
     except (aiohttp.ClientError, OSError) as error:
-        raise HookFailed(f"no answer: {error or type(error).__name__}", unclear=True) from error
+        reason = str(error) or type(error).__name__
+        raise HookFailed(f"no answer: {reason}", unclear=True) from error
 
 
 async def _run(driver: ScalingDriver, body: bytes, folder: Path) -> bytes:

@@ -128,6 +128,6 @@ def get(url: str, host: str | None = None, tls: ssl.SSLContext | None = None) ->
         headers = {key.lower(): value for key, value in reply.getheaders()}
         return HttpReply(reply.status, headers, reply.read(BODY_MAX_BYTES))
     except (OSError, http.client.HTTPException) as error:
-        raise NoAnswer(f"{url} gives no answer: {error or type(error).__name__}") from error
+        raise NoAnswer(f"{url} gives no answer: {str(error) or type(error).__name__}") from error
     finally:
         connection.close()

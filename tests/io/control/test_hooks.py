@@ -9,7 +9,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from aiohttp import web
+from aiohttp import ClientSession, web
 
 from gslb.control.hooks import REPLY_MAX_BYTES, HookFailed, call
 from gslb.model import ScalingDriver
@@ -192,3 +192,12 @@ async def test_a_killed_command_leaves_no_pipe_open_even_if_a_descendant_survive
     calling.cancel()
     await asyncio.wait([calling])
     assert calling.cancelled()
+
+
+async def test_an_error_without_a_message_is_named_by_its_type(tmp_path, monkeypatch):
+    def reset(*_, **__):
+        raise ConnectionResetError
+
+    monkeypatch.setattr(ClientSession, "post", reset)
+    with pytest.raises(HookFailed, match=r": ConnectionResetError$"):
+        await call(ScalingDriver(webhook="http://127.0.0.1:1/"), EVENT, tmp_path)
