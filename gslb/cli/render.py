@@ -11,8 +11,10 @@ from typing import Any
 from rich.markup import escape
 from rich.table import Table
 
+from gslb.admin import client
 from gslb.cli.answers import Failure
 from gslb.cli.terminal import new_console
+from gslb.control.servers.responses import RegistryEntry, RegistryStatus
 
 COLOURS = {
     "up": "green",
@@ -308,9 +310,9 @@ def _health_rows(answer: Mapping[str, Any]) -> _Rows:
 
 
 def _server_rows(answer: Mapping[str, Any]) -> _Rows:
-    registry = answer.get("registry", {})
+    registry = client.parse(RegistryStatus, dict(answer), answer["node"]).registry
     servers = answer.get("servers", {})
-    changed = registry.get("servers", {})
+    changed = {} if registry is None else registry.servers
     for server, health in servers.items():
         text = _differences(changed[server]) if server in changed else ""
         yield f"server {server}", state(health["state"]), health.get("reason", "") + text
@@ -338,11 +340,13 @@ def _breaker_rows(answer: Mapping[str, Any]) -> _Rows:
 
 def _registry_rows(answer: Mapping[str, Any]) -> _Rows:
     """Yield the problems of the server registry."""
-    registry = answer.get("registry", {})
-    if registry and not registry["ok"]:
-        yield "registry", "[red]no changes[/]", registry["reason"]
-    for file in registry.get("set_aside", []):
-        yield "registry", "[yellow]recreated[/]", f"a corrupt file is set aside as {file}"
+    registry = client.parse(RegistryStatus, dict(answer), answer["node"]).registry
+    if registry is None:
+        return
+    if not registry.ok:
+        yield "registry", "[red]unavailable[/]", registry.reason
+    for file in registry.corrupt_files:
+        yield "registry", "[yellow]recreated[/]", f"a corrupt file was renamed to {file}"
 
 
 def _certificate_rows(answer: Mapping[str, Any]) -> _Rows:
@@ -411,73 +415,14 @@ def _describe_store(endpoint: Mapping[str, Any]) -> str:
     return f"{endpoint['kind']}: " + "; ".join(parts)
 
 
-def _differences(entry: Mapping[str, Any]) -> str:
+def _differences(entry: RegistryEntry) -> str:
     """Describe how a server's entry in the registry differs from the configuration."""
-    parts = ["registered at run time"] if entry["origin"] == "registered" else []
-    for name, values in entry["differs"].items():
-        parts.append(f"{name} {values['effective']} (configured: {values['declared']})")
-    if entry["note"]:
-        parts.append(entry["note"])
+    parts = ["registered at run time"] if entry.origin == "registered" else []
+    for name, setting in entry.differs.items():
+        parts.append(f"{name} {setting.effective} (configured: {setting.declared})")
+    if entry.note:
+        parts.append(entry.note)
     return "".join(f"; {part}" for part in parts)
-
-
-def print_servers(answers: Mapping[str, Any]) -> None:
-    """Print the result of ``gslb servers``: a table for each region."""
-    for name, answer in _answered(answers):
-        console.print(f"[bold]{escape(name)}[/]")
-        rows = table(
-            "  server",
-            "health",
-            "status",
-            "address",
-            "weight",
-            "limit",
-            "active",
-            "requests",
-            "failed",
-            "",
-        )
-        for column in rows.columns:
-            column.overflow = "fold"  # wrap instead of truncating
-        for server in answer["servers"]:
-            rows.add_row(*_server_cells(server))
-        console.print(rows)
-
-
-def print_server(server: Mapping[str, Any]) -> None:
-    """Print a server after a change."""
-    if server.get("removed"):
-        text = f"[green]removed[/] {escape(server['pool'])}/{escape(server['server_id'])}"
-        if server["active_connections"]:
-            text += f"; {server['active_connections']} requests are being finished"
-    else:
-        key, _, status, address, weight, *_, notes = _server_cells(server)
-        text = f"{key.strip()}: {status}, {address}, weight {weight}"
-        if notes:
-            text += f"; {notes}"
-    console.print(text)
-
-
-def _server_cells(server: Mapping[str, Any]) -> tuple[str, ...]:
-    notes = ["registered"] if server["origin"] == "registered" else []
-    notes += [
-        f"{name} {server[name]} (configured: {server['declared'][name]})"
-        for name in server["differs"]
-    ]
-    if server["note"]:
-        notes.append(server["note"])
-    return (
-        f"  {escape(server['pool'])}/{escape(server['server_id'])}",
-        state(server["state"]),
-        server["status"],
-        escape(f"{server['host']}:{server['port']}" if server["host"] else ""),
-        str(server["weight"]),
-        str(server["max_connections"] or ""),
-        str(server["active_connections"]),
-        str(server["total_requests"]),
-        str(server["failed_requests"]),
-        escape("; ".join(notes)),
-    )
 
 
 def print_override(answers: Mapping[str, Any], override: Mapping[str, Any]) -> None:
@@ -589,50 +534,6 @@ def print_silence(answers: Mapping[str, Any], silence: Mapping[str, Any]) -> Non
     result = f"silenced for {silence['for_s']:.0f} s" if silence["for_s"] else "no longer silenced"
     text = f"{escape(silence['rule'])} is {result}"
     print_grouped({name: text for name, _ in _answered(answers)})
-
-
-def print_scaling(answers: Mapping[str, Any]) -> None:
-    """Print the result of ``gslb scaling``."""
-    for name, answer in _answered(answers):
-        if answer["pools"]:
-            console.print(f"[bold]{escape(name)}[/]")
-            console.print(_scaling_table(answer["pools"]))
-        else:
-            console.print(f"[bold]{escape(name)}[/]: no pool scales")
-        for pool, scaling in answer["pools"].items():
-            if scaling.get("leader"):
-                console.print(escape(f"  {pool}: {scaling['leader']} calls the driver"))
-            for problem in scaling["problems"]:
-                console.print(f"  [red]{escape(pool)}[/]: {escape(problem)}")
-            for server in scaling.get("unknown", ()):
-                where = f"{server['server_id']} at {server['host']} port {server['port']}"
-                console.print(
-                    escape(f"  {pool}: the driver lists {where}, which gslb didn't start")
-                )
-        for event in answer["events"]:
-            action = f"{event['at']} {event['pool']} {event['action']} {event['count']}"
-            reason = f": {event['reason']}" if event.get("reason") else ""
-            console.print(escape(f"  {action}{reason}; {event['result']}: {event['outcome']}"))
-
-
-def _scaling_table(pools: Mapping[str, Any]) -> Table:
-    rows = table("pool", "servers", "min-max", "mean per server", "leaving", "waits")
-    for pool, scaling in pools.items():
-        means = ", ".join(
-            f"{metric} {value:.3g}"
-            for metric, value in scaling["means"].items()
-            if value is not None
-        )
-        wait_s = max(scaling["held_s"], min(scaling["up_after_s"], scaling["down_after_s"]))
-        rows.add_row(
-            pool,
-            f"{scaling['active']} of {scaling['servers']}",
-            f"{scaling['min']}-{scaling['max']}",
-            means,
-            ", ".join(scaling["leaving"]),
-            f"{wait_s:g} s" if wait_s else "",
-        )
-    return rows
 
 
 def print_restart(answers: Mapping[str, Any]) -> None:

@@ -5,11 +5,12 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any
 from urllib.parse import quote
 
 import click
 from click.core import ParameterSource
+from rich.markup import escape
+from rich.table import Table
 
 from gslb.admin import client
 from gslb.cli import render
@@ -17,15 +18,37 @@ from gslb.cli.answers import (
     EXIT_ERROR,
     EXIT_FAILURE,
     EXIT_OK,
-    any_answered,
+    Responses,
     load_usable,
-    query_all,
+    request_all,
     show,
 )
 from gslb.cli.options import config_option, json_option, node_option, together
+from gslb.control.autoscaling.responses import (
+    PoolScaling,
+    ScalingOverview,
+)
+from gslb.control.servers.responses import (
+    RemovedServer,
+    ServerDetails,
+    ServerList,
+)
 from gslb.errors import GslbError
+from gslb.model import ServerKey
 
 USAGE_STATUSES = frozenset({400, 401, 403, 422})  # HTTP statuses that mean invalid input
+SERVER_COLUMNS = (
+    "  server",
+    "health",
+    "status",
+    "address",
+    "weight",
+    "limit",
+    "active",
+    "requests",
+    "failed",
+    "",
+)
 region_options = together(
     config_option,
     click.option("--region", metavar="NAME", help="The region [default: the one on this host]."),
@@ -73,9 +96,10 @@ server_options = together(
 @region_options
 def scaling(directory: Path, region: str | None, node: str | None, as_json: bool) -> int:
     """Show the autoscaling of pools: load, decisions and reasons."""
-    answers = query_all(_urls(directory, node, region, as_json=as_json), "/scaling", strict=True)
-    show(answers, render.print_scaling, as_json=as_json)
-    return EXIT_OK if any_answered(answers) else EXIT_FAILURE
+    urls = _urls(directory, node, region, as_json=as_json)
+    responses = request_all(urls, "/scaling", ScalingOverview, strict=True)
+    responses.show(_print_scaling, as_json=as_json)
+    return EXIT_OK if responses.received else EXIT_FAILURE
 
 
 @click.group(invoke_without_command=True)
@@ -96,9 +120,9 @@ def servers(
                 f"put the options after the subcommand: gslb servers {context.invoked_subcommand} …"
             )
         return None
-    answers = query_all(_urls(directory, node, region, as_json=as_json), "/servers")
-    show(answers, render.print_servers, as_json=as_json)
-    return EXIT_OK if any_answered(answers) else EXIT_FAILURE
+    responses = request_all(_urls(directory, node, region, as_json=as_json), "/servers", ServerList)
+    responses.show(_print_servers, as_json=as_json)
+    return EXIT_OK if responses.received else EXIT_FAILURE
 
 
 @servers.command()
@@ -109,7 +133,9 @@ def servers(
 @click.option("--host", required=True, help="An IP address or a host name.")
 @click.option("--port", required=True, type=int)
 @server_options
-def add(directory: Path, region: str | None, node: str | None, as_json: bool, **fields: Any) -> int:
+def add(
+    directory: Path, region: str | None, node: str | None, as_json: bool, **fields: object
+) -> int:
     """Add a server to POOL, or update the one with this ID."""
     url = _single_url(directory, node, region)
     return _send_change(url, "/servers", "POST", _without_unset(fields), as_json=as_json)
@@ -119,7 +145,12 @@ def add(directory: Path, region: str | None, node: str | None, as_json: bool, **
 @click.argument("target", metavar="POOL/ID")
 @server_options
 def change(
-    target: str, directory: Path, region: str | None, node: str | None, as_json: bool, **fields: Any
+    target: str,
+    directory: Path,
+    region: str | None,
+    node: str | None,
+    as_json: bool,
+    **fields: object,
 ) -> int:
     """Change a server. Omitted options keep their values."""
     changes = _without_unset(fields)
@@ -148,17 +179,17 @@ def _add_action_command(verb: str, help_text: str) -> None:
         return _send_change(url, f"{path}/{verb}", "POST", as_json=as_json)
 
 
-_add_action_command("drain", "Send no new requests to a server; running requests finish.")
+_add_action_command("drain", "Send no new requests to a server; active requests finish.")
 _add_action_command("undrain", "Send requests to a drained server again.")
 _add_action_command("reset", "Undo all changes to a server since it was configured or added.")
 _add_action_command(
     "remove",
-    "Remove a server that was added at run time; running requests finish. To remove a configured "
+    "Remove a server that was added at run time; active requests finish. To remove a configured "
     "server, edit the configuration.",
 )
 
 
-def _without_unset(fields: Mapping[str, Any]) -> dict[str, Any]:
+def _without_unset(fields: Mapping[str, object]) -> dict[str, object]:
     return {name: value for name, value in fields.items() if value is not None}
 
 
@@ -212,24 +243,125 @@ def _is_running(url: str) -> bool:
 
 def _path(target: str) -> str:
     """Convert ``POOL/ID`` to the server's path in the admin API, or raise `GslbError`."""
-    pool, slash, server_id = target.partition("/")
-    if not slash or not pool or not server_id:
+    key = ServerKey.parse(target)
+    if not key.pool or not key.server:
         raise GslbError(
             f"{target!r} is not a server: write POOL/ID, such as web/web-1; gslb servers lists them"
         )
-    return f"/servers/{quote(pool, safe='')}/{quote(server_id, safe='')}"
+    return f"/servers/{quote(key.pool, safe='')}/{quote(key.server, safe='')}"
 
 
 def _send_change(
-    url: str, path: str, method: str, body: Mapping[str, Any] | None = None, *, as_json: bool
+    url: str, path: str, method: str, body: Mapping[str, object] | None = None, *, as_json: bool
 ) -> int:
     """Send a change, print the resulting server, and return the exit code."""
     try:
-        answer = client.request_json(url, path, method=method, body=body)
+        document = client.request_json(url, path, method=method, body=body)
     except client.NodeRefused as error:
         if as_json:
             click.echo(json.dumps(error.body, indent=2))
         click.echo(f"gslb: {error}", err=True)
         return EXIT_ERROR if error.status in USAGE_STATUSES else EXIT_FAILURE
-    show(answer, render.print_server, as_json=as_json)
+    if method == "DELETE":
+        show(client.parse(RemovedServer, document, url), _print_removed_server, as_json=as_json)
+    else:
+        show(client.parse(ServerDetails, document, url), _print_server, as_json=as_json)
     return EXIT_OK
+
+
+# ---------------------------------------------------------------- output
+def _print_servers(responses: Responses[ServerList]) -> None:
+    """Print a table of servers for each region."""
+    for name, response in responses.received.items():
+        render.console.print(f"[bold]{escape(name)}[/]")
+        rows = render.table(*SERVER_COLUMNS)
+        for column in rows.columns:
+            column.overflow = "fold"  # wrap instead of truncating
+        for server in response.servers:
+            rows.add_row(
+                f"  {escape(_name(server))}",
+                render.state(server.state),
+                server.status,
+                escape(_address(server)),
+                str(server.weight),
+                str(server.max_connections or ""),
+                str(server.active_connections),
+                str(server.total_requests),
+                str(server.failed_requests),
+                escape("; ".join(_notes(server))),
+            )
+        render.console.print(rows)
+    render.print_failures(responses.failures)
+
+
+def _print_server(server: ServerDetails) -> None:
+    summary = f"{_name(server)}: {server.status}, {_address(server)}, weight {server.weight}"
+    render.console.print(escape("; ".join([summary, *_notes(server)])))
+
+
+def _print_removed_server(server: RemovedServer) -> None:
+    text = f"[green]removed[/] {escape(_name(server))}"
+    if server.active_connections:
+        text += f"; {server.active_connections} active requests will finish"
+    render.console.print(text)
+
+
+def _name(server: ServerDetails) -> str:
+    return str(ServerKey(server.pool, server.server_id))
+
+
+def _address(server: ServerDetails) -> str:
+    return f"{server.host}:{server.port}" if server.host else ""
+
+
+def _notes(server: ServerDetails) -> list[str]:
+    """Describe how a server differs from the configuration."""
+    notes = ["registered"] if server.origin == "registered" else []
+    for name in server.differs:
+        configured = getattr(server.declared, name, None)
+        notes.append(f"{name} {getattr(server, name, None)} (configured: {configured})")
+    if server.note:
+        notes.append(server.note)
+    return notes
+
+
+def _print_scaling(responses: Responses[ScalingOverview]) -> None:
+    """Print the pools, problems and events of each region."""
+    console = render.console
+    for name, overview in responses.received.items():
+        if overview.pools:
+            console.print(f"[bold]{escape(name)}[/]")
+            console.print(_scaling_table(overview.pools))
+        else:
+            console.print(f"[bold]{escape(name)}[/]: no pool has autoscaling")
+        for pool, state in overview.pools.items():
+            if state.leader:
+                console.print(escape(f"  {pool}: {state.leader} calls the driver"))
+            for problem in state.problems:
+                console.print(f"  [red]{escape(pool)}[/]: {escape(problem)}")
+            for machine in state.unknown:
+                server = f"{machine.server_id} at {machine.host} port {machine.port}"
+                console.print(
+                    escape(f"  {pool}: the driver lists {server}, which gslb didn't start")
+                )
+        for event in overview.events:
+            action = f"{event.at} {event.pool} {event.action} {event.count}"
+            reason = f": {event.reason}" if event.reason else ""
+            console.print(escape(f"  {action}{reason}; {event.result}: {event.outcome}"))
+    render.print_failures(responses.failures)
+
+
+def _scaling_table(pools: Mapping[str, PoolScaling]) -> Table:
+    rows = render.table("pool", "servers", "min-max", "mean per server", "terminating", "cooldown")
+    for pool, state in pools.items():
+        means = [f"{name} {mean:.3g}" for name, mean in state.means.items() if mean is not None]
+        cooldown_s = max(state.retry_after_s, min(state.up_after_s, state.down_after_s))
+        rows.add_row(
+            pool,
+            f"{state.active} of {state.servers}",
+            f"{state.min}-{state.max}",
+            ", ".join(means),
+            ", ".join(state.terminating),
+            f"{cooldown_s:g} s" if cooldown_s else "",
+        )
+    return rows

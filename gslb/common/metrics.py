@@ -656,7 +656,7 @@ _ALL = (
         ("pool", "action", "result"),
     ),
     _control(
-        "gslb_registry_set_aside_total",
+        "gslb_registry_corrupt_files_total",
         "counter",
         "Corrupt registry files that were renamed and replaced.",
     ),

@@ -12,12 +12,12 @@ import json
 import os
 import ssl
 import sys
-from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Any
 
 import aiohttp
 
+from gslb.common import json_documents
+from gslb.common.json_documents import JsonObject
 from gslb.common.subprocesses import kill_process_group
 from gslb.errors import GslbError
 from gslb.model import ScalingDriver
@@ -32,30 +32,30 @@ class HookFailed(GslbError):
     """A hook failed, or its response was invalid.
 
     Attributes:
-        unclear: Whether the hook may have processed the event anyway.
+        ambiguous: Whether the hook may have processed the event anyway.
         retry_after_s: The delay that it requested with Retry-After; 0 if none.
     """
 
-    def __init__(self, text: str, *, unclear: bool = False, retry_after_s: float = 0.0) -> None:
+    def __init__(self, text: str, *, ambiguous: bool = False, retry_after_s: float = 0.0) -> None:
         super().__init__(text)
-        self.unclear = unclear
+        self.ambiguous = ambiguous
         self.retry_after_s = retry_after_s
 
 
 async def call(
     driver: ScalingDriver,
-    event: Mapping[str, Any] | Sequence[Any],
+    event: object,
     folder: Path,
     *,
-    wants_answer: bool = True,
-) -> dict[str, Any]:
+    parse_response: bool = True,
+) -> JsonObject:
     """Sends an event to a hook.
 
     Args:
         driver: The webhook or command, and its timeout.
-        event: The JSON value to send.
+        event: The value to send as JSON. It may contain dataclasses.
         folder: The working directory of a command.
-        wants_answer: Whether to parse the response.
+        parse_response: Whether to parse the response.
 
     Returns:
         The JSON object in the response; {} if the response is empty or isn't parsed.
@@ -63,7 +63,7 @@ async def call(
     Raises:
         HookFailed: If the hook fails, times out, or sends an invalid response.
     """
-    body = json.dumps(event).encode()
+    body = json_documents.dumps(event).encode()
     try:
         async with asyncio.timeout(driver.timeout_s):
             if driver.webhook:
@@ -71,18 +71,18 @@ async def call(
             else:
                 reply = await _run(driver, body, folder)
     except TimeoutError:
-        raise HookFailed(f"not done within {driver.timeout_s:g} s", unclear=True) from None
+        raise HookFailed(f"timed out after {driver.timeout_s:g} s", ambiguous=True) from None
     if len(reply) > REPLY_MAX_BYTES:
-        raise HookFailed(f"it answered more than {REPLY_MAX_BYTES} bytes", unclear=True)
-    if not wants_answer or not reply.strip():
+        raise HookFailed(f"the response is larger than {REPLY_MAX_BYTES} bytes", ambiguous=True)
+    if not parse_response or not reply.strip():
         return {}
     try:
-        answer = json.loads(reply)
+        response = json.loads(reply)
     except (ValueError, RecursionError) as error:
-        raise HookFailed(f"its answer is no JSON: {error}", unclear=True) from error
-    if not isinstance(answer, dict):
-        raise HookFailed("its answer is no JSON object", unclear=True)
-    return answer
+        raise HookFailed(f"the response is not valid JSON: {error}", ambiguous=True) from error
+    if not isinstance(response, dict):
+        raise HookFailed("the response is not a JSON object", ambiguous=True)
+    return response
 
 
 async def _post(driver: ScalingDriver, body: bytes) -> bytes:
@@ -105,19 +105,19 @@ async def _post(driver: ScalingDriver, body: bytes) -> bytes:
                     break
                 content += chunk
             if reply.status // 100 != 2:
-                unclear = reply.status in _GATEWAY_ERRORS
-                text = f"it answered {reply.status} {_excerpt(content)}".rstrip()
+                ambiguous = reply.status in _GATEWAY_ERRORS
+                text = f"HTTP status {reply.status} {_excerpt(content)}".rstrip()
                 retry_after = reply.headers.get("Retry-After", "")
                 retry_after_s = 0.0
                 if retry_after.isascii() and retry_after.isdigit():
                     retry_after_s = min(float(retry_after), RETRY_AFTER_MAX_S)
-                raise HookFailed(text, unclear=unclear, retry_after_s=retry_after_s)
+                raise HookFailed(text, ambiguous=ambiguous, retry_after_s=retry_after_s)
             return content
     except aiohttp.ClientConnectorError as error:
-        raise HookFailed(f"can't reach it: {error}") from error
+        raise HookFailed(f"can't connect: {error}") from error
     except (aiohttp.ClientError, OSError) as error:
         reason = str(error) or type(error).__name__
-        raise HookFailed(f"no answer: {reason}", unclear=True) from error
+        raise HookFailed(f"no response: {reason}", ambiguous=True) from error
 
 
 async def _run(driver: ScalingDriver, body: bytes, folder: Path) -> bytes:
@@ -155,7 +155,8 @@ async def _run(driver: ScalingDriver, body: bytes, folder: Path) -> bytes:
             await kill_process_group(process)
     if code:
         raise HookFailed(
-            f"{driver.exec[0]} ended with {code} {_excerpt(errors)}".rstrip(), unclear=code < 0
+            f"{driver.exec[0]} exited with code {code} {_excerpt(errors)}".rstrip(),
+            ambiguous=code < 0,
         )
     return output
 

@@ -268,14 +268,13 @@ class Discovery:
         MaxLen(8),
         doc("DNS resolvers, tried in order: `10.0.0.2` or `10.0.0.2:5353`; default: the system's"),
     ] = ()
-    least_s: Annotated[
+    min_interval_s: Annotated[
         ShortTime,
         doc(
             "the next query follows after the records' TTL, but not earlier than this …",
-            name="min_interval",
         ),
     ] = 5.0
-    most_s: Annotated[LongTime, doc("… nor later than this", name="max_interval")] = 300.0
+    max_interval_s: Annotated[LongTime, doc("… nor later than this")] = 300.0
 
 
 @dataclass(frozen=True, slots=True)

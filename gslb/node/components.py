@@ -261,7 +261,7 @@ class Components:
             context,
             plans,
             publisher,
-            measure=registry.traffic.lately if registry else None,
+            measure=registry.traffic.recent if registry else None,
             summarize=registry.summary if registry else None,
         )
         self._problems = ProblemList(

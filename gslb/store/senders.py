@@ -37,7 +37,7 @@ REGION_FIELDS = frozenset(
         "stops",
         "region_failures",
         "server_table",
-        "looked_at",
+        "wanted_tables",
         "name_servers",
     }
 )

@@ -319,7 +319,7 @@ def test_every_node_names_every_fault_and_its_place(hosts):
         def shown() -> bool:
             web = hosts.servers("edge-1", "eu-west")
             return (web["web-1"]["p95_s"] or 0) > 5 * (web["web-4"]["p95_s"] or 1) and web["web-3"][
-                "lost_share"
+                "no_response_share"
             ] > 0.05
 
         until(

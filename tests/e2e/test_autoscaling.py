@@ -74,12 +74,12 @@ def test_a_server_comes_with_the_load_and_goes_after_it(box):
         with Load(lambda: get(url, host="www.example.com")):
             until(lambda: len(serving(box)) == 4, 30, "a fourth server")
         (came,) = events(box, "up")
-        assert (came["result"], came["servers"], came["wanted"]) == ("done", 3, 4)
+        assert (came["result"], came["servers"], came["desired"]) == ("done", 3, 4)
         assert "requests/s, over 6" in came["reason"]
         (pid,) = scaled(box)
         assert alive(pid)
-        until(lambda: len(events(box, "end")) == 1, 30, "its end")
-        assert events(box, "end")[0]["result"] == "done"
+        until(lambda: len(events(box, "terminate")) == 1, 30, "its end")
+        assert events(box, "terminate")[0]["result"] == "done"
         assert "under 2" in events(box, "down")[0]["reason"]
         until(lambda: not alive(pid), 5, "the process")
         assert len(serving(box)) == 3
@@ -93,10 +93,10 @@ def test_a_server_comes_with_the_load_and_goes_after_it(box):
         ]
         shown = box.gslb("scaling", "--node", admin(box)).stdout
         assert "3 of 3" in shown
-        assert "has finished and is gone" in shown
+        assert "was drained and terminated" in shown
 
 
-def test_a_driver_that_fails_is_told_and_left_alone_for_a_while(box):
+def test_a_driver_that_fails_is_reported_and_retried_later(box):
     box.edit(
         "us-east.yaml",
         "[python3, -m, gslb.tools.demo.scaler]",
@@ -109,7 +109,7 @@ def test_a_driver_that_fails_is_told_and_left_alone_for_a_while(box):
         assert event["result"] == "failed"
         assert "no quota" in event["outcome"]
         assert event["reason"] == "3 servers are fewer than min, 4"
-        assert scaling(box)["pools"]["web"]["held_s"] > 0
+        assert scaling(box)["pools"]["web"]["retry_after_s"] > 0
         assert len(serving(box)) == 3
 
 
@@ -122,8 +122,8 @@ class Cloud(BaseHTTPRequestHandler):
         if event["action"] == "up":
             cloud.may_start.wait()
         with cloud.lock:
-            orders = [one["id"] for one in cloud.servers.values()]
-            if event["action"] == "up" and event["id"] not in orders:
+            request_ids = [one["id"] for one in cloud.servers.values()]
+            if event["action"] == "up" and event["id"] not in request_ids:
                 name = f"extra-{(port := free_port())}"
                 command = [
                     sys.executable,
@@ -140,7 +140,7 @@ class Cloud(BaseHTTPRequestHandler):
                     "port": port,
                     "id": event["id"],
                 }
-            elif event["action"] == "end" and cloud.servers.pop(
+            elif event["action"] == "terminate" and cloud.servers.pop(
                 name := event["server"]["server_id"], None
             ):
                 cloud.cluster.kill(name)
@@ -185,7 +185,7 @@ def cloud(box):
 
 def calls(cloud, action):
     """The ids of the driver's calls."""
-    return [order for name, order in cloud.calls if name == action]
+    return [request_id for name, request_id in cloud.calls if name == action]
 
 
 def kill_control(box):
@@ -206,7 +206,7 @@ def test_a_new_control_goes_on_with_a_server_that_is_leaving(box, cloud):
         box.edit("us-east.yaml", "drain: 1s", "drain: 60s")
         assert box.gslb("reload", "--node", admin(box)).returncode == 0
         until(
-            lambda: scaling(box)["pools"]["web"]["leaving"] or not cloud.servers,
+            lambda: scaling(box)["pools"]["web"]["terminating"] or not cloud.servers,
             30,
             "a server that leaves",
         )
@@ -233,25 +233,25 @@ def test_servers_of_a_late_driver_are_found_even_if_control_died_meanwhile(box, 
             )
         cloud.may_start.set()
         until(lambda: len(serving(box)) == 4, 60, "the fourth server")
-        (order,) = set(calls(cloud, "up"))
+        (request_id,) = set(calls(cloud, "up"))
         (machine,) = scaling(box)["pools"]["web"]["machines"]
-        assert machine["order"] == order
+        assert machine["request_id"] == request_id
         until(
             lambda: "theirs at 127.0.0.1" in alerts(box)["unknown_servers"],
             20,
             "an alert of an unknown server",
         )
-        assert calls(cloud, "end") == []
+        assert calls(cloud, "terminate") == []
 
 
 def test_a_dead_server_is_replaced_at_max_but_not_if_half_of_the_pool_is_down(box, cloud):
-    alert_rule(box, "scaling_held", "for: 0s")
+    alert_rule(box, "scaling_suspended", "for: 0s")
     with running(cloud.cluster, "us-east", "us-east-backends") as cluster:
         until(lambda: len(serving(box)) == 4, 40, "a fourth server")
         (first,) = cloud.servers
         cluster.kill(first)
         until(
-            lambda: len(events(box, "end")) == 1 and len(serving(box)) == 4,
+            lambda: len(events(box, "terminate")) == 1 and len(serving(box)) == 4,
             60,
             "another one in its place",
         )
@@ -263,12 +263,12 @@ def test_a_dead_server_is_replaced_at_max_but_not_if_half_of_the_pool_is_down(bo
             30,
             "it is held",
         )
-        until(lambda: "scaling_held" in alerts(box), 10, "an alert")
+        until(lambda: "scaling_suspended" in alerts(box), 10, "an alert")
         time.sleep(3)  # longer than `window`, after which a dead server is replaced
         assert (len(events(box, "up")), len(cloud.servers)) == (2, 1)
 
 
-def test_a_server_that_an_operator_removes_is_ended(box, cloud):
+def test_a_server_that_an_operator_removes_is_terminated(box, cloud):
     with running(cloud.cluster, "us-east", "us-east-backends"):
         until(lambda: len(serving(box)) == 4, 40, "a fourth server")
         (name,) = cloud.servers
@@ -319,7 +319,7 @@ def test_two_nodes_of_a_region_start_one_server_and_both_use_it(box, cloud):
         ]
 
     with RedisServer() as redis:
-        box.constants["control.autoscaling.region_peers.LOST_S"] = 7.0
+        box.constants["control.autoscaling.region_peers.PEER_TIMEOUT_S"] = 7.0
         cloud.cluster = cluster = box.cluster(redis.url)
         second = add_node(box, cluster, redis.url)
         with running(cluster, "us-east", "second", "us-east-backends"):

@@ -220,6 +220,6 @@ def test_metrics_are_summed_and_count_what_was_asked(shared):
 def test_an_edge_says_where_to_ask_for_servers(shared):
     box, _ = shared
     page = get(f"{box.admin}/v1/servers")
-    assert page.status == 404 and "ask a region's node" in page.json()["error"]
+    assert page.status == 404 and "to a region's node" in page.json()["error"]
     done = box.gslb("scaling", "--node", box.admin)
     assert done.returncode == 2 and "a region's node" in done.stderr

@@ -289,10 +289,10 @@ async def test_pools_have_their_true_size_if_not_all_servers_are_listed(demo, br
         await page.show("region/us-east")
         text = await page.shows(r"Pool web\s+100 servers, 3 listed")
         assert re.search(r"Pool api\s+1,000 servers, 0 listed", text)
-        assert re.search(r"1,097 servers aren't listed.*Those left out are healthy", text)
+        assert re.search(r"1,097 servers aren't listed.*The unlisted servers are healthy", text)
         await page.browser.look("window.unlisted_healthy = false")
         await page.show("region/us-east")
-        await page.shows("Those left out may be unhealthy")
+        await page.shows("The unlisted servers may be unhealthy")
 
 
 async def test_a_view_that_takes_time_says_that_it_is_loading(demo, browser):

@@ -104,7 +104,7 @@ def test_an_edge_lists_all_nodes_servers_and_routes(demo):
     until(lambda: read(demo, "cluster/servers")["total"] == 6, 30, "the servers of both regions")
     found = read(demo, "cluster/servers?search=us-east/web/web-2")
     assert [(one["region"], one["server"]) for one in found["servers"]] == [("us-east", "web-2")]
-    assert (found["matching"], found["not_searched"], found["unknown"]) == (1, 0, {})
+    assert (found["matching"], found["not_searched"], found["unknown_regions"]) == (1, 0, {})
     routes = read(demo, "regions/us-east/routes")
     assert routes["total"] == len(routes["routes"]) > 0
     assert routes["routes"][-1]["pools"] == {"web": 1.0}
@@ -113,9 +113,9 @@ def test_an_edge_lists_all_nodes_servers_and_routes(demo):
 @pytest.mark.parametrize(
     ("path", "status"),
     [
-        (f"cluster/servers?search={'x' * 256}&most=5000", 200),
+        (f"cluster/servers?search={'x' * 256}&limit=5000", 200),
         (f"cluster/servers?search={'x' * 257}", 400),
-        ("cluster/servers?most=5001", 400),
+        ("cluster/servers?limit=5001", 400),
         (f"explain?name=www.example.com&client={'1' * 257}", 400),
         ("regions/nowhere/routes", 404),
     ],

@@ -318,8 +318,8 @@ def test_a_reload_keeps_rows_and_shows_what_fits_nothing_any_more(started):
     assert region.spare in region.servers_seen()
     code, orphan = region.ask("GET", "/v1/servers/web/web-3")
     assert (code, orphan["origin"], orphan["state"]) == (200, "orphan", "unused")
-    assert "not in the files any more" in orphan["note"]
-    assert "not in the files any more" in words(
+    assert "no longer in the configuration" in orphan["note"]
+    assert "no longer in the configuration" in words(
         region.box.gslb("status", "--node", region.admin).stdout
     )
     assert region.ask("DELETE", "/v1/servers/web/web-3")[0] == 200
@@ -471,12 +471,12 @@ def test_a_replaced_control_goes_on_with_the_rows_whatever_the_database_does(sta
     until(replaced, 20, "a new control")
     assert region.spare in region.servers_seen()
     until(lambda: region.registry()["ok"], 10, "a new database")
-    assert len(region.registry()["set_aside"]) == 1
+    assert len(region.registry()["corrupt_files"]) == 1
     with contextlib.closing(sqlite3.connect(region.file())) as file:  # made anew of what was known
         assert file.execute("SELECT server_id FROM servers").fetchall() == [("extra",)]
 
 
-def test_a_corrupt_database_is_set_aside_and_told_and_a_lost_one_is_made_anew(started):
+def test_a_corrupt_database_is_renamed_and_reported_and_a_missing_one_is_recreated(started):
     region, cluster = started
     assert region.register()[0] == 201
     process = cluster.members["eu-west"].process
@@ -485,17 +485,19 @@ def test_a_corrupt_database_is_set_aside_and_told_and_a_lost_one_is_made_anew(st
     region.damage(os.urandom(20_000))
     cluster.start("eu-west")
     region.wait()
-    until(lambda: region.registry()["ok"] and region.registry()["set_aside"], 10, "a new database")
+    until(
+        lambda: region.registry()["ok"] and region.registry()["corrupt_files"], 10, "a new database"
+    )
     assert set(region.servers_seen()) == {region.port(f"web-{n}") for n in (1, 2, 3)}
-    (aside,) = region.registry()["set_aside"]
+    (aside,) = region.registry()["corrupt_files"]
     assert (
         re.search(r"registry\.db\.broken-\d{8}T\d{6}Z$", aside)
         and Path(aside).stat().st_size == 20_000
     )
-    assert "a corrupt file is set aside" in words(
+    assert "a corrupt file was renamed" in words(
         region.box.gslb("status", "--node", region.admin).stdout
     )
-    assert region.metrics()["gslb_registry_set_aside_total"] == 1.0
+    assert region.metrics()["gslb_registry_corrupt_files_total"] == 1.0
 
     assert region.register()[0] == 201
     region.file().unlink()

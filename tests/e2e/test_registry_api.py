@@ -27,7 +27,7 @@ def test_commands_say_what_would_be_right(region):
     for words, code, says in [
         (("drain", "web/nobody"), 1, "no server 'nobody' in pool 'web'"),
         (("drain", "web-1"), 2, "write POOL/ID"),
-        (("remove", "web/web-1"), 1, "declared in the files"),
+        (("remove", "web/web-1"), 1, "configured or discovered"),
         (("set", "web/web-1"), 2, "nothing to change"),
         (("set", "web/web-1", "--weight", "-1"), 2, "weight"),
         (("add", "wed", "--host", "127.0.0.1", "--port", "9"), 2, "no pool 'wed'; known: web"),

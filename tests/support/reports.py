@@ -142,7 +142,7 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
         "unusual": [["www.example.com", "requests_per_s", 12.0, 800.0, 790.0]],
         "queries_per_s": 12.5,
         "clients": [[0x510245, 40]],
-        "looked_at": [regions[0]],
+        "wanted_tables": [regions[0]],
         "server_table": pack(table_of([server])),
         "scaling": {
             "web": {

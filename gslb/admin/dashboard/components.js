@@ -130,7 +130,7 @@ export function regionIcon(region) {
 
 /** What the nodes of a region report about a server, if they disagree; otherwise "". */
 export const disagreement = (server) =>
-  Object.entries(server.seen)
+  Object.entries(server.node_states)
     .map(([node, serverState]) => `${node} reports ${serverState}`)
     .join("; ");
 

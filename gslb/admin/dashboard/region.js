@@ -139,7 +139,7 @@ const isFailing = (server) => server.failed_share > ERROR_RATE_MAX;
 const isSlow = (server) => server.slowdown > SLOW_FACTOR;
 const isOutlier = (server) => isFailing(server) || isSlow(server);
 const needsAttention = (server) =>
-  server.state !== "up" || isOutlier(server) || Object.keys(server.seen).length > 0;
+  server.state !== "up" || isOutlier(server) || Object.keys(server.node_states).length > 0;
 
 const serverNameCell = (server) => [
   icon(server.state === "up" && isOutlier(server) ? "outlier" : server.state),
@@ -147,10 +147,10 @@ const serverNameCell = (server) => [
 ];
 const lastCheckCell = (server) => [
   disagreement(server) || server.reason,
-  h("small", {}, ` ${age(server.checked_s)}`),
+  h("small", {}, ` ${age(server.check_age_s)}`),
 ];
 const noResponseCell = (server) =>
-  highlightIf(server.lost_share > ERROR_RATE_MAX, percent(server.lost_share));
+  highlightIf(server.no_response_share > ERROR_RATE_MAX, percent(server.no_response_share));
 const slowdownCell = (server) =>
   server.slowdown === null ? "–" : highlightIf(isSlow(server), server.slowdown.toFixed(1));
 const stateAgeCell = (server) => (server.since_s === null ? "–" : duration(server.since_s * 1000));
@@ -160,7 +160,7 @@ const SERVER_COLUMNS = [
   ["Address", (server) => server.address, "muted.desktop-only.large-only"],
   ["Last check", lastCheckCell, "desktop-only.text"],
   ["Weight", (server) => link(overrideUrl("weight", server.target), server.weight), "number"],
-  ["Active", (server) => count(server.running), "number.desktop-only"],
+  ["Active", (server) => count(server.active_requests), "number.desktop-only"],
   ["Requests/s", (server) => count(server.requests_per_s), "number.desktop-only"],
   ["Errors", (server) => highlightIf(isFailing(server), percent(server.failed_share)), "number"],
   ["No response", noResponseCell, "number.desktop-only"],
@@ -206,7 +206,9 @@ function poolSection(region, pool, servers, size) {
 
 function poolSections(region, details) {
   if (!details.servers.length) {
-    const text = `Not known: ${details.unknown || "it has none"}.`;
+    const text = details.unknown_reason
+      ? `The servers aren't known: ${details.unknown_reason}.`
+      : "This region has no servers.";
     return section("pool", "Servers", null, h("p.empty", {}, text));
   }
   const serversByPool = Object.create(null);
@@ -228,7 +230,9 @@ function unlistedNotice(details) {
       "unknown",
       `${count(unlisted)} servers aren't listed: `,
       "a region reports at most 1,000, the unhealthy ones first. ",
-      details.unlisted_healthy ? "Those left out are healthy." : "Those left out may be unhealthy.",
+      details.unlisted_healthy
+        ? "The unlisted servers are healthy."
+        : "The unlisted servers may be unhealthy.",
     )
   );
 }

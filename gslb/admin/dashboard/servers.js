@@ -33,7 +33,7 @@ const COLUMNS = [
   ["State", (server) => server.state],
   ["Last check", (server) => disagreement(server) || server.reason, "desktop-only.text"],
   ["Weight", (server) => count(server.weight), "number.desktop-only"],
-  ["Active", (server) => count(server.running), "number.desktop-only"],
+  ["Active", (server) => count(server.active_requests), "number.desktop-only"],
   ["Requests/s", (server) => count(server.requests_per_s), "number.desktop-only"],
   ["Errors", (server) => highlightIf(isFailing(server), percent(server.failed_share)), "number"],
   ["p95", (server) => latency(server.p95_s), "number.desktop-only"],
@@ -62,7 +62,7 @@ async function render(encodedSearch = "") {
   const omitted = result.matching - result.servers.length;
   return [
     h("header.title", {}, h("h1", {}, "Servers"), status, field),
-    Object.entries(result.unknown).map(([region, reason]) =>
+    Object.entries(result.unknown_regions).map(([region, reason]) =>
       notice("unknown", "The servers of ", regionLink(region), ` aren't known: ${reason}.`),
     ),
     result.not_searched > 0 &&

@@ -369,7 +369,7 @@ class RulesSection(Section):
         AlertRule(for_s=10.0, level="page"),
         description="a worker doesn't respond, or uses an outdated configuration or state",
     )
-    scaling_held: AlertRule = Field(
+    scaling_suspended: AlertRule = Field(
         AlertRule(for_s=30.0),
         description="autoscaling is suspended, because a health check or a driver seems faulty",
     )

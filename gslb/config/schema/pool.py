@@ -114,7 +114,7 @@ def _discovery(rule: Discovery) -> Discovery:
             "A and AAAA need a port, SRV contains one",
             "write port: 8080 for A and AAAA, none for SRV",
         )
-    if rule.least_s > rule.most_s:
+    if rule.min_interval_s > rule.max_interval_s:
         raise refusal("min_interval is more than max_interval", "write min_interval ≤ max_interval")
     return rule
 

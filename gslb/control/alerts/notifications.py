@@ -115,7 +115,7 @@ class AlertReceiver:
         driver = ScalingDriver(
             url, settings.token or "", settings.exec or (), settings.timeout, settings.ca or ""
         )
-        await call(driver, body, self._folder, wants_answer=False)
+        await call(driver, body, self._folder, parse_response=False)
         return ""
 
     async def _call_all(self, urls: Sequence[str], body: Sequence[Any]) -> str:

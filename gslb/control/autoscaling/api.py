@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from gslb.admin.handlers import Operations
 from gslb.control.autoscaling.component import Autoscaler
+from gslb.control.autoscaling.responses import (
+    ScalingOverview,
+)
 from gslb.control.servers.api import no_servers
 from gslb.runtime.component import Component
 
@@ -17,9 +18,9 @@ class ScalingApi(Component):
         self._scaler = scaler
 
     def add_routes(self, api: Operations) -> None:
-        api.get("/scaling", "The pools that scale, and the last events", self._list)
+        api.get("/scaling", "The autoscaled pools, and recent scaling events", self._list)
 
-    def _list(self) -> dict[str, Any]:
+    def _list(self) -> ScalingOverview:
         if self._scaler is None:
             raise no_servers()
-        return self._scaler.listing()
+        return self._scaler.overview()

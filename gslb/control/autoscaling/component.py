@@ -20,12 +20,25 @@ from typing import Any
 
 from gslb.admin.request_schema import read
 from gslb.common.events import emit
+from gslb.common.json_documents import JsonObject, from_json, json_fields, to_json
 from gslb.common.tasks import Contained, run_once
-from gslb.control.autoscaling.machine_journal import MachineJournal
-from gslb.control.autoscaling.models import SCALING, Machine, OfferedServer
+from gslb.control.autoscaling.models import (
+    SCALING,
+    Machine,
+    OfferedServer,
+    SavedJournal,
+    SavedScaling,
+)
 from gslb.control.autoscaling.pool_views import PoolViews
 from gslb.control.autoscaling.reconciler import PoolView, Reconciler, ScalingAction
 from gslb.control.autoscaling.region_peers import RegionPeers
+from gslb.control.autoscaling.responses import (
+    DriverCall,
+    DriverServer,
+    EventResult,
+    ScalingEvent,
+    ScalingOverview,
+)
 from gslb.control.hooks import HookFailed, call
 from gslb.control.servers.component import ServerRegistry
 from gslb.control.servers.models import NewServer
@@ -61,7 +74,7 @@ class Autoscaler(Component):
         context: NodeContext,
         registry: ServerRegistry,
         views: PoolViews,
-        endpoints: Callable[[], list[dict[str, Any]]],
+        endpoints: Callable[[], list[dict[str, Any]]],  # TRANSITION: StoreSync.endpoints
     ) -> None:
         self._context = context
         self.registry = registry
@@ -71,11 +84,11 @@ class Autoscaler(Component):
         self._loads: dict[str, tuple[float, float]] = {}
         self._pools: dict[str, Reconciler] = {}
         # The journals of pools that currently have no scaling rule.
-        self._saved_journals: dict[str, Mapping[str, Any]] = {}
+        self._saved_journals: dict[str, SavedJournal] = {}
         self._balancer: Balancer | None = None
         self._tasks: set[asyncio.Task[None]] = set()
         self._changing: set[str] = set()  # pools whose machines are being registered or drained
-        self.events: deque[dict[str, Any]] = deque(maxlen=EVENTS_MAX)
+        self.events: deque[ScalingEvent] = deque(maxlen=EVENTS_MAX)
         self.counts: dict[tuple[str, str, str], int] = {}
         context.directory.restore("scaling", self._restore)
         registry.removed.connect(self._on_server_removed)
@@ -110,7 +123,7 @@ class Autoscaler(Component):
         for task in tuple(self._tasks):
             task.cancel()
 
-    def report(self) -> Mapping[str, Any]:
+    def report(self) -> Mapping[str, object]:
         pools = self._peers.report(self._pools, self._loads)
         return {SCALING.name: pools} if pools else {}
 
@@ -138,7 +151,9 @@ class Autoscaler(Component):
         problem = self._peers.problem(now)  # also updates `known`
         if previous_peers != self._peers.known:
             self._save()
-        for name, own_view in self._views.look(balancer, self._pools, now, self._context.unix_s()):
+        for name, own_view in self._views.measure(
+            balancer, self._pools, now, self._context.unix_s()
+        ):
             with Contained(f"the scaling of pool {name}"):
                 self._scale(name, own_view, problem, now)
 
@@ -156,7 +171,9 @@ class Autoscaler(Component):
                 changes.append(action)
             elif action.verb == "down":
                 event = self._event(name, action)
-                outcome = "; ".join(f"{machine.server_id} drains" for machine in action.machines)
+                outcome = "; ".join(
+                    f"{machine.server_id} is draining" for machine in action.machines
+                )
                 self._record_event(event, "done", outcome)
             elif saved:
                 on_done = partial(self._finish_call, reconciler, action)
@@ -191,22 +208,16 @@ class Autoscaler(Component):
         """Registers, drains and removes machines. The reconciler repeats actions that fail."""
         for action in actions:
             for machine in action.machines:
+                key = ServerKey(pool, machine.server_id)
                 if action.verb == "register":
                     text = f"pool {pool}: {await self._register(pool, machine)}"
-                    emit(
-                        log,
-                        "machine",
-                        f"{pool}/{machine.server_id}",
-                        "started",
-                        text,
-                        level=logging.INFO,
-                    )
+                    emit(log, "machine", str(key), "started", text, level=logging.INFO)
                     continue
                 try:
                     if action.verb == "remove":
-                        await self.registry.remove(pool, machine.server_id)
+                        await self.registry.remove(key)
                     else:
-                        await self.registry.change(pool, machine.server_id, {"status": MAINTENANCE})
+                        await self.registry.change(key, {"status": MAINTENANCE})
                 except GslbError as error:
                     text = "can't %s %s of pool %s"
                     log.warning(
@@ -217,7 +228,7 @@ class Autoscaler(Component):
         """Adds a machine to the pool, and returns a description of the outcome."""
         try:
             await self.registry.register(
-                pool, machine.server_id, machine.host, machine.port, machine.settings
+                ServerKey(pool, machine.server_id), machine.host, machine.port, machine.settings
             )
         except GslbError as error:
             return f"{machine.server_id} is not registered: {error}"
@@ -225,13 +236,12 @@ class Autoscaler(Component):
 
     def _on_server_removed(self, key: ServerKey) -> None:
         """Terminates a server that an operator has removed, if the driver started it."""
-        pool, server_id = key
-        reconciler = self._pools.get(pool)
+        reconciler = self._pools.get(key.pool)
         if reconciler is None:
             return
-        machine = reconciler.journal.machines.get(server_id)
-        if machine is not None and not machine.calling and not machine.ended:
-            reconciler.journal.leave(machine, time.monotonic(), dismissed=True)
+        machine = reconciler.journal.machines.get(key.server)
+        if machine is not None and not machine.calling and not machine.terminated:
+            reconciler.journal.mark_terminating(machine, time.monotonic(), dismissed=True)
             self._save()
 
     # ------------------------------------------------------------ the driver
@@ -239,62 +249,64 @@ class Autoscaler(Component):
         """Calls the driver, and passes the result to the reconciler."""
         reconciler = self._pools[pool]
         event = self._event(pool, action)
-        if action.verb == "end":
-            await self._end(reconciler, action.machines[0], event)
+        if action.verb == "terminate":
+            await self._terminate(reconciler, action.machines[0], event)
             return
         try:
             response = await call(reconciler.rule.driver, event, self._context.config_directory)
         except HookFailed as error:
-            if action.order is None:
+            if action.request is None:
                 reconciler.list_failed(str(error), time.monotonic())
                 log.warning(
                     "pool %s: the driver can't list its servers", pool, extra={"reason": str(error)}
                 )
                 return
-            reconciler.journal.fail(action.order, time.monotonic(), unclear=error.unclear)
+            reconciler.journal.fail(action.request, time.monotonic(), ambiguous=error.ambiguous)
             self._save()
             self._record_event(event, "failed", str(error))
             return
         offered, problems = offered_servers(pool, response)
-        if action.order is None:
+        if action.request is None:
             machines = reconciler.listed(offered, time.monotonic())
             problems = []
         else:
-            machines, refused = reconciler.started(action.order, offered)
+            machines, refused = reconciler.started(action.request, offered)
             problems = [*refused, *problems]
         if reconciler.journal.changed:
             self._save()
         results = [await self._register(pool, machine) for machine in machines]
-        if action.order is not None or machines:
+        if action.request is not None or machines:
             outcome = "; ".join(shortened([*results, *problems]))
-            self._record_event(event, "done", outcome or "asked for; they will register")
+            self._record_event(
+                event, "done", outcome or "requested; the servers will register themselves"
+            )
 
-    async def _end(self, reconciler: Reconciler, machine: Machine, event: dict[str, Any]) -> None:
+    async def _terminate(self, reconciler: Reconciler, machine: Machine, event: DriverCall) -> None:
         """Removes a drained machine from the registry, and calls the driver to terminate it."""
         failure = ""
         try:
             with contextlib.suppress(ChangeRefused):  # already removed
-                await self.registry.remove(event["pool"], machine.server_id)
+                await self.registry.remove(ServerKey(event.pool, machine.server_id))
             await call(
-                reconciler.rule.driver, event, self._context.config_directory, wants_answer=False
+                reconciler.rule.driver, event, self._context.config_directory, parse_response=False
             )
         except GslbError as error:
             failure = str(error)
-        reconciler.journal.end(machine, failure, time.monotonic())
+        reconciler.journal.record_termination(machine, failure, time.monotonic())
         self._save()
         if not failure:
-            self._record_event(event, "done", f"{machine.server_id} has finished and is gone")
+            self._record_event(event, "done", f"{machine.server_id} was drained and terminated")
         elif machine.tries == 1:
-            self._record_event(event, "failed", f"{machine.server_id} is not ended yet: {failure}")
+            self._record_event(
+                event, "failed", f"{machine.server_id} is not terminated yet: {failure}"
+            )
 
     # ------------------------------------------------------------ state and events
-    def _restore(self, state: Mapping[str, Any]) -> None:
+    def _restore(self, document: JsonObject) -> None:
         """Reads the journals that `_save` wrote."""
-        self._peers.known = tuple(map(str, state.get("peers", ())))
-        for name, journal in state.get("pools", {}).items():
-            # Validate the journal now: `restore` raises if it is malformed.
-            MachineJournal("", lists=False).restore(journal, 0.0)
-            self._saved_journals[name] = journal
+        state = from_json(SavedScaling, document)
+        self._peers.known = state.peers
+        self._saved_journals = dict(state.pools)
 
     def _save(self) -> bool:
         """Saves all journals, and returns whether they were written to disk."""
@@ -303,53 +315,46 @@ class Autoscaler(Component):
             **self._saved_journals,
             **{name: reconciler.journal.dump(now) for name, reconciler in self._pools.items()},
         }
-        state = {"pools": pools, "peers": self._peers.known}
-        saved = self._context.directory.save("scaling", state)
+        state = SavedScaling(pools, self._peers.known)
+        saved = self._context.directory.save("scaling", to_json(state))
         for reconciler in self._pools.values():
             reconciler.journal.changed = reconciler.journal.changed and not saved
         return saved
 
-    def _event(self, pool: str, action: ScalingAction) -> dict[str, Any]:
-        """Returns the JSON object that is sent to the driver, and listed in `/scaling`."""
-        count = action.order.count if action.order is not None else len(action.machines)
-        event = {
-            "id": action.id,
-            "at": iso_time(self._context.unix_s()),
-            "region": self._context.region,
-            "node": self._context.node,
-            "pool": pool,
-            "count": count,
-            "action": action.verb,
-        }
+    def _event(self, pool: str, action: ScalingAction) -> DriverCall:
+        """Returns the object that is sent to the driver, and listed in `/scaling`."""
         decision = action.decision
-        if decision is not None:
-            event |= {
-                "servers": decision.servers,
-                "wanted": decision.wanted,
-                "reason": decision.reason,
-                "trace": list(decision.trace),
-            }
-        if action.verb == "end":
+        server = None
+        if action.verb == "terminate":
             (machine,) = action.machines
-            event["server"] = {
-                "server_id": machine.server_id,
-                "host": machine.host,
-                "port": machine.port,
-            }
-        return event
+            server = DriverServer(machine.server_id, machine.host, machine.port)
+        return DriverCall(
+            id=action.id,
+            at=iso_time(self._context.unix_s()),
+            region=self._context.region,
+            node=self._context.node,
+            pool=pool,
+            action=action.verb,
+            count=len(action.machines) if action.request is None else action.request.count,
+            servers=None if decision is None else decision.servers,
+            desired=None if decision is None else decision.desired,
+            reason=None if decision is None else decision.reason,
+            trace=() if decision is None else decision.trace,
+            server=server,
+        )
 
-    def _record_event(self, event: dict[str, Any], result: str, outcome: str) -> None:
-        self.events.append(event | {"result": result, "outcome": outcome})
-        key = (event["pool"], event["action"], result)
+    def _record_event(self, event: DriverCall, result: EventResult, outcome: str) -> None:
+        self.events.append(ScalingEvent(**json_fields(event), result=result, outcome=outcome))
+        key = (event.pool, event.action, result)
         self.counts[key] = self.counts.get(key, 0) + 1
         write = log.warning if result == "failed" else log.info
         write(
             "pool %s: %s %d: %s",
-            event["pool"],
-            event["action"],
-            event["count"],
+            event.pool,
+            event.action,
+            event.count,
             result,
-            extra={"reason": event.get("reason", ""), "outcome": outcome},
+            extra={"reason": event.reason or "", "outcome": outcome},
         )
 
     # ------------------------------------------------------------ status and metrics
@@ -361,7 +366,7 @@ class Autoscaler(Component):
             problems = reconciler.problems()
             if problems:
                 text = f"pool {name} in {region} can't be scaled: {'; '.join(problems)}"
-                yield Problem("scaling_held", f"{region}/{name}", text, command=command)
+                yield Problem("scaling_suspended", f"{region}/{name}", text, command=command)
             unknown = reconciler.journal.unknown
             if unknown:
                 examples = ", ".join(map(str, unknown[:UNKNOWN_SHOWN]))
@@ -377,17 +382,15 @@ class Autoscaler(Component):
         for (pool, action, result), count in self.counts.items():
             put("gslb_scaling_events_total", count, pool=pool, action=action, result=result)
 
-    def listing(self) -> dict[str, Any]:
-        """Returns the body of `/scaling`: each pool's state, and recent events, newest first."""
+    def overview(self) -> ScalingOverview:
+        """Returns the body of `/scaling`."""
         now = time.monotonic()
-        return {
-            "pools": {name: reconciler.describe(now) for name, reconciler in self._pools.items()},
-            "events": list(reversed(self.events)),
-        }
+        pools = {name: reconciler.describe(now) for name, reconciler in self._pools.items()}
+        return ScalingOverview(pools, list(reversed(self.events)))
 
 
 def offered_servers(
-    pool: str, response: Mapping[str, Any]
+    pool: str, response: Mapping[str, object]
 ) -> tuple[list[OfferedServer], list[str]]:
     """Parses the driver's response to `up` or `list`.
 
@@ -407,7 +410,7 @@ def offered_servers(
     return offered, problems
 
 
-def _parse_server(pool: str, fields: Any) -> OfferedServer:
+def _parse_server(pool: str, fields: object) -> OfferedServer:
     """Parses one entry of `servers`. Raises ChangeRefused if it is invalid."""
     if not isinstance(fields, dict):
         raise ChangeRefused("it is not an object", 400)

@@ -17,12 +17,15 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Literal
 
+from gslb.control.autoscaling.responses import (
+    PoolLoad,
+)
 from gslb.model import ScalingRule, Thresholds
 
 SAMPLES_MAX = 4000  # enough for a window of an hour with one sample per second
 _UNITS = {
     "cpu": "",
-    "connections": " requests running",
+    "connections": " active requests",
     "requests": " requests/s",
     "latency_s": " s",
 }
@@ -48,7 +51,7 @@ class Load:
 
 @dataclass(frozen=True, slots=True)
 class ScalingDecision:
-    """A decision to change the number of servers from `servers` to `wanted`.
+    """A decision to change the number of servers from `servers` to `desired`.
 
     Attributes:
         reason: The reason, for operators.
@@ -56,13 +59,13 @@ class ScalingDecision:
     """
 
     servers: int
-    wanted: int
+    desired: int
     reason: str
     trace: tuple[str, ...] = ()
 
     @property
     def action(self) -> Literal["up", "down"]:
-        return "up" if self.wanted > self.servers else "down"
+        return "up" if self.desired > self.servers else "down"
 
 
 class Scaler:
@@ -111,11 +114,13 @@ class Scaler:
         count = load.servers
         peak = max((sample.servers for _, sample in self._loads), default=count)
         if peak < rule.min and now >= self.up_from:
-            wanted = min(rule.min, count + rule.step.up)
-            return ScalingDecision(count, wanted, f"{count} servers are fewer than min, {rule.min}")
+            desired = min(rule.min, count + rule.step.up)
+            return ScalingDecision(
+                count, desired, f"{count} servers are fewer than min, {rule.min}"
+            )
         if count > rule.max and now >= self.down_from:
-            wanted = max(rule.max, count - rule.step.down)
-            return ScalingDecision(count, wanted, f"{count} servers are more than max, {rule.max}")
+            desired = max(rule.max, count - rule.step.down)
+            return ScalingDecision(count, desired, f"{count} servers are more than max, {rule.max}")
         return None
 
     def _evaluate_load(self, load: Load, now: float) -> ScalingDecision | None:
@@ -128,15 +133,15 @@ class Scaler:
         if exceeded and now >= self.up_from and rule.min <= count < rule.max:
             ratio, text = max(exceeded)
             additional = max(1, math.ceil(load.active * ratio - 1e-9) - load.active)
-            wanted = min(count + min(additional, rule.step.up), rule.max)
-            return ScalingDecision(count, wanted, text, trace)
+            desired = min(count + min(additional, rule.step.up), rule.max)
+            return ScalingDecision(count, desired, text, trace)
         underused = (
             not exceeded and rule.down != Thresholds() and all(is_low for _, is_low, _ in metrics)
         )
         if underused and now >= self.down_from and count > rule.min:
-            wanted = max(rule.min, count - rule.step.down)
-            if self._is_enough(load, count - wanted):
-                return ScalingDecision(count, wanted, "; ".join(trace), trace)
+            desired = max(rule.min, count - rule.step.down)
+            if self._is_enough(load, count - desired):
+                return ScalingDecision(count, desired, "; ".join(trace), trace)
         return None
 
     def mean(self, name: str) -> float | None:
@@ -162,7 +167,7 @@ class Scaler:
             if mean is None:
                 # An unknown metric never adds servers. An unknown latency (no responses) doesn't
                 # prevent scaling down either.
-                yield 0.0, name == "latency_s", f"{label} is not known"
+                yield 0.0, name == "latency_s", f"{label} is unknown"
                 continue
             ratio = mean / high if high else 0.0
             is_low = mean < low if low else True
@@ -172,8 +177,8 @@ class Scaler:
                 comparison = f"under {low:g}"
             else:
                 comparison = f"up {high:g} down {low:g}"
-            text = f"{label} {mean:.4g}{unit}, {comparison}, a server for {self.rule.window_s:g} s"
-            yield ratio, is_low, text
+            scope = f"mean per server over {self.rule.window_s:g} s"
+            yield ratio, is_low, f"{label} {mean:.4g}{unit}, {comparison} ({scope})"
 
     def _is_enough(self, load: Load, removed: int) -> bool:
         """Returns whether the remaining servers would stay within the upper thresholds."""
@@ -189,16 +194,16 @@ class Scaler:
                 return False
         return True
 
-    def describe(self, now: float) -> dict[str, object]:
+    def describe(self, now: float) -> PoolLoad:
         """Returns the last sample, the means over the window, and the remaining cooldowns."""
         last = self._loads[-1][1] if self._loads else None
-        return {
-            "servers": last.servers if last else None,
-            "active": last.active if last else None,
-            "min": self.rule.min,
-            "max": self.rule.max,
-            "means": {name.removesuffix("_s"): self.mean(name) for name in _UNITS},
-            "window_s": round(now - self._loads[0][0], 1) if self._loads else 0.0,
-            "up_after_s": round(max(0.0, self.up_from - now), 1),
-            "down_after_s": round(max(0.0, self.down_from - now), 1),
-        }
+        return PoolLoad(
+            servers=last.servers if last else None,
+            active=last.active if last else None,
+            min=self.rule.min,
+            max=self.rule.max,
+            means={name.removesuffix("_s"): self.mean(name) for name in _UNITS},
+            window_s=round(now - self._loads[0][0], 1) if self._loads else 0.0,
+            up_after_s=round(max(0.0, self.up_from - now), 1),
+            down_after_s=round(max(0.0, self.down_from - now), 1),
+        )

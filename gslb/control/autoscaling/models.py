@@ -6,8 +6,8 @@ A machine is a server that a driver has started. machine_journal.py keeps reques
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field, fields
-from typing import Annotated, Any, TypeVar
+from dataclasses import dataclass, field, replace
+from typing import Annotated
 
 from annotated_types import Ge, Le, MaxLen, Predicate
 from pydantic import Strict
@@ -22,6 +22,7 @@ from gslb.common.report_fields import (
     UnixSeconds,
     declare_field,
 )
+from gslb.control.servers.responses import PartialSettings
 from gslb.model import State
 
 REPORTED_POOLS_MAX = 1000  # as many as a region can have
@@ -58,14 +59,14 @@ class OfferedServer:
     """A server in a response of the driver.
 
     Attributes:
-        order: The id of the request that started it, if the driver knows it.
+        request_id: The id of the request that started it, if the driver knows it.
     """
 
     server_id: str
     host: str
     port: int
-    order: str = ""
-    settings: Mapping[str, Any] = field(default_factory=dict)
+    request_id: str = ""
+    settings: PartialSettings = field(default_factory=dict)
 
     def __str__(self) -> str:
         return f"{self.server_id} at {self.host} port {self.port}"
@@ -89,6 +90,17 @@ class StartRequest:
     listed: bool = False  # a list has succeeded since the last attempt
     calling: bool = False  # a call is in progress
 
+    def shifted(self, offset_s: float) -> StartRequest:
+        """Returns a copy for another clock, without the state of the current attempt."""
+        return replace(
+            self,
+            at=self.at + offset_s,
+            replaces=list(self.replaces),
+            retry_at=0.0,
+            listed=False,
+            calling=False,
+        )
+
 
 @dataclass(slots=True)
 class Machine:
@@ -97,26 +109,37 @@ class Machine:
     server_id: str
     host: str
     port: int
-    order: str = ""  # the id of the request that started it
-    settings: dict[str, Any] = field(default_factory=dict)
-    leaving: bool = False  # it drains until `until`, and is then deregistered and terminated
+    request_id: str = ""  # the id of the request that started it
+    settings: PartialSettings = field(default_factory=dict)
+    terminating: bool = False  # it drains until `until`, and is then deregistered and stopped
     dismissed: bool = False  # an operator removed it from the pool
-    ended: bool = False  # the driver terminated it at `until`; the entry is kept for a while
+    terminated: bool = False  # the driver stopped it at `until`; the entry is kept for a while
     until: float = 0.0
-    tries: int = 0  # consecutive `end` calls that failed
+    tries: int = 0  # consecutive `terminate` calls that failed
     retry_at: float = 0.0
     settled_at: float | None = None  # when all workers have stopped sending requests to it
-    calling: bool = False  # an `end` call is in progress
-    reason: str = ""  # the error of the last `end` call
+    calling: bool = False  # a `terminate` call is in progress
+    reason: str = ""  # the error of the last `terminate` call
 
     @property
     def address(self) -> Address:
         return self.host, self.port
 
     @property
-    def end_id(self) -> str:
-        """The id of its `end` call, which is the same for all attempts and on all nodes."""
-        return f"{self.order}/{self.server_id}"
+    def termination_id(self) -> str:
+        """The id of its `terminate` call, which is the same for all attempts and on all nodes."""
+        return f"{self.request_id}/{self.server_id}"
+
+    def shifted(self, offset_s: float) -> Machine:
+        """Returns a copy for another clock, without the state of the current attempt."""
+        return replace(
+            self,
+            until=self.until + offset_s,
+            retry_at=0.0,
+            settled_at=None,
+            calling=False,
+            reason="",
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,8 +152,8 @@ class PeerStartRequest:
     running: ServerCount
 
 
-ReportedOrder = Annotated[
-    Row[PeerStartRequest], Predicate(lambda order: order.running <= order.count)
+ReportedRequest = Annotated[
+    Row[PeerStartRequest], Predicate(lambda request: request.running <= request.count)
 ]
 
 
@@ -140,13 +163,15 @@ class PeerPool:
 
     Attributes:
         load: Its active requests, and its requests per second.
-        orders: Its start requests whose servers may be running.
-        leaving: The server id and the request id of each machine that is being removed.
+        start_requests: Its start requests whose servers may be running.
+        terminating: The server id and the request id of each machine that is being removed.
     """
 
     load: OrDefault[tuple[Quantity, Quantity]] = (0.0, 0.0)
-    orders: OrDefault[Annotated[tuple[ReportedOrder, ...], Entries(REPORTED_ROWS_MAX)]] = ()
-    leaving: OrDefault[
+    start_requests: OrDefault[
+        Annotated[tuple[ReportedRequest, ...], Entries(REPORTED_ROWS_MAX)]
+    ] = ()
+    terminating: OrDefault[
         Annotated[tuple[tuple[ReportedId, ReportedId], ...], Entries(REPORTED_ROWS_MAX)]
     ] = ()
 
@@ -163,43 +188,31 @@ class ScalingPeers:
     Attributes:
         leader: The node that calls the driver; "" if it is this node.
         count: The number of other nodes.
-        orders: Their start requests.
-        leaving: The server id and the request id of each machine that is being removed.
+        start_requests: Their start requests.
+        terminating: The server id and the request id of each machine that is being removed.
     """
 
     leader: str = ""
     count: int = 0
-    orders: tuple[PeerStartRequest, ...] = ()
-    leaving: frozenset[tuple[str, str]] = frozenset()
+    start_requests: tuple[PeerStartRequest, ...] = ()
+    terminating: frozenset[tuple[str, str]] = frozenset()
 
 
-T = TypeVar("T", StartRequest, Machine)
-_EXAMPLES: Mapping[type, Any] = {
-    StartRequest: StartRequest("", 0, 0.0, 0.0),
-    Machine: Machine("", "", 0),
-}
-_UNSAVED = {"retry_at", "listed", "calling", "settled_at", "reason"}
+@dataclass(frozen=True, slots=True)
+class SavedJournal:
+    """The journal of one pool on disk. `at` and `until` are relative to the time of saving."""
+
+    start_requests: tuple[StartRequest, ...]
+    machines: tuple[Machine, ...]
 
 
-def to_row(entry: StartRequest | Machine) -> dict[str, Any]:
-    """Returns the persistent fields of a start request or a machine as JSON."""
-    return {
-        field.name: getattr(entry, field.name)
-        for field in fields(entry)
-        if field.name not in _UNSAVED
-    }
+@dataclass(frozen=True, slots=True)
+class SavedScaling:
+    """The file `scaling` in the state directory.
 
-
-def from_row(kind: type[T], row: Mapping[str, Any]) -> T:
-    """Restores the result of `to_row`.
-
-    Raises:
-        LookupError, TypeError: If a field is missing or has the wrong type.
+    Attributes:
+        peers: The region's other nodes when the store was last reachable.
     """
-    example = _EXAMPLES[kind]
-    values = {name: row[name] for name in to_row(example)}
-    for name, value in values.items():
-        expected = type(getattr(example, name))
-        if type(value) is not expected and not (expected is float and type(value) is int):
-            raise TypeError(f"{name} is {value!r}")
-    return kind(**values)
+
+    pools: Mapping[str, SavedJournal] = field(default_factory=dict)
+    peers: tuple[str, ...] = ()

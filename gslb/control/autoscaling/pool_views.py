@@ -38,7 +38,7 @@ class PoolViews:
         self._previous_stats: dict[ServerKey, ServerStats] = {}
         self._measured_at = 0.0
 
-    def look(
+    def measure(
         self, balancer: Balancer, names: Iterable[str], now: float, at: float
     ) -> Iterator[tuple[str, PoolView]]:
         """Measures pools, and yields the name and the view of each.
@@ -64,7 +64,7 @@ class PoolViews:
         for pool_name, server_id in self._registry.rows:
             registered.setdefault(pool_name, set()).add(server_id)
         problem = (
-            f"the registry can't be used: {self._registry.reason}" if self._registry.reason else ""
+            f"the registry is unavailable: {self._registry.reason}" if self._registry.reason else ""
         )
         for name in names:
             pool = balancer.pools[name]
@@ -85,7 +85,7 @@ class PoolViews:
                 registered=registered.get(name, set()),
                 owners=owners,
                 own=tuple(self._plans.own_addresses),
-                by_dns=len(declared.servers) if pool.discovery is not None else 0,
+                discovered=len(declared.servers) if pool.discovery is not None else 0,
             )
             yield name, view
 

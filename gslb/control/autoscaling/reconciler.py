@@ -1,7 +1,7 @@
 """Computes the actions that give a pool the servers that it needs. Core.
 
 Once a second, control passes in a `PoolView` and receives actions. They follow from comparing the
-journal with that view: a machine that is missing from the pool is registered, a leaving machine is
+journal with that view: a machine that is missing from the pool is registered, a terminating machine is
 drained and then terminated, and a call that a crash interrupted is repeated.
 
 Missing information (a locked registry, an incomplete DNS answer, a node that has just started)
@@ -13,9 +13,10 @@ from __future__ import annotations
 import math
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Any, Literal
+from typing import Literal
 
 from gslb.balancer.own_address import is_own_address
+from gslb.common.json_documents import json_fields
 from gslb.control.autoscaling.decisions import Load, Scaler, ScalingDecision
 from gslb.control.autoscaling.machine_journal import RETRY_S, MachineJournal, backoff_s
 from gslb.control.autoscaling.models import (
@@ -23,16 +24,22 @@ from gslb.control.autoscaling.models import (
     Machine,
     OfferedServer,
     PoolServer,
+    SavedJournal,
     ScalingPeers,
     StartRequest,
+)
+from gslb.control.autoscaling.responses import (
+    PoolScaling,
+    RunningMachine,
+    UnknownMachine,
 )
 from gslb.model import ScalingRule, State
 
 # After this time, no worker sends requests to a draining server, and all requests are counted.
 SETTLE_S = 2.0
 LIST_S = 60.0  # the interval between `list` calls
-SHORT_S = 600.0  # how long scaling is suspended after DNS returns fewer servers than before
-ENDS_MAX = 4  # concurrent `end` calls
+DNS_SHRINK_S = 600.0  # how long scaling is suspended after DNS returns fewer servers than before
+TERMINATIONS_MAX = 4  # concurrent `terminate` calls
 TRIES_MAX = 3  # a driver's problem is reported after this many failures in a row
 
 
@@ -50,7 +57,7 @@ class PoolView:
     # Maps the address of each server of any pool to the name of its pool.
     owners: Mapping[Address, str] = field(default_factory=dict)
     own: tuple[Address, ...] = ()  # addresses on which this node listens
-    by_dns: int = 0  # how many servers were found by DNS
+    discovered: int = 0  # how many servers were found by DNS
     peers: ScalingPeers = field(default_factory=ScalingPeers)
 
 
@@ -59,15 +66,15 @@ class ScalingAction:
     """An action for control to perform.
 
     Attributes:
-        verb: "register", "drain" and "remove" change a machine in the registry. "up", "end" and
+        verb: "register", "drain" and "remove" change a machine in the registry. "up", "terminate" and
             "list" call the driver. "down" only reports that `machines` will be removed.
         id: The id of the call to the driver.
     """
 
-    verb: Literal["register", "drain", "remove", "up", "down", "end", "list"]
+    verb: Literal["register", "drain", "remove", "up", "down", "terminate", "list"]
     id: str = ""
     machines: tuple[Machine, ...] = ()
-    order: StartRequest | None = None
+    request: StartRequest | None = None
     decision: ScalingDecision | None = None
 
 
@@ -83,8 +90,8 @@ class Reconciler:
         self.rule = rule
         self.scaler = Scaler(rule)
         self.journal = MachineJournal(name, lists=rule.driver.lists)
-        self.held = ""  # why scaling is suspended; "" if it isn't
-        self.suspicion = ""  # the same, if the reason is a health check that seems faulty
+        self.suspended_reason = ""  # why scaling is suspended; "" if it isn't
+        self.check_problem = ""  # the same, if the reason is a health check that seems faulty
         self._view = PoolView({}, Load(0, 0), 0.0)
         self._down_since: dict[str, float] = {}
         self._dns_peak = (0, -math.inf)  # the most servers found by DNS, and when
@@ -101,31 +108,33 @@ class Reconciler:
             self.scaler = Scaler(rule)
             self.journal.lists = rule.driver.lists
 
-    def restore(self, state: Mapping[str, Any], now: float) -> None:
+    def restore(self, saved: SavedJournal, now: float) -> None:
         """Loads a saved journal."""
-        self.journal.restore(state, now)
-        order = self.journal.open_order()
-        if order is not None:
+        self.journal.restore(saved, now)
+        request = self.journal.open_request()
+        if request is not None:
             # The driver may still be processing the call that control was waiting for.
-            order.retry_at = now + self.rule.driver.timeout_s
+            request.retry_at = now + self.rule.driver.timeout_s
 
     # ------------------------------------------------------------ deciding
     def decide(self, view: PoolView, now: float) -> list[ScalingAction]:
         """Returns the actions to perform now.
 
         The caller reports the result of each call to the driver with `started`, `listed`,
-        `list_failed`, `interrupted`, or the journal's `fail` or `end`.
+        `list_failed`, `interrupted`, or the journal's `fail` or `record_termination`.
         """
         self._observe(view, now)
-        incomplete = view.problem or self._check_dns_answer(view.by_dns, now)
-        self.suspicion = "" if view.peers.leader else self._health_check_problem(now)
-        self.held = incomplete or self.suspicion
+        incomplete = view.problem or self._check_dns_answer(view.discovered, now)
+        self.check_problem = "" if view.peers.leader else self._health_check_problem(now)
+        self.suspended_reason = incomplete or self.check_problem
         actions = [*self._listings(now), *self._registrations(now), *self._removals(now)]
         if incomplete or view.peers.leader:
             self.scaler.forget()
             return actions
         self.scaler.add(replace(view.load, servers=len(self._needed())), now)
-        if not self.held and not any(order.calling for order in self.journal.orders.values()):
+        if not self.suspended_reason and not any(
+            request.calling for request in self.journal.start_requests.values()
+        ):
             actions += self._scale(now)
         return actions
 
@@ -134,52 +143,57 @@ class Reconciler:
         self._view = view
         journal = self.journal
         journal.expire(now)
-        journal.learn(view.peers.orders, now)
+        journal.learn(view.peers.start_requests, now)
         for machine in journal.running():
-            if not machine.leaving and (machine.server_id, machine.order) in view.peers.leaving:
-                journal.leave(machine, now + self.rule.drain_s)
+            if (
+                not machine.terminating
+                and (machine.server_id, machine.request_id) in view.peers.terminating
+            ):
+                journal.mark_terminating(machine, now + self.rule.drain_s)
         down = {key for key, server in view.servers.items() if server.state is State.DOWN}
         self._down_since = {key: self._down_since.get(key, now) for key in down}
         if not journal.lists:
             self._adopt_self_registered()
-        for order in journal.orders.values():
-            dead = [key for key in order.replaces if key in down or key not in view.servers]
-            if dead != order.replaces and not order.is_open:
-                order.replaces = dead
+        for request in journal.start_requests.values():
+            dead = [key for key in request.replaces if key in down or key not in view.servers]
+            if dead != request.replaces and not request.is_open:
+                request.replaces = dead
                 journal.changed = True
         for machine in list(journal.running()):
             server = view.servers.get(machine.server_id)
             if server is None:
                 continue
-            request = journal.orders.get(machine.order)
+            origin = journal.start_requests.get(machine.request_id)
             if not server.created_at:
                 # An operator has added it to the configuration, and wants to keep it.
                 del journal.machines[machine.server_id]
                 journal.changed = True
-            elif server.state is State.UP and request is not None and not request.passed:
-                request.passed = True
+            elif server.state is State.UP and origin is not None and not origin.passed:
+                origin.passed = True
                 journal.changed = True
 
     def _adopt_self_registered(self) -> None:
         """Attributes servers that registered themselves to requests, if the driver can't list."""
         journal = self.journal
-        for order in journal.orders.values():
+        for request in journal.start_requests.values():
             for server in self._view.servers.values():
-                if not order.missing:
+                if not request.missing:
                     break
                 if (
-                    server.created_at >= order.created_at
+                    server.created_at >= request.created_at
                     and server.server_id not in journal.machines
                 ):
-                    journal.adopt(order, OfferedServer(server.server_id, server.host, server.port))
+                    journal.adopt(
+                        request, OfferedServer(server.server_id, server.host, server.port)
+                    )
 
-    def _check_dns_answer(self, by_dns: int, now: float) -> str:
+    def _check_dns_answer(self, discovered: int, now: float) -> str:
         """Returns a problem if DNS suddenly has fewer servers: its answer may be incomplete."""
         peak, peak_at = self._dns_peak
-        if by_dns >= peak or now >= peak_at + SHORT_S:
-            self._dns_peak = by_dns, now
+        if discovered >= peak or now >= peak_at + DNS_SHRINK_S:
+            self._dns_peak = discovered, now
             return ""
-        return f"its name has {by_dns} servers now, and had {peak} before"
+        return f"DNS returns {discovered} servers, fewer than the previous {peak}"
 
     def _live(self) -> list[PoolServer]:
         """Returns the servers that are neither draining nor being removed."""
@@ -187,7 +201,7 @@ class Reconciler:
         return [
             server
             for key, server in self._view.servers.items()
-            if not server.draining and not (key in machines and machines[key].leaving)
+            if not server.draining and not (key in machines and machines[key].terminating)
         ]
 
     def _needed(self) -> list[PoolServer]:
@@ -198,19 +212,16 @@ class Reconciler:
     def _health_check_problem(self, now: float) -> str:
         """Returns why the health check seems faulty rather than the servers; "" if it doesn't."""
         live = self._live()
-        last = self.journal.last_order()
+        last = self.journal.last_request()
         down = sum(1 for server in live if server.state is State.DOWN)
         if down and 2 * down >= len(live):
-            return (
-                f"{down} of {len(live)} servers are down, "
-                "which may be the fault of the health check"
-            )
+            return f"{down} of {len(live)} servers are down, so the health check may be faulty"
         if (
             last is not None
             and not last.passed
             and now >= max(self.scaler.up_from, last.at + self.rule.window_s)
         ):
-            return f"no server of the last order has passed a health check: {last.id}"
+            return f"no server of the last start request has passed a health check: {last.id}"
         return ""
 
     # ------------------------------------------------------------ actions from the journal
@@ -218,7 +229,7 @@ class Reconciler:
         """Requests a list periodically, and more often while it is expected to change."""
         if self._list_failures:
             interval_s = backoff_s(self._list_failures)
-        elif self.journal.expects or (self._view.peers.leader and any(self._leaving())):
+        elif self.journal.expects_changes or (self._view.peers.leader and any(self._terminating())):
             interval_s = RETRY_S
         else:
             interval_s = LIST_S
@@ -237,20 +248,24 @@ class Reconciler:
             return
         for machine in self.journal.running():
             is_present = machine.server_id in view.servers or machine.server_id in view.registered
-            if not machine.leaving and not is_present and now >= machine.retry_at:
+            if not machine.terminating and not is_present and now >= machine.retry_at:
                 machine.retry_at = now + RETRY_S
                 yield ScalingAction("register", machines=(machine,))
 
-    def _leaving(self) -> Iterator[Machine]:
-        return (machine for machine in self.journal.running() if machine.leaving)
+    def _terminating(self) -> Iterator[Machine]:
+        return (machine for machine in self.journal.running() if machine.terminating)
 
     def _removals(self, now: float) -> Iterator[ScalingAction]:
-        """Drains leaving machines, and terminates them when they are idle or at their deadline."""
+        """Drains terminating machines, and terminates them when they are idle or at their deadline."""
         servers = self._view.servers
         peers = self._view.peers
         calls = sum(1 for machine in self.journal.running() if machine.calling)
-        for machine in self._leaving():
-            if machine.calling or now < machine.retry_at or (self.held and not machine.dismissed):
+        for machine in self._terminating():
+            if (
+                machine.calling
+                or now < machine.retry_at
+                or (self.suspended_reason and not machine.dismissed)
+            ):
                 continue
             server = servers.get(machine.server_id)
             if server is not None and not server.draining:
@@ -262,12 +277,12 @@ class Reconciler:
             # With peers, a server never counts as idle: they may still have requests there.
             is_idle = server is None or not (server.active or peers.count)
             is_drained = now >= machine.settled_at and (is_idle or now >= machine.until)
-            if is_drained and calls < ENDS_MAX and not peers.leader:
+            if is_drained and calls < TERMINATIONS_MAX and not peers.leader:
                 calls += 1
                 machine.calling = True
-                yield ScalingAction("end", machine.end_id, machines=(machine,))
+                yield ScalingAction("terminate", machine.termination_id, machines=(machine,))
         for machine in self.journal.machines.values():
-            if not machine.ended or now < machine.retry_at:
+            if not machine.terminated or now < machine.retry_at:
                 continue
             server = servers.get(machine.server_id)
             if (
@@ -280,7 +295,7 @@ class Reconciler:
 
     # ------------------------------------------------------------ scaling up and down
     def _scale(self, now: float) -> Iterator[ScalingAction]:
-        last = self.journal.last_order()
+        last = self.journal.last_request()
         if last is None or last.passed:  # otherwise a new server is still starting
             self._dismiss_replaced(now)
             dead = self._dead(now)
@@ -293,9 +308,9 @@ class Reconciler:
             return
         if decision.action == "up":
             yield from self._request_servers(decision, [], now)
-        elif chosen := self._choose_for_removal(decision.servers - decision.wanted):
+        elif chosen := self._choose_for_removal(decision.servers - decision.desired):
             for machine in chosen:
-                self.journal.leave(machine, now + self.rule.drain_s)
+                self.journal.mark_terminating(machine, now + self.rule.drain_s)
             yield ScalingAction(
                 "down", self.journal.new_id(self._view.at), tuple(chosen), decision=decision
             )
@@ -322,9 +337,9 @@ class Reconciler:
             if (
                 machine.server_id in replaced
                 and machine.server_id in self._down_since
-                and not machine.leaving
+                and not machine.terminating
             ):
-                self.journal.leave(machine, now)
+                self.journal.mark_terminating(machine, now)
 
     def _choose_for_removal(self, count: int) -> list[Machine]:
         """Chooses machines to remove: first those that are down, then the least busy and newest."""
@@ -332,7 +347,7 @@ class Reconciler:
         candidates = [
             machine
             for machine in self.journal.running()
-            if not machine.leaving and machine.server_id in servers
+            if not machine.terminating and machine.server_id in servers
         ]
 
         def rank(machine: Machine) -> tuple[bool, int, float]:
@@ -346,26 +361,26 @@ class Reconciler:
     ) -> Iterator[ScalingAction]:
         """Repeats the open start request or sends a new one, within the limit of `room`."""
         journal = self.journal
-        count = decision.wanted - decision.servers
-        order = journal.open_order()
-        if order is not None and order.count > count and not order.missing:
+        count = decision.desired - decision.servers
+        request = journal.open_request()
+        if request is not None and request.count > count and not request.missing:
             # The request has started nothing, and is now too large.
-            order.is_open = False
-            order = None
+            request.is_open = False
+            request = None
             journal.changed = True
         room = self.room()
-        if order is None:
+        if request is None:
             if min(count, room) <= 0:
                 return
-            order = journal.add_order(min(count, room), self._view.at, now)
+            request = journal.add_request(min(count, room), self._view.at, now)
         else:
-            must_wait = now < order.retry_at or (journal.lists and not order.listed)
-            if must_wait or room + order.missing < journal.missing_during(order):
+            must_wait = now < request.retry_at or (journal.lists and not request.listed)
+            if must_wait or room + request.missing < journal.missing_during(request):
                 return
-        order.replaces = list(dead[: order.count])
-        journal.begin(order, now)
+        request.replaces = list(dead[: request.count])
+        journal.begin(request, now)
         self.scaler.begin("up", now)
-        yield ScalingAction("up", order.id, order=order, decision=decision)
+        yield ScalingAction("up", request.id, request=request, decision=decision)
 
     def room(self) -> int:
         """Returns how many more machines may be started.
@@ -383,14 +398,14 @@ class Reconciler:
         return f"it is a server of pool {owner}" if owner != self._view.pool else ""
 
     def started(
-        self, order: StartRequest, offered: Sequence[OfferedServer]
+        self, request: StartRequest, offered: Sequence[OfferedServer]
     ) -> tuple[list[Machine], list[str]]:
         """Handles the driver's response to a start request.
 
         Returns:
             The machines that the request started, and a message for each rejected server.
         """
-        return self.journal.answer(order, offered, self._view.servers, self._refusal)
+        return self.journal.record_response(request, offered, self._view.servers, self._refusal)
 
     def listed(self, servers: Sequence[OfferedServer], now: float) -> list[Machine]:
         """Handles the driver's list of machines, and returns those that were recovered."""
@@ -398,14 +413,14 @@ class Reconciler:
         self._list_at = now
         self._list_failures = 0
         self._list_problem = ""
-        follows = bool(self._view.peers.leader)
-        return self.journal.take_list(
+        is_follower = bool(self._view.peers.leader)
+        return self.journal.record_list(
             servers,
             self._view.servers,
             self._refusal,
             began=self._list_began,
             now=now,
-            follows=follows,
+            is_follower=is_follower,
         )
 
     def list_failed(self, reason: str, now: float) -> None:
@@ -417,39 +432,56 @@ class Reconciler:
 
     def interrupted(self, action: ScalingAction, now: float) -> None:
         """Records that control has stopped waiting for a call. Does nothing if it has completed."""
-        if action.order is not None and action.order.calling:
-            self.journal.fail(action.order, now, unclear=True)
+        if action.request is not None and action.request.calling:
+            self.journal.fail(action.request, now, ambiguous=True)
         for machine in action.machines:
             if machine.calling:
-                self.journal.end(machine, "interrupted", now)
+                self.journal.record_termination(machine, "interrupted", now)
         if action.verb == "list" and self._listing:
             self.list_failed("interrupted", now)
 
     # ------------------------------------------------------------ status
     def problems(self) -> list[str]:
         """Returns a message for each problem that needs an operator."""
-        problems = [self.suspicion] if self.suspicion else []
+        problems = [self.check_problem] if self.check_problem else []
         if self._list_failures >= TRIES_MAX:
             problems.append(f"the driver can't list its servers: {self._list_problem}")
         problems += [
-            f"the driver doesn't end {machine.server_id}: {machine.reason}"
+            f"the driver failed to terminate {machine.server_id}: {machine.reason}"
             for machine in self.journal.running()
             if machine.tries >= TRIES_MAX
         ]
         missing = self.journal.missing()
         if missing and self.room() <= 0:
-            problems.append(f"{missing} servers were ordered but never seen: they may be running")
+            problems.append(f"{missing} servers were requested but never seen: they may be running")
         return problems
 
-    def describe(self, now: float) -> dict[str, Any]:
+    def describe(self, now: float) -> PoolScaling:
         """Returns the pool's entry in `/scaling`."""
-        order = self.journal.open_order()
-        return {
-            **self.scaler.describe(now),
-            **self.journal.describe(),
-            "leaving": [machine.server_id for machine in self.journal.running() if machine.leaving],
-            "held_s": round(max(0.0, order.retry_at - now), 1) if order is not None else 0.0,
-            "held": self.held,
-            "leader": self._view.peers.leader,
-            "problems": self.problems(),
-        }
+        journal = self.journal
+        request = journal.open_request()
+        machines = [
+            RunningMachine(
+                machine.server_id,
+                machine.host,
+                machine.port,
+                machine.request_id,
+                machine.terminating,
+            )
+            for machine in journal.running()
+        ]
+        unknown = [
+            UnknownMachine(server.server_id, server.host, server.port, server.request_id)
+            for server in journal.unknown
+        ]
+        return PoolScaling(
+            **json_fields(self.scaler.describe(now)),
+            machines=machines,
+            missing=journal.missing(),
+            unknown=unknown,
+            terminating=[machine.server_id for machine in self._terminating()],
+            retry_after_s=0.0 if request is None else round(max(0.0, request.retry_at - now), 1),
+            suspended_reason=self.suspended_reason,
+            leader=self._view.peers.leader,
+            problems=self.problems(),
+        )

@@ -11,13 +11,14 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
+from gslb.common.json_documents import JsonObject
 from gslb.control.autoscaling.models import REPORTED_ROWS_MAX, SCALING, PeerPool, ScalingPeers
 from gslb.control.autoscaling.reconciler import Reconciler
 from gslb.health.region_reports import REGION
 from gslb.store.store import Report
 
-LOST_S = 15.0  # a node that has sent no new report for this time is ignored
-MEET_S = 3.0  # the time to receive the other nodes' reports once the store is reachable
+PEER_TIMEOUT_S = 15.0  # a node that has sent no new report for this time is ignored
+DISCOVERY_S = 3.0  # the time to receive the other nodes' reports once the store is reachable
 PEERS_MAX = 64
 
 
@@ -36,6 +37,7 @@ class RegionPeers:
         endpoints: Returns the state of each endpoint of the shared store.
     """
 
+    # TRANSITION: `endpoints` is StoreSync.endpoints.
     def __init__(
         self, node: str, region: str, endpoints: Callable[[], list[dict[str, Any]]]
     ) -> None:
@@ -50,8 +52,10 @@ class RegionPeers:
     # ------------------------------------------------------------ reports
     def report(
         self, pools: Mapping[str, Reconciler], loads: Mapping[str, tuple[float, float]]
-    ) -> dict[str, Any]:
+    ) -> dict[str, JsonObject]:
         """Returns this node's report about the pools whose drivers can list their servers.
+
+        Other nodes read each entry as a PeerPool.
 
         Args:
             pools: The reconcilers, by pool.
@@ -61,16 +65,17 @@ class RegionPeers:
         room = REPORTED_ROWS_MAX
         for name, reconciler in pools.items():
             if reconciler.rule.driver.lists:
-                leaving = reconciler.journal.leaving()[:room]
-                orders = reconciler.journal.shared_orders()[: room - len(leaving)]
-                room -= len(leaving) + len(orders)
+                terminating = reconciler.journal.terminating()[:room]
+                start_requests = reconciler.journal.shared_requests()[: room - len(terminating)]
+                room -= len(terminating) + len(start_requests)
                 rows = [
-                    [order.id, order.count, order.created_at, order.running] for order in orders
+                    [request.id, request.count, request.created_at, request.running]
+                    for request in start_requests
                 ]
                 report[name] = {
                     "load": loads.get(name, (0.0, 0.0)),
-                    "orders": rows,
-                    "leaving": leaving,
+                    "start_requests": rows,
+                    "terminating": terminating,
                 }
         return report
 
@@ -88,7 +93,7 @@ class RegionPeers:
 
         The result is "" if they are complete, or if there is no shared store.
         """
-        for name in [name for name, peer in self._peers.items() if now - peer.at > LOST_S]:
+        for name in [name for name, peer in self._peers.items() if now - peer.at > PEER_TIMEOUT_S]:
             del self._peers[name]
         endpoints = self._endpoints()
         if all(endpoint["kind"] == "memory" for endpoint in endpoints):
@@ -97,11 +102,12 @@ class RegionPeers:
         if not any(endpoint["up"] for endpoint in endpoints):
             self._store_up_since = None
             if self.known:
-                return f"the shared store is away, and {', '.join(self.known)} may scale this pool"
+                peers = ", ".join(self.known)
+                return f"the shared store is unreachable, and {peers} may scale this pool"
             return ""
         if self._store_up_since is None:
             self._store_up_since = now
-        if now < self._store_up_since + MEET_S:
+        if now < self._store_up_since + DISCOVERY_S:
             return "the other nodes of the region may not be known yet"
         self.known = tuple(sorted(self._peers))
         return ""
@@ -115,8 +121,12 @@ class RegionPeers:
         return ScalingPeers(
             leader="" if first == self._node else first,
             count=len(reports),
-            orders=tuple(order for report in reports.values() for order in report.orders),
-            leaving=frozenset(machine for report in reports.values() for machine in report.leaving),
+            start_requests=tuple(
+                request for report in reports.values() for request in report.start_requests
+            ),
+            terminating=frozenset(
+                machine for report in reports.values() for machine in report.terminating
+            ),
         )
 
     def load(self, pool: str) -> tuple[float, float]:

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import replace
-from typing import Any
 
 from gslb.control.plans.pools import Rows
 from gslb.control.servers.overlay import CHANGEABLE, declared_server
+from gslb.control.servers.responses import PartialSettings
 from gslb.errors import ChangeRefused
 from gslb.model import Pool, Registration, ServerKey
 
@@ -24,7 +24,7 @@ def register_server(
     key: ServerKey,
     host: str,
     port: int,
-    settings: Mapping[str, Any],
+    settings: PartialSettings,
     now: float,
 ) -> Registration | None:
     """Registers a server, or updates its registration. The operation is idempotent.
@@ -50,12 +50,11 @@ def register_server(
         raise ChangeRefused(f"there is no pool {pool!r}; known: {', '.join(pools)}", 400, "pool")
     server = declared_server(pools, key)
     if server is not None and (server.host, server.port) != (host, port):
-        conflict = (
-            f"{server_id} is declared in the files, or found by DNS, "
-            f"at {server.host} port {server.port}"
-        )
+        conflict = f"{server_id} is configured or discovered at {server.host} port {server.port}"
         raise ChangeRefused(
-            f"{conflict}: change it there, or register under another server_id", 409, "host"
+            f"{conflict}: change the configuration or DNS, or register it with another server_id",
+            409,
+            "host",
         )
     if server is not None:
         return change_server(pools, rows, key, settings, now)
@@ -64,7 +63,7 @@ def register_server(
 
 
 def change_server(
-    pools: Mapping[str, Pool], rows: Rows, key: ServerKey, settings: Mapping[str, Any], now: float
+    pools: Mapping[str, Pool], rows: Rows, key: ServerKey, settings: PartialSettings, now: float
 ) -> Registration | None:
     """Changes the settings of a server. The arguments and result are as for `register_server`.
 
@@ -73,7 +72,7 @@ def change_server(
     """
     server = declared_server(pools, key)
     if server is None and key not in rows:
-        raise _not_found(key)
+        raise not_found(key)
     new = _with_settings(_get_or_create_row(rows, key), settings)
     if (
         server is not None
@@ -92,16 +91,15 @@ def remove_server(pools: Mapping[str, Pool], rows: Rows, key: ServerKey) -> Regi
     """
     row = rows.get(key)
     if declared_server(pools, key) is not None:
-        remedy = "remove it there and reload; until then: status INACTIVE, or drain"
-        raise ChangeRefused(
-            f"{key.server} is declared in the files, or found by DNS: {remedy}", 409
-        )
+        remedy = "remove it from the configuration or DNS, drain it, or set its status to INACTIVE"
+        raise ChangeRefused(f"{key.server} is configured or discovered: {remedy}", 409)
     if row is None:
-        raise _not_found(key)
+        raise not_found(key)
     return row
 
 
-def _not_found(key: ServerKey) -> ChangeRefused:
+def not_found(key: ServerKey) -> ChangeRefused:
+    """Returns the error for a server that doesn't exist."""
     return ChangeRefused(f"there is no server {key.server!r} in pool {key.pool!r}", 404)
 
 
@@ -112,8 +110,9 @@ def _get_or_create_row(rows: Rows, key: ServerKey) -> Registration:
     return rows.get(key) or Registration(*key)
 
 
-def _with_settings(row: Registration, settings: Mapping[str, Any]) -> Registration:
-    return replace(row, **{name: settings[name] for name in CHANGEABLE if name in settings})
+def _with_settings(row: Registration, settings: PartialSettings) -> Registration:
+    values = {name: settings.get(name, getattr(row, name)) for name in CHANGEABLE}
+    return replace(row, **values)
 
 
 def _with_timestamps(old: Registration | None, new: Registration, now: float) -> Registration:

@@ -16,25 +16,33 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import asdict
 from pathlib import Path
 from typing import Any, TypeVar
 
 from gslb.balancer.own_address import is_own_address
 from gslb.balancer.server_stats import NOTHING
+from gslb.common.json_documents import json_fields
 from gslb.common.signals import Signal
 from gslb.common.tasks import run_once
 from gslb.control.monitors.server_monitor import ServerMonitor
 from gslb.control.plans.component import Plans
-from gslb.control.servers.changes import change_server, register_server, remove_server
+from gslb.control.servers.changes import change_server, not_found, register_server, remove_server
 from gslb.control.servers.database import FILE, HISTORY_MAX, ServerTable
-from gslb.control.servers.models import problem_of
+from gslb.control.servers.models import validation_error
 from gslb.control.servers.overlay import (
-    CHANGEABLE,
     ServerListing,
-    ServerPreview,
     find_server,
     list_servers,
+    preview_change,
+)
+from gslb.control.servers.responses import (
+    PartialSettings,
+    RegistryEntry,
+    RegistryState,
+    RegistryStatus,
+    ServerDetails,
+    ServerMetricsSample,
+    ServerPreview,
 )
 from gslb.control.servers.traffic import Traffic
 from gslb.errors import ChangeRefused, DatabaseUnavailable
@@ -50,12 +58,12 @@ TICK_S = 1.0  # the interval for sampling the counters, and for attempts to open
 PLAN_INTERVAL_S = 0.2  # the minimum time between Plans; changes in between are batched
 CLOSE_S = 2.0
 WAIT_S = 3.0  # how long a change waits for earlier ones
-SET_ASIDE_MAX = 10  # corrupt files that `/status` lists
-SKIPPED_MAX = 10  # invalid rows that `/status` lists
+CORRUPT_FILES_MAX = 10  # corrupt files that `/status` lists
+INVALID_ROWS_MAX = 10  # invalid rows that `/status` lists
 
 T = TypeVar("T")
 # A pending change: given the Unix time, it returns the server's new row, or None to delete the row.
-Decide = Callable[[float], Registration | None]
+PendingChange = Callable[[float], Registration | None]
 log = logging.getLogger("gslb.registry")
 
 
@@ -66,7 +74,7 @@ class ServerRegistry(Component):
         rows: The current rows. The mapping is replaced, never modified.
         reason: Why the database is unavailable; "" if it is available.
         changes: The number of changes, by result.
-        set_asides: The number of corrupt files that were renamed.
+        corrupt_file_count: The number of corrupt files that were renamed and replaced.
     """
 
     def __init__(
@@ -81,13 +89,13 @@ class ServerRegistry(Component):
         self.traffic = Traffic(context.scoreboard, plans)
         self.reason = "not open yet"
         self.changes = {"ok": 0, "refused": 0}
-        self.set_asides = 0
+        self.corrupt_file_count = 0
         self.removed: Signal[[ServerKey]] = Signal()  # sent after a server was removed
         self._table = ServerTable(Path(context.directory.path) / FILE)
         self._thread = ThreadPoolExecutor(1, "registry")
         self._lock = asyncio.Lock()
-        self._corrupt_files: deque[str] = deque(maxlen=SET_ASIDE_MAX)
-        self._invalid: deque[str] = deque(maxlen=SKIPPED_MAX)
+        self._corrupt_files: deque[str] = deque(maxlen=CORRUPT_FILES_MAX)
+        self._invalid: deque[str] = deque(maxlen=INVALID_ROWS_MAX)
         self._timer: asyncio.TimerHandle | None = None
         self._planned_at = 0.0
         self._record_at = time.monotonic()
@@ -151,13 +159,12 @@ class ServerRegistry(Component):
 
     def _is_invalid(self, row: Registration) -> bool:
         """Validates a row. An invalid row stays in the database, and is listed in `/status`."""
-        problem = problem_of(row)
+        problem = validation_error(row)
         if problem:
-            self._invalid.append(f"{row.pool}/{row.server_id}: {problem}")
+            self._invalid.append(f"{row.key}: {problem}")
             log.error(
-                "the registry's row %s/%s is not used",
-                row.pool,
-                row.server_id,
+                "ignoring the invalid row %s of the server registry",
+                row.key,
                 extra={"reason": problem},
             )
         return bool(problem)
@@ -180,11 +187,11 @@ class ServerRegistry(Component):
         except DatabaseUnavailable as new_error:
             self._failed(new_error)
             raise
-        self.set_asides += 1
+        self.corrupt_file_count += 1
         self._corrupt_files.append(str(renamed))
         self._succeeded()
         log.error(
-            "%s; it is set aside as %s, and a new one has the %d servers known here",
+            "%s; renamed it to %s, and created a new one with the %d servers in memory",
             error,
             renamed.name,
             len(self.rows),
@@ -193,19 +200,19 @@ class ServerRegistry(Component):
     def _failed(self, error: DatabaseUnavailable) -> None:
         if str(error) != self.reason:
             log.error(
-                "the registry of servers can't be used; traffic goes on, changes are refused",
+                "the server registry is unavailable; changes are refused, traffic is unaffected",
                 extra={"reason": str(error)},
             )
         self.reason = str(error)
 
     def _succeeded(self) -> None:
         if self.reason:
-            log.info("the registry of servers is open: %s", self._table.path)
+            log.info("opened the server registry: %s", self._table.path)
         self.reason = ""
 
     # ------------------------------------------------------------ changes
     async def register(
-        self, pool: str, server_id: str, host: str, port: int, changes: Mapping[str, Any]
+        self, key: ServerKey, host: str, port: int, changes: PartialSettings
     ) -> bool:
         """Adds or updates a server, and returns whether it is new.
 
@@ -213,35 +220,32 @@ class ServerRegistry(Component):
             ChangeRefused: If the registration is invalid, or exceeds a limit.
             DatabaseUnavailable: If it can't be saved.
         """
-        key = ServerKey(pool, server_id)
         is_new = find_server(self._plans.declared, self.rows, key) is None
         await self._change(key, self.registration(key, host, port, changes))
         return is_new
 
-    async def change(self, pool: str, server_id: str, changes: Mapping[str, Any]) -> None:
+    async def change(self, key: ServerKey, changes: PartialSettings) -> None:
         """Changes the settings of a server.
 
         Raises:
             ChangeRefused: If the server doesn't exist, or the registry is full.
             DatabaseUnavailable: If the change can't be saved.
         """
-        key = ServerKey(pool, server_id)
-        await self._change(key, self.alteration(key, changes))
+        await self._change(key, self.modification(key, changes))
 
-    async def remove(self, pool: str, server_id: str) -> None:
+    async def remove(self, key: ServerKey) -> None:
         """Removes a registered server. Its active requests are allowed to finish.
 
         Raises:
             ChangeRefused: If the server doesn't exist, or is configured or discovered.
             DatabaseUnavailable: If the change can't be saved.
         """
-        key = ServerKey(pool, server_id)
         await self._change(key, self.removal(key))
         self.removed.send(key)
 
     def registration(
-        self, key: ServerKey, host: str, port: int, changes: Mapping[str, Any]
-    ) -> Decide:
+        self, key: ServerKey, host: str, port: int, changes: PartialSettings
+    ) -> PendingChange:
         """Returns a pending change that registers a server.
 
         Raises:
@@ -255,11 +259,11 @@ class ServerRegistry(Component):
             raise ChangeRefused(f"a node checks at most {TARGETS_MAX} servers", 409)
         return lambda now: register_server(pools, self.rows, key, host, port, changes, now)
 
-    def alteration(self, key: ServerKey, changes: Mapping[str, Any]) -> Decide:
+    def modification(self, key: ServerKey, changes: PartialSettings) -> PendingChange:
         """Returns a pending change to the settings of a server."""
         return lambda now: change_server(self._plans.declared, self.rows, key, changes, now)
 
-    def removal(self, key: ServerKey) -> Decide:
+    def removal(self, key: ServerKey) -> PendingChange:
         """Returns a pending change that removes a server."""
 
         def decide(_now: float) -> None:
@@ -267,7 +271,7 @@ class ServerRegistry(Component):
 
         return decide
 
-    def preview(self, key: ServerKey, decide: Decide) -> ServerPreview:
+    def preview(self, key: ServerKey, decide: PendingChange) -> ServerPreview:
         """Returns the effect of a pending change, without applying it.
 
         Raises:
@@ -279,19 +283,19 @@ class ServerRegistry(Component):
         new = decide(self._context.unix_s())
         pools = self._plans.declared
         rows = {} if new is None else {key: new}  # only this server's row matters
-        return ServerPreview.of(find_server(pools, self.rows, key), find_server(pools, rows, key))
+        return preview_change(find_server(pools, self.rows, key), find_server(pools, rows, key))
 
-    async def _change(self, key: ServerKey, decide: Decide) -> None:
+    async def _change(self, key: ServerKey, decide: PendingChange) -> None:
         """Applies one change at a time. Cancelling the caller doesn't interrupt a commit."""
         try:
             async with asyncio.timeout(WAIT_S):
                 await self._lock.acquire()
         except TimeoutError:
             self.changes["refused"] += 1
-            raise DatabaseUnavailable("other changes are being made: try again") from None
+            raise DatabaseUnavailable("other changes are in progress: try again") from None
         await asyncio.shield(asyncio.create_task(self._commit(key, decide)))
 
-    async def _commit(self, key: ServerKey, decide: Decide) -> None:
+    async def _commit(self, key: ServerKey, decide: PendingChange) -> None:
         """Computes, saves and applies a change, and releases the lock that the caller acquired."""
         try:
             new = decide(self._context.unix_s())
@@ -378,103 +382,97 @@ class ServerRegistry(Component):
         """Returns the traffic of the region and of each pool (control/traffic/summary.py)."""
         return self.traffic.summary(self.active_servers())
 
-    def servers(self) -> list[dict[str, Any]]:
-        """Returns the settings, state and counters of every declared or registered server."""
-        return list(self.each_server())
+    def servers(self) -> Iterator[ServerDetails]:
+        """Yields the settings, state and counters of every declared or registered server.
 
-    def each_server(self) -> Iterator[dict[str, Any]]:
-        """Like `servers`, but lazy. The set of servers is fixed at the time of the call."""
+        The set of servers is fixed at the time of the call.
+        """
         states = self._monitor.rows()
         listings = tuple(list_servers(self._plans.declared, self.rows))
         return (self._describe_server(listing, states) for listing in listings)
 
-    def server(self, pool: str, server_id: str) -> dict[str, Any]:
+    def server(self, key: ServerKey) -> ServerDetails:
         """Returns one entry of `servers`. Raises ChangeRefused if the server doesn't exist."""
-        listing = find_server(self._plans.declared, self.rows, ServerKey(pool, server_id))
+        listing = find_server(self._plans.declared, self.rows, key)
         if listing is None:
-            raise ChangeRefused(f"there is no server {server_id!r} in pool {pool!r}", 404)
+            raise not_found(key)
         return self._describe_server(listing, self._monitor.rows())
 
-    def _describe_server(self, listing: ServerListing, states: Mapping[str, Any]) -> dict[str, Any]:
-        key = f"{listing.pool}/{listing.server_id}"
+    # TRANSITION: `states` is the result of ServerMonitor.rows.
+    def _describe_server(self, listing: ServerListing, states: Mapping[str, Any]) -> ServerDetails:
         row = listing.row
-        inactive = listing.effective["status"] == INACTIVE
+        inactive = listing.effective.status == INACTIVE
         health = states.get(
-            key, {"state": "inactive" if inactive else "unused", "reason": listing.note}
+            str(listing.key),
+            {"state": "inactive" if inactive else "unused", "reason": listing.note},
         )
-        stats = self.traffic.of(ServerKey(listing.pool, listing.server_id))
+        stats = self.traffic.of(listing.key)
         average_s = stats.average_s(NOTHING)
-        return {
-            "pool": listing.pool,
-            "server_id": listing.server_id,
-            "origin": listing.origin,
-            **listing.effective,
-            "state": health["state"],
-            "reason": health["reason"],
-            "checked_s": health.get("age_s"),
-            "since_s": health.get("since_s"),
-            "declared": None if listing.declared is None else dict(listing.declared),
-            "differs": list(listing.differs),
-            "note": listing.note,
-            "created_at": iso_time(row.created_at) if row is not None else None,
-            "updated_at": iso_time(row.updated_at) if row is not None else None,
-            "active_connections": stats.active,
-            "total_requests": stats.total,
-            "failed_requests": stats.failed,
-            "average_response_time": None if average_s is None else round(average_s, 6),
-            "cpu_usage": stats.cpu,
-            "memory_usage": stats.memory,
-        }
+        return ServerDetails(
+            **json_fields(listing.effective),
+            pool=listing.pool,
+            server_id=listing.server_id,
+            origin=listing.origin,
+            state=health["state"],
+            reason=health["reason"],
+            check_age_s=health.get("age_s"),
+            since_s=health.get("since_s"),
+            declared=listing.declared,
+            differs=tuple(listing.differs),
+            note=listing.note,
+            created_at=iso_time(row.created_at) if row is not None else None,
+            updated_at=iso_time(row.updated_at) if row is not None else None,
+            active_connections=stats.active,
+            total_requests=stats.total,
+            failed_requests=stats.failed,
+            average_response_time=None if average_s is None else round(average_s, 6),
+            cpu_usage=stats.cpu,
+            memory_usage=stats.memory,
+        )
 
-    async def history(self, pool: str, server_id: str) -> list[dict[str, Any]]:
+    async def history(self, key: ServerKey) -> list[ServerMetricsSample]:
         """Returns the most recent samples of a server, newest first.
 
         Raises:
             ChangeRefused: If the server doesn't exist.
             DatabaseUnavailable: If the samples can't be read.
         """
-        self.server(pool, server_id)
-        samples = await self._in_thread(self._table.history, pool, server_id, HISTORY_MAX)
+        if find_server(self._plans.declared, self.rows, key) is None:
+            raise not_found(key)
+        rows = await self._in_thread(self._table.history, *key, HISTORY_MAX)
         return [
-            asdict(sample) | {"recorded_at": iso_time(sample.recorded_at)} for sample in samples
+            ServerMetricsSample(**json_fields(row) | {"recorded_at": iso_time(row.recorded_at)})
+            for row in rows
         ]
 
     def gauge(self, put: Callable[..., None]) -> None:
         put("gslb_registry_ok", not self.reason)
         put("gslb_registry_rows", len(self.rows))
-        put("gslb_registry_set_aside_total", self.set_asides)
+        put("gslb_registry_corrupt_files_total", self.corrupt_file_count)
         for result, count in self.changes.items():
             put("gslb_registry_changes_total", count, result=result)
-        for pool, server in self._plans.servers():
-            stats = self.traffic.of(ServerKey(pool, server))
-            labels = {"pool": pool, "server": server}
+        for key in self._plans.servers():
+            stats = self.traffic.of(key)
+            labels = {"pool": key.pool, "server": key.server}
             put("gslb_server_active_requests", stats.active, **labels)
             put("gslb_server_requests_total", stats.total, **labels)
             put("gslb_server_failed_total", stats.failed, **labels)
             put("gslb_server_response_seconds_total", stats.seconds, **labels)
 
-    def describe(self) -> Mapping[str, Any]:
+    def describe(self) -> RegistryStatus:
         """Returns the state of the database, and the servers that have a row in it."""
-        servers = {}
-        for listing in list_servers(self._plans.declared, self.rows):
-            if listing.row is None:
-                continue
-            servers[f"{listing.pool}/{listing.server_id}"] = {
-                "origin": listing.origin,
-                "note": listing.note,
-                "differs": {
-                    name: {"declared": listing.declared[name], "effective": listing.effective[name]}
-                    for name in CHANGEABLE
-                    if listing.declared is not None and name in listing.differs
-                },
-            }
-        registry = {
-            "ok": not self.reason,
-            "reason": self.reason,
-            "file": str(self._table.path),
-            "rows": len(self.rows),
-            "set_aside": list(self._corrupt_files),
-            "skipped": list(self._invalid),
-            "servers": servers,
+        servers = {
+            str(listing.key): RegistryEntry(listing.origin, listing.note, listing.differs)
+            for listing in list_servers(self._plans.declared, self.rows)
+            if listing.row is not None
         }
-        return {"registry": registry}
+        registry = RegistryState(
+            ok=not self.reason,
+            reason=self.reason,
+            file=str(self._table.path),
+            rows=len(self.rows),
+            corrupt_files=tuple(self._corrupt_files),
+            invalid_rows=tuple(self._invalid),
+            servers=servers,
+        )
+        return RegistryStatus(registry)

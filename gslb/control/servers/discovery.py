@@ -9,16 +9,20 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from collections.abc import Callable, Mapping
-from dataclasses import asdict, dataclass
+from collections.abc import Callable
+from dataclasses import dataclass
 from functools import partial
-from typing import Any
 
 from gslb.common.events import emit
+from gslb.common.json_documents import JsonObject, from_json, to_json
 from gslb.common.resolver.client import NoReply, lookup, system_resolvers
 from gslb.common.tasks import keep_running
 from gslb.control.plans.component import Plans
 from gslb.control.servers.dns_records import SERVERS_MAX, servers_at_addresses, servers_at_targets
+from gslb.control.servers.responses import (
+    DiscoveryStatus,
+    PoolDiscovery,
+)
 from gslb.model import Discovery, Plan, Server
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
@@ -42,6 +46,17 @@ class DiscoveredPool:
     found_at: float | None = None  # monotonic
     problem: str = "not resolved yet"
     task: asyncio.Task[None] | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class SavedServer:
+    """A discovered server in the state directory."""
+
+    id: str
+    host: str
+    port: int
+    weight: int
+    priority: int
 
 
 class ServerDiscovery(Component):
@@ -79,7 +94,8 @@ class ServerDiscovery(Component):
             if discovered.rule != rule:
                 discovered = DiscoveredPool(rule, discovered.servers)
                 discovered.task = keep_running(
-                    f"the servers of {name}", partial(self._resolve_forever, name, rule, discovered)
+                    f"discovery for pool {name}",
+                    partial(self._resolve_forever, name, rule, discovered),
                 )
             self.known[name] = discovered
 
@@ -100,7 +116,7 @@ class ServerDiscovery(Component):
             except NoReply as error:
                 problem = f"{rule.name} can't be resolved: {error}"
             else:
-                delay_s = min(max(ttl_s, rule.least_s), rule.most_s)
+                delay_s = min(max(ttl_s, rule.min_interval_s), rule.max_interval_s)
                 if resolved:
                     servers = resolved
                     discovered.ttl_s = ttl_s
@@ -109,10 +125,10 @@ class ServerDiscovery(Component):
                     problem = f"{rule.name} has no {rule.kind} records that lead to an address"
             changed = servers != discovered.servers
             if problem and problem != discovered.problem:
-                text = f"pool {pool}: the {len(servers)} known servers stay"
+                text = f"pool {pool}: discovery failed; keeping {len(servers)} known servers"
                 emit(log, "discovery", pool, "failed", text, reason=problem)
             elif changed or problem != discovered.problem:
-                text = f"pool {pool}: {len(servers)} servers by DNS"
+                text = f"pool {pool}: discovered {len(servers)} servers by DNS"
                 emit(
                     log,
                     "discovery",
@@ -132,40 +148,38 @@ class ServerDiscovery(Component):
 
     # ------------------------------------------------------------ state and status
     def _save(self) -> None:
-        rows = {
-            name: [asdict(server) for server in servers] for name, servers in self.found.items()
+        pools = {
+            name: [
+                SavedServer(server.id, server.host, server.port, server.weight, server.priority)
+                for server in servers
+            ]
+            for name, servers in self.found.items()
         }
-        self._context.directory.save("discovered", rows)
+        self._context.directory.save("discovered", to_json(pools))
 
-    def _restore(self, state: Mapping[str, Any]) -> None:
-        for name, rows in state.items():
+    def _restore(self, document: JsonObject) -> None:
+        for name, rows in from_json(dict[str, list[SavedServer]], document).items():
             servers = tuple(
-                Server(
-                    str(row["id"]),
-                    str(row["host"]),
-                    int(row["port"]),
-                    int(row["weight"]),
-                    priority=int(row["priority"]),
-                )
+                Server(row.id, row.host, row.port, row.weight, priority=row.priority)
                 for row in rows[:SERVERS_MAX]
             )
             self.known[name] = DiscoveredPool(servers=servers)
 
-    def describe(self) -> Mapping[str, Any]:
+    def describe(self) -> DiscoveryStatus:
         now = time.monotonic()
-        rows = {
-            name: {
-                "name": pool.rule.name,
-                "type": pool.rule.kind,
-                "servers": [server.id for server in pool.servers],
-                "ttl_s": pool.ttl_s,
-                "age_s": None if pool.found_at is None else round(now - pool.found_at, 1),
-                "problem": pool.problem,
-            }
+        pools = {
+            name: PoolDiscovery(
+                name=pool.rule.name,
+                type=pool.rule.kind,
+                servers=[server.id for server in pool.servers],
+                ttl_s=pool.ttl_s,
+                age_s=None if pool.found_at is None else round(now - pool.found_at, 1),
+                problem=pool.problem,
+            )
             for name, pool in self.known.items()
             if pool.rule is not None
         }
-        return {"discovery": rows}
+        return DiscoveryStatus(pools)
 
     def gauge(self, put: Callable[..., None]) -> None:
         for pool, discovered in self.known.items():

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Any, Literal
+from typing import Annotated, Literal
 
 from annotated_types import Ge, Le
 from pydantic import AfterValidator, ValidationError
@@ -11,6 +11,7 @@ from gslb.admin.request_schema import first_problem
 from gslb.config.schema.pool import WEIGHT_MAX, ServerSection
 from gslb.control.plans.pools import split_check_url
 from gslb.control.servers.overlay import CHANGEABLE
+from gslb.control.servers.responses import PartialSettings
 from gslb.model import Registration
 from gslb.model.keys import StrictModel, doc, refusal
 from gslb.model.types import PORT_MAX, Name, ServerHost, ServerId
@@ -18,7 +19,7 @@ from gslb.model.types import PORT_MAX, Name, ServerHost, ServerId
 CONNECTIONS_MAX = 1_000_000
 TIMEOUT_MAX_MS = 3_600_000
 PRIORITY_MAX = 100
-IN_FILES = doc("as in the files")
+AS_CONFIGURED = doc("the same key as in the configuration")
 
 
 def _check_url(text: str) -> str:
@@ -32,27 +33,29 @@ def _check_url(text: str) -> str:
 class ServerChange(StrictModel):
     """The changeable settings of a server. Null restores the configured value or the default."""
 
-    weight: Annotated[Annotated[int, Ge(0), Le(WEIGHT_MAX)] | None, IN_FILES] = None
-    max_connections: Annotated[Annotated[int, Ge(0), Le(CONNECTIONS_MAX)] | None, IN_FILES] = None
+    weight: Annotated[Annotated[int, Ge(0), Le(WEIGHT_MAX)] | None, AS_CONFIGURED] = None
+    max_connections: Annotated[Annotated[int, Ge(0), Le(CONNECTIONS_MAX)] | None, AS_CONFIGURED] = (
+        None
+    )
     health_check_url: Annotated[
         Annotated[str, AfterValidator(_check_url)] | None,
-        doc("the URL of its own check: `/path`, or `http://host:port/path`"),
+        doc("the URL of its own health check: `/path`, or `http://host:port/path`"),
     ] = None
     timeout_ms: Annotated[
-        Annotated[int, Ge(10), Le(TIMEOUT_MAX_MS)] | None, doc("the timeout of its check")
+        Annotated[int, Ge(10), Le(TIMEOUT_MAX_MS)] | None, doc("the timeout of its health check")
     ] = None
     protocol: Annotated[
         Literal["http", "https", "tcp"] | None,
-        doc("for requests and checks; with tcp, it is checked by connecting only"),
+        doc("for requests and health checks; with tcp, a check only opens a connection"),
     ] = None
-    priority: Annotated[Annotated[int, Ge(0), Le(PRIORITY_MAX)] | None, IN_FILES] = None
-    zone: Annotated[Name | None, IN_FILES] = None
+    priority: Annotated[Annotated[int, Ge(0), Le(PRIORITY_MAX)] | None, AS_CONFIGURED] = None
+    zone: Annotated[Name | None, AS_CONFIGURED] = None
     status: Annotated[
         Literal["ACTIVE", "INACTIVE", "MAINTENANCE"] | None,
-        doc("an inactive one isn't used; in maintenance, it gets no new requests"),
+        doc("an inactive server isn't used; one in maintenance gets no new requests"),
     ] = None
 
-    def changes(self) -> dict[str, Any]:
+    def changes(self) -> PartialSettings:
         """Returns the settings that the request contains, including explicit nulls."""
         return {name: getattr(self, name) for name in CHANGEABLE if name in self.model_fields_set}
 
@@ -60,8 +63,8 @@ class ServerChange(StrictModel):
 class NewServer(ServerChange):
     """A server to register. Its `server_id` defaults to `host:port`, as in the configuration."""
 
-    pool: Annotated[Name, doc("the pool, as in the files")]
-    server_id: Annotated[ServerId | None, doc("its name; without it, `host:port`")] = None
+    pool: Annotated[Name, doc("the name of a configured pool")]
+    server_id: Annotated[ServerId | None, doc("its name; default: `host:port`")] = None
     host: Annotated[ServerHost, doc("an IP address or a host name")]
     port: Annotated[int, Ge(1), Le(PORT_MAX), doc("the port")]
 
@@ -71,7 +74,7 @@ class NewServer(ServerChange):
         return self.server_id or ServerSection(host=self.host, port=self.port).name
 
 
-def problem_of(row: Registration) -> str:
+def validation_error(row: Registration) -> str:
     """Returns why a row of the registry is invalid; "" if it is valid."""
     settings = {name: getattr(row, name) for name in CHANGEABLE}
     model = ServerChange if row.host is None else NewServer

@@ -7,10 +7,16 @@ configured is kept, and listed as an orphan.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
-from typing import Any
+from dataclasses import dataclass, replace
 
+from gslb.common.json_documents import json_fields
 from gslb.control.plans.pools import Rows
+from gslb.control.servers.responses import (
+    ServerOrigin,
+    ServerPreview,
+    ServerSettings,
+    SettingDifference,
+)
 from gslb.model import ACTIVE, HealthCheck, Pool, Registration, Server, ServerKey
 
 CHANGEABLE = (
@@ -40,41 +46,40 @@ class ServerListing:
 
     pool: str
     server_id: str
-    origin: str
-    effective: Mapping[str, Any]
-    declared: Mapping[str, Any] | None
+    origin: ServerOrigin
+    effective: ServerSettings
+    declared: ServerSettings | None
     row: Registration | None
     note: str = ""
 
     @property
-    def differs(self) -> tuple[str, ...]:
-        """The names of the settings that differ from the configuration."""
-        if self.declared is None:
-            return ()
-        return tuple(key for key in CHANGEABLE if self.effective[key] != self.declared[key])
+    def key(self) -> ServerKey:
+        return ServerKey(self.pool, self.server_id)
+
+    @property
+    def differs(self) -> dict[str, SettingDifference]:
+        """The settings that differ from the configuration, by name."""
+        if self.declared is None or self.row is None:
+            return {}
+        differences = {}
+        for name in CHANGEABLE:
+            declared = getattr(self.declared, name)
+            effective = getattr(self.effective, name)
+            if declared != effective:
+                differences[name] = SettingDifference(declared, effective)
+        return differences
 
 
-@dataclass(frozen=True, slots=True)
-class ServerPreview:
-    """The affected settings before and after a change. Null means that there is no such server."""
-
-    before: Mapping[str, Any] | None
-    after: Mapping[str, Any] | None
-
-    @classmethod
-    def of(cls, before: ServerListing | None, after: ServerListing | None) -> ServerPreview:
-        """Compares a server before and after a change."""
-        if before is None or after is None:
-            return cls(
-                None if before is None else before.effective,
-                None if after is None else after.effective,
-            )
-        changed = [
-            name for name, value in after.effective.items() if value != before.effective[name]
-        ]
-        old = {name: before.effective[name] for name in changed}
-        new = {name: after.effective[name] for name in changed}
-        return cls(old, new)
+def preview_change(before: ServerListing | None, after: ServerListing | None) -> ServerPreview:
+    """Compares a server before and after a change. None means that it doesn't exist."""
+    old = None if before is None else json_fields(before.effective)
+    new = None if after is None else json_fields(after.effective)
+    if old is None or new is None:
+        return ServerPreview(old, new)
+    changed = [name for name in new if new[name] != old[name]]
+    return ServerPreview(
+        {name: old[name] for name in changed}, {name: new[name] for name in changed}
+    )
 
 
 def list_servers(pools: Mapping[str, Pool], rows: Rows) -> Iterator[ServerListing]:
@@ -101,11 +106,10 @@ def find_server(pools: Mapping[str, Pool], rows: Rows, key: ServerKey) -> Server
 
 def declared_server(pools: Mapping[str, Pool], key: ServerKey) -> Server | None:
     """Returns the configured or discovered server with this key, if there is one."""
-    pool_name, server_id = key
-    pool = pools.get(pool_name)
+    pool = pools.get(key.pool)
     if pool is None:
         return None
-    return next((server for server in pool.servers if server.id == server_id), None)
+    return next((server for server in pool.servers if server.id == key.server), None)
 
 
 def _declared_listing(pool: Pool, server: Server, row: Registration | None) -> ServerListing:
@@ -116,45 +120,47 @@ def _declared_listing(pool: Pool, server: Server, row: Registration | None) -> S
         and row.host is not None
         and (row.host, row.port) != (server.host, server.port)
     ):
-        note = f"registered at {row.host} port {row.port}; the address in the files counts"
+        note = f"registered at {row.host} port {row.port}; the configured address is used"
     return ServerListing(
-        pool.name, server.id, "declared", settings | _row_settings(row), settings, row, note
+        pool.name, server.id, "declared", _effective_settings(settings, row), settings, row, note
     )
 
 
 def _row_listing(pool: Pool | None, row: Registration) -> ServerListing:
     server = Server(row.server_id, row.host or "", row.port or 0)
     settings = _declared_settings(server, pool.health if pool is not None else None)
-    origin = "registered"
+    origin: ServerOrigin = "registered"
     note = ""
     if pool is None:
         origin = "orphan"
-        note = f"there is no pool {row.pool!r} in the files"
+        note = f"there is no pool {row.pool!r} in the configuration"
     elif row.host is None:
         origin = "orphan"
-        note = "a change of a server that is not in the files any more"
+        note = "the changed server is no longer in the configuration"
     return ServerListing(
-        row.pool, row.server_id, origin, settings | _row_settings(row), None, row, note
+        row.pool, row.server_id, origin, _effective_settings(settings, row), None, row, note
     )
 
 
-def _row_settings(row: Registration | None) -> dict[str, Any]:
-    """Returns the settings that a row sets."""
-    settings = {key: getattr(row, key, None) for key in CHANGEABLE}
-    return {key: value for key, value in settings.items() if value is not None}
+def _effective_settings(declared: ServerSettings, row: Registration | None) -> ServerSettings:
+    """Returns the settings with the changes of a row."""
+    if row is None:
+        return declared
+    changes = {name: value for name in CHANGEABLE if (value := getattr(row, name)) is not None}
+    return replace(declared, **changes)
 
 
-def _declared_settings(server: Server, health: HealthCheck | None) -> dict[str, Any]:
+def _declared_settings(server: Server, health: HealthCheck | None) -> ServerSettings:
     """Returns the configured settings of a server, under the names that the registry uses."""
-    return {
-        "host": server.host,
-        "port": server.port,
-        "weight": server.weight,
-        "max_connections": server.max_connections,
-        "status": ACTIVE,
-        "health_check_url": getattr(health.check, "path", None) if health is not None else None,
-        "timeout_ms": round(health.timeout_s * 1000) if health is not None else None,
-        "protocol": "http",
-        "priority": server.priority,
-        "zone": server.zone or None,
-    }
+    return ServerSettings(
+        host=server.host,
+        port=server.port,
+        weight=server.weight,
+        max_connections=server.max_connections,
+        status=ACTIVE,
+        health_check_url=getattr(health.check, "path", None) if health is not None else None,
+        timeout_ms=round(health.timeout_s * 1000) if health is not None else None,
+        protocol="http",
+        priority=server.priority,
+        zone=server.zone or None,
+    )

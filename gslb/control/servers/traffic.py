@@ -110,7 +110,7 @@ class Traffic:
             samples.popleft()
         samples.append(self.measure(now))
 
-    def lately(self) -> tuple[TrafficSample, TrafficSample, dict[str, PoolCounters]]:
+    def recent(self) -> tuple[TrafficSample, TrafficSample, dict[str, PoolCounters]]:
         """Returns the first and the last sample of the window, and the result of `servers`."""
         self.sample()
         return self._samples[0], self._samples[-1], self.servers()

@@ -59,8 +59,8 @@ OVERRIDDEN_HEALTH: ReportField[Mapping[str, str]] = declare_field(
 )
 
 # The regions whose server tables the sender wants, because somebody is viewing them.
-LOOKED_AT: ReportField[tuple[str, ...]] = declare_field(
-    "looked_at", Annotated[tuple[Name, ...], Entries(REGIONS_MAX)], default=()
+WANTED_TABLES: ReportField[tuple[str, ...]] = declare_field(
+    "wanted_tables", Annotated[tuple[Name, ...], Entries(REGIONS_MAX)], default=()
 )
 
 # A packed table. `unpack` in server_table.py validates its rows in a thread, when they are needed.

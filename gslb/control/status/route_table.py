@@ -6,38 +6,41 @@ be secrets, and the bodies of fixed responses.
 
 from __future__ import annotations
 
-from typing import Any
-
 from gslb.config.compile.balancer import compile_route
 from gslb.config.schema.region import BalancerSection
+from gslb.control.status.region_responses import (
+    ConditionSummary,
+    RegionRoutes,
+    RouteSummary,
+)
 from gslb.model import Redirect, Region, Respond, Route, Split
 
 ROUTES_SHOWN_MAX = 1000
 
 
-def route_table(balancer: BalancerSection, region: Region) -> dict[str, Any]:
+def route_table(balancer: BalancerSection, region: Region) -> RegionRoutes:
     """Return the number of routes, and the first ROUTES_SHOWN_MAX in order of evaluation."""
     routes = [compile_route(section, region, {}) for section in balancer.routes[:ROUTES_SHOWN_MAX]]
     if not routes:  # the only pool serves everything
         routes = [Route(next(iter(balancer.pools)))]
-    return {"total": max(1, len(balancer.routes)), "routes": [_row(route) for route in routes]}
+    return RegionRoutes(max(1, len(balancer.routes)), [_row(route) for route in routes])
 
 
-def _row(route: Route) -> dict[str, Any]:
+def _row(route: Route) -> RouteSummary:
     action = route.action
     weights = action.weights if isinstance(action, Split) else [(pool, 1) for pool in route.pools]
     total_weight = sum(weight for _, weight in weights)
-    return {
-        "host": route.hosts[0] if route.hosts else "",
-        "path": route.path,
-        "regex": route.pattern,
-        "methods": list(route.methods),
-        "conditions": [
-            {"source": condition.source, "name": condition.name, "kind": condition.kind}
+    return RouteSummary(
+        host=route.hosts[0] if route.hosts else "",
+        path=route.path,
+        regex=route.pattern,
+        methods=list(route.methods),
+        conditions=[
+            ConditionSummary(condition.source, condition.name, condition.kind)
             for condition in route.conditions
         ],
-        "pools": {pool: round(weight / total_weight, 4) for pool, weight in weights},
-        "mirror": route.mirror.pool if route.mirror is not None else "",
-        "status": action.status if isinstance(action, Redirect | Respond) else None,
-        "redirect": action.to if isinstance(action, Redirect) else "",
-    }
+        pools={pool: round(weight / total_weight, 4) for pool, weight in weights},
+        mirror=route.mirror.pool if route.mirror is not None else "",
+        status=action.status if isinstance(action, Redirect | Respond) else None,
+        redirect=action.to if isinstance(action, Redirect) else "",
+    )

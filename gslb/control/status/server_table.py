@@ -8,9 +8,12 @@ from base64 import b64decode, b64encode
 from binascii import Error as Base64Error
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Annotated, Any, NamedTuple
+from typing import Annotated, NamedTuple
 
 from gslb.common.report_fields import Count, Displayed, Entries, Quantity, ReportType, Row
+from gslb.control.status.region_responses import (
+    RegionServer,
+)
 
 ROWS_MAX = 1000  # for each region; unhealthy servers come first
 TEXT_MAX = 200
@@ -25,12 +28,12 @@ class ServerRow(NamedTuple):
 
     Attributes:
         state: A value of State, or "unused".
-        checked_s: The age of the last health check.
+        check_age_s: The age of the last health check.
         since_s: How long the server has been in this state.
-        running: The number of requests in progress.
-        failed_share: The share of responses with a 5xx status, plus `lost_share`.
-        lost_share: The share of attempts without a complete response. Most of them are retried
-            at another server.
+        active_requests: The number of requests in progress.
+        failed_share: The share of responses with a 5xx status, plus `no_response_share`.
+        no_response_share: The share of attempts without a complete response. Most of them are
+            retried at another server.
     """
 
     pool: Cell
@@ -38,13 +41,13 @@ class ServerRow(NamedTuple):
     address: Cell
     state: Cell
     reason: Cell
-    checked_s: Quantity | None
+    check_age_s: Quantity | None
     since_s: Quantity | None
     weight: Count | Quantity
-    running: Count
+    active_requests: Count
     requests_per_s: Quantity
     failed_share: Quantity | None
-    lost_share: Quantity | None
+    no_response_share: Quantity | None
     average_s: Quantity | None
     p95_s: Quantity | None
 
@@ -114,22 +117,22 @@ def unpack(packed: str) -> ServerRows | None:
     return None if table is None else ServerRows(*table)
 
 
-def merge(tables: Mapping[str, ServerRows]) -> list[dict[str, Any]]:
+def merge(region: str, tables: Mapping[str, ServerRows]) -> list[RegionServer]:
     """Combine the tables of a region's nodes, which check the same servers and share the requests.
 
     Args:
+        region: The name of the region.
         tables: The table of each node.
 
     Returns:
-        One row for each server. `seen` has its state at each node if the nodes disagree. A table
-        has no room for a histogram of each server, so `p95_s` is the highest value of any node,
-        which the true p95 never exceeds.
+        One entry for each server. A table has no room for a histogram of each server, so `p95_s`
+        is the highest value of any node, which the true p95 never exceeds.
     """
     servers: dict[tuple[str, str], dict[str, ServerRow]] = {}
     for node in sorted(tables):
         for row in tables[node].rows:
             servers.setdefault((row.pool, row.server), {})[node] = row
-    return [_merged(rows) for rows in servers.values()]
+    return [_merged(region, rows) for rows in servers.values()]
 
 
 def pool_sizes(tables: Iterable[ServerRows]) -> dict[str, int]:
@@ -140,27 +143,24 @@ def pool_sizes(tables: Iterable[ServerRows]) -> dict[str, int]:
     return dict(sizes)
 
 
-def search(rows: Iterable[dict[str, Any]], text: str) -> list[dict[str, Any]]:
+def search(servers: Iterable[RegionServer], text: str) -> list[RegionServer]:
     """Return the servers whose name, address or state contains a text, unhealthy ones first.
 
-    Args:
-        rows: Rows from `merge`, each with an additional `region`.
-        text: The text to search for. Case is ignored.
+    Case is ignored.
     """
     term = text.strip().lower()
 
-    def searchable_text(row: Mapping[str, Any]) -> str:
-        return (
-            f"{row['region']}/{row['pool']}/{row['server']} {row['address']} {row['state']}".lower()
-        )
+    def searchable_text(server: RegionServer) -> str:
+        name = f"{server.region}/{server.pool}/{server.server}"
+        return f"{name} {server.address} {server.state}".lower()
 
-    matches = [row for row in rows if term in searchable_text(row)]
-    return sorted(matches, key=lambda row: (row["state"] == "up", -(row["failed_share"] or 0.0)))
+    matches = [server for server in servers if term in searchable_text(server)]
+    return sorted(matches, key=lambda server: (server.state == "up", -(server.failed_share or 0.0)))
 
 
-def _merged(rows: Mapping[str, ServerRow]) -> dict[str, Any]:
+def _merged(region: str, rows: Mapping[str, ServerRow]) -> RegionServer:
     """Combine the rows of one server, given by node."""
-    worst = max(rows.values(), key=lambda row: (row.state != "up", -(row.checked_s or 0.0)))
+    worst = max(rows.values(), key=lambda row: (row.state != "up", -(row.check_age_s or 0.0)))
     rate = sum(row.requests_per_s for row in rows.values())
 
     def weighted_mean(name: str) -> float | None:
@@ -172,10 +172,21 @@ def _merged(rows: Mapping[str, ServerRow]) -> dict[str, Any]:
         return sum(terms) / rate if terms and rate else None
 
     states = {node: row.state for node, row in rows.items()}
-    return worst._asdict() | {
-        "running": sum(row.running for row in rows.values()),
-        "requests_per_s": round(rate, 3),
-        **{name: weighted_mean(name) for name in ("failed_share", "lost_share", "average_s")},
-        "p95_s": max((row.p95_s for row in rows.values() if row.p95_s is not None), default=None),
-        "seen": states if len(set(states.values())) > 1 else {},
-    }
+    return RegionServer(
+        region=region,
+        pool=worst.pool,
+        server=worst.server,
+        address=worst.address,
+        state=worst.state,
+        reason=worst.reason,
+        check_age_s=worst.check_age_s,
+        since_s=worst.since_s,
+        weight=worst.weight,
+        active_requests=sum(row.active_requests for row in rows.values()),
+        requests_per_s=round(rate, 3),
+        failed_share=weighted_mean("failed_share"),
+        no_response_share=weighted_mean("no_response_share"),
+        average_s=weighted_mean("average_s"),
+        p95_s=max((row.p95_s for row in rows.values() if row.p95_s is not None), default=None),
+        node_states=states if len(set(states.values())) > 1 else {},
+    )

@@ -12,7 +12,7 @@ from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import accumulate
-from typing import Any, TypeVar
+from typing import TypeVar
 
 from gslb.admin.handlers import Operations
 from gslb.admin.request_schema import ClusterServersQuery
@@ -22,7 +22,13 @@ from gslb.common.telemetry import MICROSECONDS, SERVER_TIMES, Cells
 from gslb.control.monitors.region_monitor import RegionMonitor
 from gslb.control.plans.component import Plans
 from gslb.control.servers.component import ServerRegistry
-from gslb.control.status.models import LOOKED_AT, SERVER_TABLE
+from gslb.control.status.models import SERVER_TABLE, WANTED_TABLES
+from gslb.control.status.region_responses import (
+    ClusterServers,
+    RegionDetails,
+    RegionRoutes,
+    RegionServer,
+)
 from gslb.control.status.route_table import route_table
 from gslb.control.status.server_table import (
     ServerRow,
@@ -37,10 +43,9 @@ from gslb.control.status.server_table import (
 from gslb.control.sync.store_sync import StoreSync
 from gslb.control.traffic.latency import percentile
 from gslb.errors import ChangeRefused
-from gslb.model import Plan, ServerKey
+from gslb.model import NodeId, OverrideTarget, Plan, ServerKey
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
-from gslb.store.senders import name_of
 from gslb.store.store import Report
 
 SUBSCRIPTION_S = 15.0  # how long a region's tables are requested after the last API request
@@ -63,7 +68,7 @@ class ServerTables(Component):
 
     Args:
         registry: The servers of this node's region, or None at an edge.
-        is_heard: Returns whether any node of a region is reporting.
+        is_reporting: Returns whether any node of a region is reporting.
     """
 
     def __init__(
@@ -73,14 +78,14 @@ class ServerTables(Component):
         regions: RegionMonitor,
         registry: ServerRegistry | None,
         sync: StoreSync,
-        is_heard: Callable[[str], bool],
+        is_reporting: Callable[[str], bool],
     ) -> None:
         self._context = context
         self._plans = plans
         self._regions = regions
         self._registry = registry
         self._sync = sync
-        self._is_heard = is_heard
+        self._is_reporting = is_reporting
         # By region: the tables that were shown last.
         self._listed: dict[str, Mapping[str, ServerRows]] = {}
         # By region: the time of the last API request for it at this node.
@@ -100,7 +105,7 @@ class ServerTables(Component):
         self._unpacked: dict[str, ServerRows | None] = {}  # by packed table
         # Only one thread runs at a time: several would take the CPU from the event loop.
         self._thread_lock = asyncio.Lock()
-        self._route_tables: dict[str, Mapping[str, Any]] = {}  # by region
+        self._route_tables: dict[str, RegionRoutes] = {}  # by region
 
     def configure(self, plan: Plan) -> None:
         del plan
@@ -123,16 +128,16 @@ class ServerTables(Component):
             await asyncio.sleep(STEP_S)
 
     # ------------------------------------------------------------ reports
-    def report(self) -> Mapping[str, Any]:
+    def report(self) -> Mapping[str, object]:
         now = time.monotonic()
         self._subscriptions = {
             region: requested_at
             for region, requested_at in self._subscriptions.items()
             if now - requested_at < SUBSCRIPTION_S
         }
-        fields: dict[str, Any] = {}
+        fields: dict[str, object] = {}
         if self._subscriptions:
-            fields[LOOKED_AT.name] = sorted(self._subscriptions)
+            fields[WANTED_TABLES.name] = sorted(self._subscriptions)
         if self._packed:
             fields[SERVER_TABLE.name] = self._packed
         return fields
@@ -154,10 +159,10 @@ class ServerTables(Component):
 
     def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
         for report in reports:
-            if self._context.region in report.get(LOOKED_AT):
+            if self._context.region in report.get(WANTED_TABLES):
                 self._wanted_until = now + SUBSCRIPTION_S
                 self._is_wanted.set()
-            region = name_of(report.node) if kind == "region" else ""
+            region = NodeId.parse(report.node).name if kind == "region" else ""
             packed = report.get(SERVER_TABLE)
             # Don't unpack here: each table may take 20 ms.
             if region in self._subscriptions and packed is not None:
@@ -176,18 +181,18 @@ class ServerTables(Component):
         latest = self._registry.traffic.servers()
         since, before = self._samples[0] if self._samples else (now, latest)
         rates = dict(_rates(before, latest, max(now - since, 1.0)))
-        for server in self._registry.each_server():
-            key = (server["pool"], server["server_id"])
+        for server in self._registry.servers():
+            key = ServerKey(server.pool, server.server_id)
             yield ServerRow(
-                server["pool"],
-                server["server_id"],
-                f"{server['host']}:{server['port']}",
-                server["state"],
-                server["reason"],
-                server["checked_s"],
-                server["since_s"],
-                server["weight"],
-                server["active_connections"],
+                server.pool,
+                server.server_id,
+                f"{server.host}:{server.port}",
+                server.state,
+                server.reason,
+                server.check_age_s,
+                server.since_s,
+                server.weight,
+                server.active_connections,
                 *rates.get(key, (0.0, None, None, None)),
                 None,
             )
@@ -225,19 +230,16 @@ class ServerTables(Component):
     # ------------------------------------------------------------ endpoints
     def add_routes(self, api: Operations) -> None:
         api.get(
-            "/regions/{name}",
-            "The evidence of a region's state, and its servers; `unknown` says why there are none",
-            self._answer,
+            "/regions/{name}", "The evidence for a region's state, and its servers", self._region
         )
         api.get(
             "/regions/{name}/routes",
-            "The routes of a region in their order, and their pools",
+            "The routes of a region in order of evaluation, and their pools",
             self._routes,
         )
         api.get(
             "/cluster/servers",
-            "The servers of all regions, unhealthy ones first; `unknown` says which regions are "
-            "left out, and why",
+            "The servers of all regions, unhealthy ones first",
             self._all_servers,
         )
 
@@ -260,63 +262,59 @@ class ServerTables(Component):
                 ]
                 for table in self._listed.get(region, {}).values():
                     keys += [(row.pool, row.server) for row in table.rows]
-                targets += [f"{region}/{pool}/{server}" for pool, server in dict.fromkeys(keys)]
+                targets += [str(OverrideTarget(region, *key)) for key in dict.fromkeys(keys)]
         return targets
 
     def _require_region(self, name: str) -> None:
         if name not in self._plans.plan.regions:
             raise ChangeRefused(f"there is no region {name!r}", 404, "name")
 
-    def _routes(self, name: str) -> Mapping[str, Any]:
+    def _routes(self, name: str) -> RegionRoutes:
         """Return a region's routes in this node's configuration. Other load balancers have none."""
         self._require_region(name)
         balancer = self._plans.config.balancers.get(name)
         if balancer is None:
-            return {"total": 0, "routes": []}
+            return RegionRoutes(0, ())
         if name not in self._route_tables:  # 1,000 routes take 50 ms
             self._route_tables[name] = route_table(balancer, self._plans.plan.regions[name])
         return self._route_tables[name]
 
-    async def _all_servers(self, query: ClusterServersQuery) -> dict[str, Any]:
+    async def _all_servers(self, query: ClusterServersQuery) -> ClusterServers:
         plan = self._plans.plan
         fetched = await asyncio.gather(*map(self._fetch, plan.regions))
         regions = dict(zip(plan.regions, fetched, strict=True))
 
-        def run_search() -> tuple[int, list[dict[str, Any]]]:
-            rows = [
-                {"region": name, **row} for name, tables in regions.items() for row in merge(tables)
-            ]
-            return len(rows), search(rows, query.search)
+        def run_search() -> tuple[int, list[RegionServer]]:
+            servers = [server for name, tables in regions.items() for server in merge(name, tables)]
+            return len(servers), search(servers, query.search)
 
         searched, matches = await self._in_thread(run_search)
         total = sum(_total(tables) for tables in regions.values())
-        return {
-            "total": total,
+        return ClusterServers(
+            total=total,
             # A node sends a limited number of rows: see `table_of` and `pack`.
-            "not_searched": max(0, total - searched),
-            "matching": len(matches),
-            "servers": matches[: query.most],
-            "unknown": {
-                name: self._why_unknown(plan, name)
-                for name, tables in regions.items()
-                if not tables
+            not_searched=max(0, total - searched),
+            matching=len(matches),
+            servers=matches[: query.limit],
+            unknown_regions={
+                name: self._unknown_reason(name) for name, tables in regions.items() if not tables
             },
-        }
+        )
 
-    async def _answer(self, name: str) -> dict[str, Any]:
+    async def _region(self, name: str) -> RegionDetails:
         self._require_region(name)
         tables = await self._fetch(name)
-        servers = await self._in_thread(partial(merge, tables))
-        return {
-            "name": name,
-            "evidence": self._regions.evidence().get(name, {}),
-            "nodes": sorted(tables),
-            "total": _total(tables),
-            "servers": servers,
-            "pools": pool_sizes(tables.values()),
-            "unlisted_healthy": all(table.omits_only_healthy() for table in tables.values()),
-            "unknown": "" if tables else self._why_unknown(self._plans.plan, name),
-        }
+        servers = await self._in_thread(partial(merge, name, tables))
+        return RegionDetails(
+            name=name,
+            evidence=self._regions.evidence().get(name, {}),
+            nodes=sorted(tables),
+            total=_total(tables),
+            servers=servers,
+            pools=pool_sizes(tables.values()),
+            unlisted_healthy=all(table.omits_only_healthy() for table in tables.values()),
+            unknown_reason="" if tables else self._unknown_reason(name),
+        )
 
     async def _fetch(self, region: str) -> dict[str, ServerRows]:
         """Subscribe to the tables of a region, and return them by node.
@@ -332,7 +330,7 @@ class ServerTables(Component):
             self._sync.hurry()
             while (
                 not self._recent(region)
-                and self._is_heard(region)
+                and self._is_reporting(region)
                 and time.monotonic() < now + WAIT_S
             ):
                 await asyncio.sleep(POLL_S)
@@ -347,7 +345,7 @@ class ServerTables(Component):
         return {
             node: table
             for node, (received_at, table) in self._received.items()
-            if name_of(node) == region and received_at > oldest
+            if NodeId.parse(node).name == region and received_at > oldest
         }
 
     async def _tables_of(self, region: str) -> dict[str, ServerRows]:
@@ -373,12 +371,12 @@ class ServerTables(Component):
         async with self._thread_lock:
             return await asyncio.to_thread(work)
 
-    def _why_unknown(self, plan: Plan, region: str) -> str:
+    def _unknown_reason(self, region: str) -> str:
         if region not in self._plans.config.balancers:
             return f"another balancer serves {region}"
         if not self._sync.is_shared:
             return f"no Redis connects {self._context.node} with the nodes of {region}"
-        return f"no node of {region} answers"
+        return f"no node of {region} is reporting"
 
 
 async def _in_turns(rows: Iterator[ServerRow]) -> list[ServerRow]:
@@ -398,11 +396,11 @@ def _total(tables: Mapping[str, ServerRows]) -> int:
 
 def _rates(
     before: Mapping[str, PoolCounters], latest: Mapping[str, PoolCounters], seconds: float
-) -> Iterator[tuple[tuple[str, str], tuple[float, float | None, float | None, float | None]]]:
+) -> Iterator[tuple[ServerKey, tuple[float, float | None, float | None, float | None]]]:
     """Calculate the traffic of each server between two samples.
 
     Yields:
-        `(pool, server)` and `(requests_per_s, failed_share, lost_share, average_s)`.
+        The server, and `(requests_per_s, failed_share, no_response_share, average_s)`.
     """
     for pool, new in latest.items():
         old = before[pool].aligned(new) if pool in before else new
@@ -414,7 +412,7 @@ def _rates(
             answers, errors, lost, took_us = (current - previous for current, previous in changes)
             total = answers + lost
             yield (
-                (pool, server),
+                ServerKey(pool, server),
                 (
                     round(total / seconds, 3),
                     (errors + lost) / total if total else None,

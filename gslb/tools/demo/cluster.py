@@ -265,12 +265,12 @@ class Cluster:
     def kill_region(self, region: str) -> None:
         """Kill the node and all servers of a region at once, as a power failure would."""
         self._kill_groups(region, f"{region}-backends")
-        scaler.end_all(self.folder, region)
+        scaler.kill_all(self.folder, region)
 
     def kill_all(self) -> None:
         """Kill all groups at once."""
         self._kill_groups(*self.members)
-        scaler.end_all(self.folder)
+        scaler.kill_all(self.folder)
 
     def _kill_groups(self, *names: str) -> None:
         """Kill groups, and wait until all their processes have released their ports and locks."""
@@ -303,7 +303,7 @@ class Cluster:
                     member.process.wait(max(0.1, deadline - time.monotonic()))
                 except subprocess.TimeoutExpired:
                     self.kill(member.name)
-        scaler.end_all(self.folder)
+        scaler.kill_all(self.folder)
 
     @contextlib.contextmanager
     def running(self) -> Iterator[Cluster]:

@@ -14,15 +14,33 @@ import os
 import signal
 import subprocess
 import sys
-from collections.abc import Mapping
 from pathlib import Path
-from typing import Any
+from typing import Literal, TypedDict
 
 from gslb.tools.demo.ports import accepts, free_port
 
 FOLDER = "GSLB_DEMO_FOLDER"
 LIFE = "GSLB_DEMO_PID"
 START_MAX_S = 10.0
+
+
+class DemoServer(TypedDict):
+    """A server in the driver's response. `id` is that of the event that started it."""
+
+    server_id: str
+    host: str
+    port: int
+    id: str
+
+
+class DriverEvent(TypedDict):
+    """The fields of an event that this driver reads."""
+
+    action: Literal["up", "terminate", "list"]
+    id: str
+    region: str
+    count: int
+    server: DemoServer | None
 
 
 def pid_files(folder: Path) -> Path:
@@ -41,7 +59,7 @@ def _read(file: Path) -> tuple[str, str, str]:
     return pid, region, event_id
 
 
-def servers(folder: Path, event_id: str = "") -> list[dict[str, Any]]:
+def servers(folder: Path, event_id: str = "") -> list[DemoServer]:
     """List the started servers: all of them, or those that one event started."""
     started = []
     for file in sorted(pid_files(folder).glob("*")):
@@ -51,11 +69,11 @@ def servers(folder: Path, event_id: str = "") -> list[dict[str, Any]]:
     return started
 
 
-def _server(port: int, event_id: str) -> dict[str, Any]:
+def _server(port: int, event_id: str) -> DemoServer:
     return {"server_id": f"extra-{port}", "host": "127.0.0.1", "port": port, "id": event_id}
 
 
-def come(region: str, count: int, event_id: str, folder: Path) -> list[dict[str, Any]]:
+def start_servers(region: str, count: int, event_id: str, folder: Path) -> list[DemoServer]:
     """Start `count` servers, and return them once they accept connections.
 
     This is idempotent: repeating an event returns the same servers.
@@ -65,7 +83,7 @@ def come(region: str, count: int, event_id: str, folder: Path) -> list[dict[str,
     return existing + [_start(region, event_id, folder) for _ in range(count - len(existing))]
 
 
-def _start(region: str, event_id: str, folder: Path) -> dict[str, Any]:
+def _start(region: str, event_id: str, folder: Path) -> DemoServer:
     port = free_port()
     command = [sys.executable, "-m", "gslb.tools.demo.backends", region, f"127.0.0.1:{port}"]
     with (folder / "scaled.log").open("ab") as log:
@@ -75,27 +93,27 @@ def _start(region: str, event_id: str, folder: Path) -> dict[str, Any]:
     (pid_files(folder) / str(port)).write_text(f"{process.pid} {region}\n{event_id}")
     if accepts(port, process, START_MAX_S):
         return _server(port, event_id)
-    end(_server(port, event_id), folder)
+    terminate(port, folder)
     raise SystemExit(
         f"the server on port {port} did not start within {START_MAX_S:g} s: "
         f"see {folder / 'scaled.log'}"
     )
 
 
-def end(server: Mapping[str, Any], folder: Path, number: signal.Signals = signal.SIGTERM) -> None:
+def terminate(port: int, folder: Path, number: signal.Signals = signal.SIGTERM) -> None:
     """Stop one server. It isn't an error if the server has already exited."""
-    file = pid_files(folder) / str(int(server["port"]))
+    file = pid_files(folder) / str(port)
     with contextlib.suppress(FileNotFoundError, ProcessLookupError, ValueError):
         os.kill(int(_read(file)[0]), number)
     file.unlink(missing_ok=True)
 
 
-def end_all(folder: Path, region: str = "") -> None:
+def kill_all(folder: Path, region: str = "") -> None:
     """Kill all servers, or those of one region."""
     for file in pid_files(folder).glob("*"):
         with contextlib.suppress(FileNotFoundError):  # the driver has just stopped it
             if region in ("", _read(file)[1]):
-                end({"port": file.name}, folder, signal.SIGKILL)
+                terminate(int(file.name), folder, signal.SIGKILL)
 
 
 def main() -> None:
@@ -105,12 +123,13 @@ def main() -> None:
         raise SystemExit(
             "this driver starts servers for `gslb demo` only; see docs/scaling.md for your own"
         )
-    event = json.load(sys.stdin)
+    event: DriverEvent = json.load(sys.stdin)
     folder = Path(folder_name)
     if event["action"] == "up":
-        print(json.dumps({"servers": come(event["region"], event["count"], event["id"], folder)}))
-    elif event["action"] == "end":
-        end(event["server"], folder)
+        started = start_servers(event["region"], event["count"], event["id"], folder)
+        print(json.dumps({"servers": started}))
+    elif event["action"] == "terminate" and event["server"] is not None:
+        terminate(event["server"]["port"], folder)
     elif event["action"] == "list":
         print(json.dumps({"servers": servers(folder)}))
 

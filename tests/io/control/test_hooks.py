@@ -46,10 +46,10 @@ async def test_a_command_is_looked_for_beside_the_interpreter_first(tmp_path):
 @pytest.mark.parametrize(
     ("text", "reason"),
     [
-        ("import sys; sys.exit('no quota')", "ended with 1 no quota"),
-        ("print('[1]')", "no JSON object"),
-        ("print('{')", "no JSON"),
-        (f"print('x' * {REPLY_MAX_BYTES + 10})", "answered more than"),
+        ("import sys; sys.exit('no quota')", "exited with code 1 no quota"),
+        ("print('[1]')", "not a JSON object"),
+        ("print('{')", "not valid JSON"),
+        (f"print('x' * {REPLY_MAX_BYTES + 10})", "larger than"),
     ],
 )
 async def test_a_command_that_fails_says_why(tmp_path, text, reason):
@@ -77,7 +77,7 @@ async def test_a_command_that_takes_too_long_is_killed_with_its_children(tmp_pat
     calling = asyncio.create_task(call(driver, EVENT, tmp_path))
     await until((tmp_path / "pid").exists)
     asyncio.get_running_loop().speed = QUICK
-    with pytest.raises(HookFailed, match="not done within"):
+    with pytest.raises(HookFailed, match="timed out after"):
         await calling
     await until(lambda: not alive(int((tmp_path / "pid").read_text())))
 
@@ -118,11 +118,11 @@ async def test_a_webhook_gets_the_event_and_the_token(hook, tmp_path):
 @pytest.mark.parametrize(
     ("status", "text", "fields", "delay_s", "reason"),
     [
-        (500, "out of machines", {}, 0.0, "answered 500 out of machines"),
-        (307, "", {"Location": "/other"}, 0.0, "answered 307"),
-        (200, "<html>", {}, 0.0, "no JSON"),
-        (200, "x" * (REPLY_MAX_BYTES + 1), {}, 0.0, "more than"),
-        (200, "", {}, 5.0, "not done within 1 s"),
+        (500, "out of machines", {}, 0.0, "HTTP status 500 out of machines"),
+        (307, "", {"Location": "/other"}, 0.0, "HTTP status 307"),
+        (200, "<html>", {}, 0.0, "not valid JSON"),
+        (200, "x" * (REPLY_MAX_BYTES + 1), {}, 0.0, "larger than"),
+        (200, "", {}, 5.0, "timed out after 1 s"),
     ],
 )
 @pytest.mark.quick_clock
@@ -157,17 +157,17 @@ async def test_a_webhook_with_a_certificate_of_a_private_authority(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("status", "unclear"), [(500, False), (403, False), (502, True), (504, True)]
+    ("status", "ambiguous"), [(500, False), (403, False), (502, True), (504, True)]
 )
-async def test_a_gateway_that_answers_leaves_the_result_unclear(hook, tmp_path, status, unclear):
+async def test_a_gateway_error_is_ambiguous(hook, tmp_path, status, ambiguous):
     hook.status = status
     with pytest.raises(HookFailed) as failed:
         await call(ScalingDriver(webhook=hook.url), EVENT, tmp_path)
-    assert failed.value.unclear is unclear
+    assert failed.value.ambiguous is ambiguous
 
 
 async def test_a_webhook_that_nobody_serves(tmp_path):
-    with pytest.raises(HookFailed, match="can't reach it"):
+    with pytest.raises(HookFailed, match="can't connect"):
         await call(ScalingDriver(webhook="http://127.0.0.1:1/"), EVENT, tmp_path)
 
 

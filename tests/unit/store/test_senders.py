@@ -3,7 +3,7 @@
 import pytest
 
 from gslb.control.monitors.models import NAME_SERVERS
-from gslb.control.status.models import LOOKED_AT, SERVER_TABLE
+from gslb.control.status.models import SERVER_TABLE, WANTED_TABLES
 from gslb.health.region_reports import FAILURES
 from gslb.store.senders import Senders
 
@@ -75,7 +75,15 @@ def test_a_region_gives_no_orders_to_others():
 
 @pytest.mark.parametrize(
     "field",
-    [SERVER_TABLE.name, LOOKED_AT.name, FAILURES.name, "traffic", "unusual", "ordered", "summary"],
+    [
+        SERVER_TABLE.name,
+        WANTED_TABLES.name,
+        FAILURES.name,
+        "traffic",
+        "unusual",
+        "ordered",
+        "summary",
+    ],
 )
 def test_what_the_dashboard_shows_of_a_region_is_heard_everywhere(field):
     assert field in Senders(keys=KEYS).heard("region", "eu/a", {field: "x"})

@@ -97,7 +97,7 @@ async def test_a_refusal_of_slack_is_shown_without_the_secret_url(told):
     async with served(slack) as url:
         receiver = await told(messages()[:1], slack=url)
     assert receiver.failed == 1
-    assert "it answered 400 xxx" in receiver.problem
+    assert "HTTP status 400 xxx" in receiver.problem
     assert "XXXXXX" not in receiver.problem
 
 
@@ -150,7 +150,7 @@ async def test_a_refusal_of_pagerduty_is_shown_without_the_key(told):
         assert "should be 32 characters" in receiver.problem
         duty.refusals += [lambda _: web.Response(status=400, text=f"no key {PAGERDUTY_KEY}")] * 3
         receiver = await told([began], pagerduty=PAGERDUTY_KEY, pagerduty_url=url)
-    assert receiver.problem == "it answered 400 no key …"
+    assert receiver.problem == "HTTP status 400 no key …"
 
 
 # ---------------------------------------------------------------- Alertmanager
@@ -194,4 +194,4 @@ async def test_a_refusal_of_an_alertmanager_is_shown(told, tmp_path):
     with Alertmanager(tmp_path) as manager:
         receiver = await told([wrong], alertmanager=(manager.url,))
     assert receiver.failed == 1
-    assert "it answered 400" in receiver.problem
+    assert "HTTP status 400" in receiver.problem

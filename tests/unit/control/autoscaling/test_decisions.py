@@ -35,19 +35,19 @@ CPU = Thresholds(cpu=0.7)
 def test_nothing_is_decided_before_the_window_is_full():
     decision, at = run(Scaler(rule(CPU)), Load(2, 2, cpu=0.9), 30)
     assert at == 10.0
-    assert (decision.action, decision.servers, decision.wanted) == ("up", 2, 3)
+    assert (decision.action, decision.servers, decision.desired) == ("up", 2, 3)
     assert "cpu 0.9, over 0.7" in decision.reason
 
 
 def test_as_many_come_as_the_figure_needs_and_a_step_allows():
-    assert run(Scaler(rule(CPU, step=ScalingStep(up=9))), Load(4, 4, cpu=1.4), 30)[0].wanted == 8
-    assert run(Scaler(rule(CPU, step=ScalingStep(up=2))), Load(4, 4, cpu=1.4), 30)[0].wanted == 6
+    assert run(Scaler(rule(CPU, step=ScalingStep(up=9))), Load(4, 4, cpu=1.4), 30)[0].desired == 8
+    assert run(Scaler(rule(CPU, step=ScalingStep(up=2))), Load(4, 4, cpu=1.4), 30)[0].desired == 6
     assert (
-        run(Scaler(rule(CPU, step=ScalingStep(up=9), max=5)), Load(4, 4, cpu=1.4), 30)[0].wanted
+        run(Scaler(rule(CPU, step=ScalingStep(up=9), max=5)), Load(4, 4, cpu=1.4), 30)[0].desired
         == 5
     )
     # two of four are down, and the others are twice as busy as they should be: that many are missing
-    assert run(Scaler(rule(CPU, step=ScalingStep(up=9))), Load(4, 2, cpu=1.4), 30)[0].wanted == 6
+    assert run(Scaler(rule(CPU, step=ScalingStep(up=9))), Load(4, 2, cpu=1.4), 30)[0].desired == 6
 
 
 def test_a_peak_shorter_than_the_window_moves_nothing():
@@ -62,7 +62,7 @@ def test_the_figure_that_is_furthest_over_counts():
     decision, _ = run(
         Scaler(rule(Thresholds(cpu=0.7, requests=100.0), step=ScalingStep(up=9))), load, 30
     )
-    assert decision.wanted == 6
+    assert decision.desired == 6
     assert "requests 300" in decision.reason
     assert len(decision.trace) == 2
 
@@ -71,7 +71,7 @@ BOTH = rule(Thresholds(cpu=0.7, requests=100.0), Thresholds(cpu=0.3, requests=20
 
 
 @pytest.mark.parametrize(
-    ("load", "wanted"),
+    ("load", "desired"),
     [
         (Load(4, 4, cpu=0.1, requests=5.0), 3),
         (Load(4, 4, cpu=0.1, requests=50.0), None),  # one figure is not low
@@ -80,15 +80,15 @@ BOTH = rule(Thresholds(cpu=0.7, requests=100.0), Thresholds(cpu=0.3, requests=20
         (Load(1, 1, cpu=0.0, requests=0.0), None),  # min
     ],
 )
-def test_fewer_only_if_every_figure_is_low(load, wanted):
+def test_fewer_only_if_every_figure_is_low(load, desired):
     decision, _ = run(Scaler(BOTH), load, 100)
-    assert (decision and decision.wanted) == wanted
+    assert (decision and decision.desired) == desired
 
 
 def test_nobody_leaves_if_the_others_would_be_too_busy_then():
     rules = rule(Thresholds(cpu=0.7), Thresholds(cpu=0.69))
     assert run(Scaler(rules), Load(2, 2, cpu=0.6), 200)[0] is None
-    assert run(Scaler(rules), Load(10, 10, cpu=0.6), 200)[0].wanted == 9
+    assert run(Scaler(rules), Load(10, 10, cpu=0.6), 200)[0].desired == 9
     assert run(Scaler(rules), Load(2, 1, cpu=0.1), 200)[0] is None  # the only one that works
 
 
@@ -98,14 +98,14 @@ def test_without_lower_thresholds_nobody_leaves():
 
 def test_the_time_of_answers_that_there_are_none_of_keeps_nobody():
     rules = rule(Thresholds(latency_s=0.5), Thresholds(latency_s=0.1))
-    assert run(Scaler(rules), Load(3, 3), 100)[0].wanted == 2
+    assert run(Scaler(rules), Load(3, 3), 100)[0].desired == 2
 
 
 def test_bounds_need_no_figures():
-    assert run(Scaler(rule(CPU, min=3)), Load(1, 1), 11)[0].wanted == 3
-    assert run(Scaler(rule(CPU, min=9, step=ScalingStep(up=2))), Load(1, 1), 11)[0].wanted == 3
-    assert run(Scaler(rule(CPU, max=3)), Load(6, 6), 11)[0].wanted == 5
-    assert run(Scaler(rule(CPU, max=3, step=ScalingStep(down=9))), Load(6, 6), 11)[0].wanted == 3
+    assert run(Scaler(rule(CPU, min=3)), Load(1, 1), 11)[0].desired == 3
+    assert run(Scaler(rule(CPU, min=9, step=ScalingStep(up=2))), Load(1, 1), 11)[0].desired == 3
+    assert run(Scaler(rule(CPU, max=3)), Load(6, 6), 11)[0].desired == 5
+    assert run(Scaler(rule(CPU, max=3, step=ScalingStep(down=9))), Load(6, 6), 11)[0].desired == 3
 
 
 def test_fewer_than_min_for_a_moment_is_not_too_few():
@@ -148,18 +148,18 @@ def test_whatever_is_measured_the_bounds_and_steps_hold(measured, least, most):
         scaler.add(Load(count, count if up else max(0, count - 1), cpu=cpu), float(second))
         decision = scaler.decide(float(second))
         if decision is not None:
-            assert decision.servers == count != decision.wanted
-            assert least <= decision.wanted <= most
-            assert -1 <= decision.wanted - count <= 2
+            assert decision.servers == count != decision.desired
+            assert least <= decision.desired <= most
+            assert -1 <= decision.desired - count <= 2
             assert second - last >= 3.0
-            count, last = decision.wanted, second
+            count, last = decision.desired, second
     assert len(scaler._loads) <= min(SAMPLES_MAX, 12)
 
 
 def test_describe():
     scaler = Scaler(rule(CPU, min=3))
-    assert scaler.describe(0.0)["servers"] is None
+    assert scaler.describe(0.0).servers is None
     run(scaler, Load(1, 1), 11)
     scaler.add(Load(1, 1, cpu=0.4), 11.0)
-    told = scaler.describe(11.0)
-    assert (told["servers"], told["means"]["cpu"], told["up_after_s"]) == (1, 0.4, 19.0)
+    load = scaler.describe(11.0)
+    assert (load.servers, load.means["cpu"], load.up_after_s) == (1, 0.4, 19.0)

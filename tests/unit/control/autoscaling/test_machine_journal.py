@@ -1,11 +1,16 @@
 """The journal of machines: what a driver lists is found again or reported; old and broken files."""
 
-import json
-
 import pytest
+from pydantic import ValidationError
 
-from gslb.control.autoscaling.machine_journal import ENDED_S, FORGET_S, ORDERS_MAX, MachineJournal
-from gslb.control.autoscaling.models import OfferedServer, PoolServer
+from gslb.common.json_documents import from_json, to_json
+from gslb.control.autoscaling.machine_journal import (
+    FORGET_S,
+    REQUESTS_MAX,
+    TERMINATED_S,
+    MachineJournal,
+)
+from gslb.control.autoscaling.models import OfferedServer, PoolServer, SavedJournal
 
 UNIX = 1_700_000_000.0
 
@@ -19,60 +24,62 @@ def journal(lists=True):
 
 
 def listed(made, *servers, pool=(), now=100.0):
-    return made.take_list(servers, {one.server_id: one for one in pool}, free, began=now, now=now)
+    return made.record_list(servers, {one.server_id: one for one in pool}, free, began=now, now=now)
 
 
-def one(number, order=""):
-    return OfferedServer(f"m{number}", "10.0.0.1", number, order)
+def one(number, request=""):
+    return OfferedServer(f"m{number}", "10.0.0.1", number, request)
 
 
 def with_leaving_machine():
-    """A journal with one order, and its machine, which leaves."""
+    """A journal with one request, and its machine, which leaves."""
     made = journal()
-    order = made.add_order(1, UNIX, 0.0)
-    made.begin(order, 0.0)
-    made.answer(order, [one(1)], {}, free)
+    request = made.add_request(1, UNIX, 0.0)
+    made.begin(request, 0.0)
+    made.record_response(request, [one(1)], {}, free)
     machine = made.machines["m1"]
-    made.leave(machine, 0.0)
-    return made, order, machine
+    made.mark_terminating(machine, 0.0)
+    return made, request, machine
 
 
 def test_servers_of_a_late_call_are_found_by_its_id_also_after_a_restart():
     made = journal()
-    order = made.add_order(2, UNIX, 0.0)
-    made.begin(order, 0.0)
+    request = made.add_request(2, UNIX, 0.0)
+    made.begin(request, 0.0)
     again = journal()
-    again.restore(json.loads(json.dumps(made.dump(5.0))), 1000.0)
+    again.restore(from_json(SavedJournal, to_json(made.dump(5.0))), 1000.0)
     assert again.total(["web-1"]) == 3
-    found = listed(again, one(1, order.id), one(2, order.id), one(3, order.id), one(4), now=1100.0)
+    found = listed(
+        again, one(1, request.id), one(2, request.id), one(3, request.id), one(4), now=1100.0
+    )
     assert [machine.server_id for machine in found] == ["m1", "m2"]
-    assert again.unknown == ()  # an order of another node may become known yet
-    assert again.expects
-    listed(again, one(1, order.id), one(2, order.id), one(3, order.id), one(4), now=1110.0)
+    assert again.unknown == ()  # a request of another node may become known yet
+    assert again.expects_changes
+    listed(again, one(1, request.id), one(2, request.id), one(3, request.id), one(4), now=1110.0)
     assert [known.server_id for known in again.unknown] == ["m4"]
-    assert again.machines["m3"].leaving  # more than were asked for
-    assert again.open_order() is None
+    assert again.machines["m3"].terminating  # more than were asked for
+    assert again.open_request() is None
 
 
 def test_an_empty_list_shows_nothing():
     made, _, machine = with_leaving_machine()
-    made.end(machine, "no permission", 10.0)
+    made.record_termination(machine, "no permission", 10.0)
     listed(made, one(9))
-    assert machine.ended  # it is gone without our call
-    machine.ended, machine.tries = False, 1
+    assert machine.terminated  # it is gone without our call
+    machine.terminated, machine.tries = False, 1
     listed(made)
-    assert not machine.ended
+    assert not machine.terminated
 
 
-def test_a_machine_that_still_runs_after_its_end_is_ended_again():
-    made, order, machine = with_leaving_machine()
-    made.end(machine, "", 10.0)
-    listed(made, one(1, order.id), now=20.0)
-    assert machine.ended  # a cloud may list it for a while
+def test_a_machine_that_still_runs_after_its_termination_is_terminated_again():
+    made, request, machine = with_leaving_machine()
+    made.record_termination(machine, "", 10.0)
+    listed(made, one(1, request.id), now=20.0)
+    assert machine.terminated  # a cloud may list it for a while
     assert made.unknown == ()
-    listed(made, one(1, order.id), now=10.0 + ENDED_S)
-    assert not machine.ended
-    made.end(machine, "", 400.0)
+    listed(made, one(1, request.id), now=10.0 + TERMINATED_S)
+    assert not machine.terminated
+    made.record_termination(machine, "", 400.0)
     made.expire(400.0 + FORGET_S)
     assert made.machines == {}
 
@@ -85,14 +92,14 @@ def test_servers_of_the_pool_are_not_unknown():
     assert [known.server_id for known in made.unknown] == ["m3"]
 
 
-def test_orders_are_bounded_and_a_dead_server_stays_replaced():
+def test_start_requests_are_limited_and_a_dead_server_stays_replaced():
     made = journal()
-    made.add_order(1, UNIX, 0.0).replaces.append("web-2")
-    for number in range(2 * ORDERS_MAX):
-        for order in made.orders.values():
-            order.is_open = False
-        made.add_order(1, UNIX + number, 0.0)
-    assert len(made.orders) == ORDERS_MAX
+    made.add_request(1, UNIX, 0.0).replaces.append("web-2")
+    for number in range(2 * REQUESTS_MAX):
+        for request in made.start_requests.values():
+            request.is_open = False
+        made.add_request(1, UNIX + number, 0.0)
+    assert len(made.start_requests) == REQUESTS_MAX
     assert made.replaced() == {"web-2"}
 
 
@@ -100,49 +107,49 @@ def test_orders_are_bounded_and_a_dead_server_stays_replaced():
     "broken",
     [
         {},
-        {"orders": [], "machines": [{}]},
-        {"orders": [7], "machines": []},
-        {"orders": 1, "machines": []},
+        {"start_requests": [], "machines": [{}]},
+        {"start_requests": [7], "machines": []},
+        {"start_requests": 1, "machines": []},
     ],
 )
 def test_a_journal_of_another_form_is_refused(broken):
-    with pytest.raises((LookupError, TypeError)):
-        journal().restore(broken, 0.0)
+    with pytest.raises(ValidationError):
+        from_json(SavedJournal, broken)
 
 
 def test_a_value_of_another_type_is_refused():
     made = journal()
-    made.add_order(2, UNIX, 0.0)
-    kept = made.dump(0.0)
-    kept["orders"][0]["count"] = "2"
-    with pytest.raises(TypeError, match="count"):
-        journal().restore(kept, 0.0)
+    made.add_request(2, UNIX, 0.0)
+    kept = to_json(made.dump(0.0))
+    kept["start_requests"][0]["count"] = "two"
+    with pytest.raises(ValidationError, match="count"):
+        from_json(SavedJournal, kept)
 
 
-def test_another_node_finds_the_servers_of_an_order_and_can_end_them():
+def test_another_node_finds_the_servers_of_a_request_and_can_terminate_them():
     first, second = journal(), journal()
-    order = first.add_order(3, UNIX, 0.0)
-    first.begin(order, 0.0)
-    first.answer(order, [one(1), one(2)], {}, free)
-    second.learn(first.shared_orders(), 0.0)
-    second.learn(first.shared_orders(), 5.0)
+    request = first.add_request(3, UNIX, 0.0)
+    first.begin(request, 0.0)
+    first.record_response(request, [one(1), one(2)], {}, free)
+    second.learn(first.shared_requests(), 0.0)
+    second.learn(first.shared_requests(), 5.0)
     assert [
-        machine.server_id for machine in listed(second, one(1, order.id), one(2, order.id))
+        machine.server_id for machine in listed(second, one(1, request.id), one(2, request.id))
     ] == ["m1", "m2"]
     assert second.missing() == 0
-    first.leave(first.machines["m1"], 0.0)
-    assert first.leaving() == [("m1", order.id)]
-    second.leave(second.machines["m1"], 0.0)
-    second.take_list([one(2, order.id)], {}, free, began=200.0, now=200.0, follows=True)
-    assert second.machines["m1"].ended
+    first.mark_terminating(first.machines["m1"], 0.0)
+    assert first.terminating() == [("m1", request.id)]
+    second.mark_terminating(second.machines["m1"], 0.0)
+    second.record_list([one(2, request.id)], {}, free, began=200.0, now=200.0, is_follower=True)
+    assert second.machines["m1"].terminated
 
 
-def test_a_machine_that_is_listed_under_another_name_and_address_is_not_ended():
+def test_a_machine_that_is_listed_under_another_name_and_address_is_not_terminated():
     made = journal()
-    order = made.add_order(1, UNIX, 0.0)
-    made.begin(order, 0.0)
-    made.answer(order, [one(1)], {}, free)
+    request = made.add_request(1, UNIX, 0.0)
+    made.begin(request, 0.0)
+    made.record_response(request, [one(1)], {}, free)
     for _ in range(2):
-        assert listed(made, OfferedServer("i-0a1b", "192.0.2.7", 80, order.id)) == []
+        assert listed(made, OfferedServer("i-0a1b", "192.0.2.7", 80, request.id)) == []
     assert [known.server_id for known in made.unknown] == ["i-0a1b"]
     assert made.machines.keys() == {"m1"}

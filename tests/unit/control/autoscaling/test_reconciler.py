@@ -9,8 +9,15 @@ from dataclasses import dataclass
 
 import pytest
 
+from gslb.common.json_documents import from_json, to_json
 from gslb.control.autoscaling.decisions import Load
-from gslb.control.autoscaling.models import Machine, OfferedServer, PoolServer, ScalingPeers
+from gslb.control.autoscaling.models import (
+    Machine,
+    OfferedServer,
+    PoolServer,
+    SavedJournal,
+    ScalingPeers,
+)
 from gslb.control.autoscaling.reconciler import PoolView, Reconciler
 from gslb.model import ScalingDriver, ScalingRule, State, Thresholds
 from gslb.model.autoscaling import Cooldown, ScalingStep
@@ -44,7 +51,7 @@ class Computer:
 
     server_id: str
     port: int
-    order: str
+    request: str
     from_s: float
     broken: bool = False
 
@@ -62,18 +69,22 @@ class Cloud:
     def happens(self, share=1.0):
         return self.random.random() < self.chaos * share
 
-    def up(self, order, count, now):
-        """Returns (answer or None, whether the failure is unclear). The same id never starts more than `count`."""
-        self.asked.append((order, count))
+    def up(self, request, count, now):
+        """Returns (answer or None, whether the failure is ambiguous). The same id never starts more than `count`."""
+        self.asked.append((request, count))
         if self.happens(0.5):
             return None, False  # no quota
         late_s = self.random.uniform(1, 400) if self.happens() else 0.0
-        mine = [one for one in self.computers.values() if one.order == order and not self.naive]
+        mine = [one for one in self.computers.values() if one.request == request and not self.naive]
         for _ in range(count - len(mine)):
             self.serial += 1
             mine.append(
                 Computer(
-                    f"x{self.serial}", 10_000 + self.serial, order, now + late_s, self.happens(0.2)
+                    f"x{self.serial}",
+                    10_000 + self.serial,
+                    request,
+                    now + late_s,
+                    self.happens(0.2),
                 )
             )
             self.computers[mine[-1].server_id] = mine[-1]
@@ -105,7 +116,7 @@ class Cloud:
         running = [
             one for one in (*self.computers.values(), *self.foreign.values()) if one.from_s <= now
         ]
-        return [OfferedServer(one.server_id, "10.0.0.1", one.port, one.order) for one in running]
+        return [OfferedServer(one.server_id, "10.0.0.1", one.port, one.request) for one in running]
 
 
 class Crash(Exception):
@@ -127,7 +138,7 @@ class Node:
     def start(self):
         self.core = Reconciler(f"{self.name}/web", self.rules)
         if self.disk:
-            self.core.restore(json.loads(self.disk), self.now)
+            self.core.restore(from_json(SavedJournal, json.loads(self.disk)), self.now)
 
     def step(self):
         """A place where control may be killed."""
@@ -136,7 +147,7 @@ class Node:
 
     def save(self):
         self.step()
-        self.disk = json.dumps(self.core.journal.dump(self.now))
+        self.disk = json.dumps(to_json(self.core.journal.dump(self.now)))
         self.step()
 
     def view(self):
@@ -170,14 +181,14 @@ class Node:
 
     def peers(self):
         """What the other nodes have reported."""
-        orders = tuple(order for one in self.others for order in one.reported[0])
-        leaving = frozenset(machine for one in self.others for machine in one.reported[1])
-        return ScalingPeers(self.leader, len(self.others), orders, leaving)
+        start_requests = tuple(request for one in self.others for request in one.reported[0])
+        terminating = frozenset(machine for one in self.others for machine in one.reported[1])
+        return ScalingPeers(self.leader, len(self.others), start_requests, terminating)
 
     def tick(self, seconds=1.0):
         self.now += seconds
         journal = self.core.journal
-        self.reported = tuple(journal.shared_orders()), frozenset(journal.leaving())
+        self.reported = tuple(journal.shared_requests()), frozenset(journal.terminating())
         try:
             actions = self.core.decide(self.view(), self.now)
             if self.core.journal.changed:
@@ -190,12 +201,12 @@ class Node:
 
     def act(self, one):
         if one.verb == "up":
-            answer, unclear = self.cloud.up(one.order.id, one.order.count, self.now)
+            answer, ambiguous = self.cloud.up(one.request.id, one.request.count, self.now)
             self.step()
             if answer is None:
-                self.core.journal.fail(one.order, self.now, unclear=unclear)
+                self.core.journal.fail(one.request, self.now, ambiguous=ambiguous)
                 return
-            started, _ = self.core.started(one.order, answer)
+            started, _ = self.core.started(one.request, answer)
             self.save()
             for machine in started:
                 self.register(machine)
@@ -214,13 +225,13 @@ class Node:
         elif one.verb == "drain":
             host, port, created, _ = self.registry[one.machines[0].server_id]
             self.registry[one.machines[0].server_id] = (host, port, created, True)
-        elif one.verb == "end":
+        elif one.verb == "terminate":
             (machine,) = one.machines
             self.registry.pop(machine.server_id, None)
             self.step()
             reason = self.cloud.end(machine.server_id, self.now)
             self.step()
-            self.core.journal.end(machine, reason, self.now)
+            self.core.journal.record_termination(machine, reason, self.now)
 
     def register(self, machine):
         self.step()
@@ -242,7 +253,7 @@ def test_a_driver_that_cannot_list_works_within_the_same_bound(seed):
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_what_a_naive_driver_starts_beyond_an_order_is_ended(seed):
+def test_what_a_naive_driver_starts_beyond_a_request_is_terminated(seed):
     history(seed, naive=True)
 
 
@@ -280,8 +291,8 @@ def history(seed, steps=1000, calm=2000, *, lists=True, naive=False):
         assert {one.server_id for one in running(cloud, node.now)} == known
         assert {one.server_id for one in journal.unknown} == {"theirs"}
     assert rules.min <= DECLARED + len(known) <= rules.max
-    assert not any(one.leaving for one in journal.running())
-    assert not node.core.held
+    assert not any(one.terminating for one in journal.running())
+    assert not node.core.suspended_reason
 
 
 @pytest.mark.parametrize("seed", range(2))
@@ -303,7 +314,7 @@ def test_of_two_nodes_one_calls_the_driver_and_the_other_continues_if_it_dies(se
                 == second.registry.keys()
                 == {one.server_id for one in running(cloud, now)}
             )
-            assert all(order.startswith("a/") for order, _ in cloud.asked)
+            assert all(request.startswith("a/") for request, _ in cloud.asked)
             cloud.chaos = 0.3
         if now == 2000:
             second.others, second.leader = [], ""
@@ -359,10 +370,10 @@ class Pool:
                     self.core.listed([], self.now)
         return None
 
-    def add(self, order, *names, state=State.UP):
+    def add(self, request, *names, state=State.UP):
         """The driver has started servers, and they are in the pool."""
         offered = [OfferedServer(name, "10.0.0.1", int(name.rpartition("-")[2])) for name in names]
-        found, refused = self.core.started(order, offered)
+        found, refused = self.core.started(request, offered)
         for one in found:
             self.servers[one.server_id] = server(one.server_id, state, UNIX + self.now)
         return refused
@@ -375,26 +386,26 @@ def three(**words):
 def test_a_dead_server_is_replaced_also_at_max():
     pool = three(min=1, max=3)
     pool.servers["web-2"] = server("web-2", State.DOWN)
-    order = pool.run(40, "up")
-    assert order.decision.reason == "web-2 down for more than 10 s"
-    assert (order.order.count, order.order.replaces) == (1, ["web-2"])
-    pool.add(order.order, "new-4")
-    assert pool.run(200, "up", "end", "down") is None  # once, and the one in the files stays
+    request = pool.run(40, "up")
+    assert request.decision.reason == "web-2 down for more than 10 s"
+    assert (request.request.count, request.request.replaces) == (1, ["web-2"])
+    pool.add(request.request, "new-4")
+    assert pool.run(200, "up", "terminate", "down") is None  # once, and the one in the files stays
 
 
-def test_a_dead_machine_is_ended_when_its_replacement_works():
+def test_a_dead_machine_is_terminated_when_its_replacement_works():
     pool = three(min=4, max=4)
-    pool.add(pool.run(40, "up").order, "new-4")
+    pool.add(pool.run(40, "up").request, "new-4")
     pool.run(60)
     pool.servers["new-4"] = server("new-4", State.DOWN, UNIX + 30)
-    order = pool.run(40, "up").order
-    pool.add(order, "new-5", state=State.UNKNOWN)
+    request = pool.run(40, "up").request
+    pool.add(request, "new-5", state=State.UNKNOWN)
     assert pool.run(5, "drain") is None
     pool.servers["new-5"] = server("new-5", State.UP, UNIX + 70)
     assert [one.server_id for one in pool.run(5, "drain").machines] == ["new-4"]
 
 
-def test_if_half_of_the_pool_is_down_nothing_is_bought_or_ended():
+def test_if_half_of_the_pool_is_down_nothing_is_started_or_terminated():
     pool = Pool(
         rule(min=1),
         *(server(f"web-{n}") for n in (1, 2)),
@@ -408,54 +419,54 @@ def test_if_half_of_the_pool_is_down_nothing_is_bought_or_ended():
     for name in ("web-1", "own-3"):
         pool.servers[name] = server(name, State.DOWN, pool.servers[name].created_at)
     for pool.cpu in (0.99, 0.01):
-        assert pool.run(500, "up", "end", "drain", "down") is None
+        assert pool.run(500, "up", "terminate", "drain", "down") is None
     assert "2 of 4 servers are down" in pool.core.problems()[0]
 
 
 def test_after_a_replacement_that_never_passed_a_check_no_other_is_bought():
     pool = three(min=3)
     pool.servers["web-2"] = server("web-2", State.DOWN)
-    order = pool.run(40, "up").order
-    pool.add(order, "new-4", state=State.UNKNOWN)
+    request = pool.run(40, "up").request
+    pool.add(request, "new-4", state=State.UNKNOWN)
     pool.cpu = 0.99
-    assert pool.run(1000, "up", "end", "drain") is None
-    assert order.id in pool.core.problems()[0]
+    assert pool.run(1000, "up", "terminate", "drain") is None
+    assert request.id in pool.core.problems()[0]
     machine = pool.core.journal.machines["new-4"]
-    pool.core.journal.leave(machine, pool.now, dismissed=True)  # an operator removes it
+    pool.core.journal.mark_terminating(machine, pool.now, dismissed=True)  # an operator removes it
     assert pool.run(5, "drain").machines == (machine,)
     del pool.servers["new-4"]
-    assert pool.run(60, "up").order.id != order.id
+    assert pool.run(60, "up").request.id != request.id
 
 
 @pytest.mark.parametrize("lists", [True, False])
 def test_more_servers_do_not_wait_for_an_end_that_fails(lists):
     pool = three(min=4, max=4, lists=lists)
-    pool.add(pool.run(40, "up").order, "new-4")
+    pool.add(pool.run(40, "up").request, "new-4")
     pool.run(60)
     pool.core.configure(rule(min=3, max=3, lists=lists))
     machine = pool.run(60, "drain").machines[0]
     pool.servers["new-4"] = server("new-4", State.UP, UNIX + 30, draining=True)
     for _ in range(4):
-        end = pool.run(400, "end")
-        assert end.id == machine.end_id
-        pool.core.journal.end(machine, "no permission", pool.now)
+        end = pool.run(400, "terminate")
+        assert end.id == machine.termination_id
+        pool.core.journal.record_termination(machine, "no permission", pool.now)
         pool.servers.pop("new-4", None)
-    assert "doesn't end new-4: no permission" in pool.core.problems()[0]
+    assert "failed to terminate new-4: no permission" in pool.core.problems()[0]
     pool.core.configure(rule(min=4, max=5, lists=lists))
-    pool.add(pool.run(60, "up").order, "new-5")
+    pool.add(pool.run(60, "up").request, "new-5")
 
 
 def test_what_is_unknown_is_not_few():
     pool = three(min=3)
-    pool.words = {"by_dns": 3}
+    pool.words = {"discovered": 3}
     pool.run(60)
-    gone, pool.words = pool.servers.pop("web-1"), {"by_dns": 2}
+    gone, pool.words = pool.servers.pop("web-1"), {"discovered": 2}
     assert pool.run(500, "up") is None  # the name answers short
-    pool.servers["web-1"], pool.words = gone, {"by_dns": 3}
+    pool.servers["web-1"], pool.words = gone, {"discovered": 3}
     pool.run(60)
     pool.servers, pool.words = {}, {"problem": "the registry is locked"}
     assert pool.run(500, "up", "register") is None
-    pool.words = {"by_dns": 3}
+    pool.words = {"discovered": 3}
     assert pool.run(9, "up") is None  # a new window
     assert pool.run(9, "up") is not None
 
@@ -465,8 +476,8 @@ def test_whatever_a_driver_answers_only_what_was_asked_for_counts():
     pool.servers["hand-9"] = server("hand-9", created_at=UNIX - 1)
     pool.core.configure(rule(min=6, step=ScalingStep(2)))
     pool.words = {"pool": "web", "owners": {("10.0.0.1", 77): "api"}, "own": (("10.0.0.1", 99),)}
-    order = pool.run(40, "up").order
-    assert order.count == 2
+    request = pool.run(40, "up").request
+    assert request.count == 2
     names = (
         "web-1",
         "hand-9",
@@ -476,37 +487,37 @@ def test_whatever_a_driver_answers_only_what_was_asked_for_counts():
         "new-4",
         *(f"new-{n}" for n in range(5, 50)),
     )
-    refused = pool.add(order, *names)
+    refused = pool.add(request, *names)
     assert pool.core.journal.machines.keys() == {"new-4", "new-5"}
     assert [text.partition(": ")[2] for text in refused[:6]] == [
         "it was in the pool before",
         "it was in the pool before",
         "it is a server of pool api",
         "gslb itself listens at this address",
-        "it is known already",
-        "only 2 were ordered",
+        "it is already known",
+        "only 2 were requested",
     ]
 
 
-def test_a_driver_without_list_gets_the_same_order_again_within_the_bound():
+def test_a_driver_without_list_gets_the_same_request_again_within_the_limit():
     pool = three(min=4, max=4, step=ScalingStep(2), lists=False)
     tried = []
     while (action := pool.run(600, "up")) is not None:
         tried.append(action.id)
-        pool.core.journal.fail(action.order, pool.now, unclear=True)
+        pool.core.journal.fail(action.request, pool.now, ambiguous=True)
     assert len(tried) == 3  # each may have started one: 3 + 3 are max + step.up
     assert len(set(tried)) == 1
-    assert "3 servers were ordered but never seen" in pool.core.problems()[0]
+    assert "3 servers were requested but never seen" in pool.core.problems()[0]
     # it registers itself after all
     pool.servers["self-8"] = server("self-8", created_at=UNIX + pool.now)
     pool.run(5)
-    assert pool.core.journal.machines["self-8"].order == tried[0]
+    assert pool.core.journal.machines["self-8"].request_id == tried[0]
 
 
 def test_a_clear_failure_is_tried_for_ever():
     pool = three(min=4, lists=False)
     for _ in range(20):
         action = pool.run(700, "up")
-        pool.core.journal.fail(action.order, pool.now, unclear=False)
-    assert action.order.tries == 20
+        pool.core.journal.fail(action.request, pool.now, ambiguous=False)
+    assert action.request.tries == 20
     assert pool.core.journal.missing() == 0

@@ -4,7 +4,7 @@ import json
 
 from gslb.control.autoscaling.models import REPORTED_ROWS_MAX, OfferedServer
 from gslb.control.autoscaling.reconciler import Reconciler
-from gslb.control.autoscaling.region_peers import LOST_S, MEET_S, RegionPeers
+from gslb.control.autoscaling.region_peers import DISCOVERY_S, PEER_TIMEOUT_S, RegionPeers
 from gslb.model import ScalingDriver, ScalingRule, Thresholds
 from gslb.store.store import Report
 
@@ -28,9 +28,9 @@ def pool(machines=1):
     """A pool whose driver has started servers."""
     core = Reconciler("eu/a/web", RULE)
     for number in range(machines):
-        order = core.journal.add_order(1, 1.7e9 + number, 0.0)
-        core.journal.begin(order, 0.0)
-        core.started(order, [OfferedServer(f"m{number}", "10.0.0.1", 1 + number)])
+        request = core.journal.add_request(1, 1.7e9 + number, 0.0)
+        core.journal.begin(request, 0.0)
+        core.started(request, [OfferedServer(f"m{number}", "10.0.0.1", 1 + number)])
     return core
 
 
@@ -43,15 +43,15 @@ def test_the_first_node_by_name_leads_until_it_is_lost():
     peers.receive(
         [report("a", scaling=sent), report("0", region="us", scaling=sent), report("c")], 1.0
     )
-    assert peers.problem(MEET_S) == ""
+    assert peers.problem(DISCOVERY_S) == ""
     assert (peers.of("web").leader, peers.of("web").count, peers.load("web")) == (
         "eu/a",
         1,
         (2.0, 30.0),
     )
-    assert [one.running for one in peers.of("web").orders] == [1]
+    assert [one.running for one in peers.of("web").start_requests] == [1]
     assert peers.of("api").leader == ""
-    peers.problem(1.1 + LOST_S)
+    peers.problem(1.1 + PEER_TIMEOUT_S)
     assert peers.of("web").leader == ""
 
 
@@ -60,7 +60,7 @@ def test_without_the_store_nobody_scales_if_there_were_others():
     peers = RegionPeers("eu/b", "eu", store)
     peers.problem(0.0)
     peers.receive([report("c", scaling={"web": {}})], 1.0)
-    assert peers.problem(MEET_S) == ""
+    assert peers.problem(DISCOVERY_S) == ""
     store.up = False
     assert "eu/c may scale this pool" in peers.problem(100.0)
     alone = RegionPeers("eu/b", "eu", store)
@@ -72,7 +72,8 @@ def test_a_report_is_bounded():
         {name: pool(90) for name in ("web", "api")}, {}
     )
     assert (
-        sum(len(one["orders"]) + len(one["leaving"]) for one in sent.values()) == REPORTED_ROWS_MAX
+        sum(len(one["start_requests"]) + len(one["terminating"]) for one in sent.values())
+        == REPORTED_ROWS_MAX
     )
     assert len(json.dumps(sent)) < 16_384
 
@@ -91,11 +92,11 @@ def test_what_is_invalid_is_left_out():
     ]
     row = {
         "load": [1, "x"],
-        "orders": [*wrong, good],
-        "leaving": [1, ["a"], ["a", 1], ["m1", "eu/a/web/1"]],
+        "start_requests": [*wrong, good],
+        "terminating": [1, ["a"], ["a", 1], ["m1", "eu/a/web/1"]],
     }
     peers.receive([report("a", scaling={"web": row, "api": 7}), report("c", scaling=7)], 1.0)
     known = peers.of("web")
-    assert [one.id for one in known.orders] == ["eu/a/web/1"]
-    assert known.leaving == {("m1", "eu/a/web/1")}
+    assert [one.id for one in known.start_requests] == ["eu/a/web/1"]
+    assert known.terminating == {("m1", "eu/a/web/1")}
     assert peers.load("web") == (0.0, 0.0)

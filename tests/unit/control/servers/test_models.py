@@ -5,7 +5,7 @@ import json
 import pytest
 
 from gslb.admin.request_schema import read
-from gslb.control.servers.models import NewServer, ServerChange, problem_of
+from gslb.control.servers.models import NewServer, ServerChange, validation_error
 from gslb.errors import ChangeRefused
 from gslb.model import Registration
 
@@ -87,7 +87,7 @@ def test_a_body_that_is_no_object_is_refused(body):
         (Registration("web", "a", health_check_url="x"), "health_check_url"),
     ],
 )
-def test_a_row_that_somebody_edited_is_judged_by_the_same_words(row, says):
-    found = problem_of(row)
+def test_a_row_is_validated_like_a_request(row, says):
+    found = validation_error(row)
     assert bool(found) == bool(says)
     assert says in found

@@ -7,8 +7,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gslb.balancer.algorithms.round_robin import RoundRobin
+from gslb.common.json_documents import to_json
 from gslb.control.plans.pools import merge
-from gslb.control.servers.overlay import CHANGEABLE, ServerPreview, find_server, list_servers
+from gslb.control.servers.overlay import CHANGEABLE, find_server, list_servers, preview_change
+from gslb.control.servers.responses import ServerPreview, SettingDifference
 from gslb.health.checks.http import HttpCheck
 from gslb.model import (
     ACTIVE,
@@ -48,7 +50,7 @@ def merged(*said: Registration) -> dict[str, tuple[Server, ...]]:
     return {name: pool.servers for name, pool in merge(POOLS, said).items()}
 
 
-def test_the_address_in_the_files_counts():
+def test_the_configured_address_takes_precedence():
     row = Registration("web", "a", "10.9.9.9", 99)
     assert merged(row)["web"] == (A, B)
     assert "10.9.9.9 port 99" in find_server(POOLS, {row.key: row}, row.key).note
@@ -67,7 +69,7 @@ def test_registered_servers_stand_behind_the_declared_ones_the_oldest_first():
     ("row", "origin", "note"),
     [
         (Registration("gone", "a", "h", 1), "orphan", "no pool 'gone'"),
-        (Registration("web", "gone", weight=3), "orphan", "not in the files any more"),
+        (Registration("web", "gone", weight=3), "orphan", "no longer in the configuration"),
         (Registration("web", "c", "h", 1), "registered", ""),
         (Registration("web", "a", weight=3), "declared", ""),
     ],
@@ -83,9 +85,13 @@ def test_what_fits_nothing_is_kept_and_shown_as_an_orphan(row, origin, note):
 def test_what_differs_stands_beside_what_is_declared():
     row = Registration("web", "a", weight=5, status=ACTIVE)
     one = find_server(POOLS, {row.key: row}, row.key)
-    assert (one.declared["weight"], one.effective["weight"], one.differs) == (2, 5, ("weight",))
-    assert one.effective["health_check_url"] == "/health"
-    assert find_server(POOLS, {}, ServerKey("web", "a")).differs == ()
+    assert (one.declared.weight, one.effective.weight, one.differs) == (
+        2,
+        5,
+        {"weight": SettingDifference(2, 5)},
+    )
+    assert one.effective.health_check_url == "/health"
+    assert find_server(POOLS, {}, ServerKey("web", "a")).differs == {}
     assert find_server(POOLS, {}, ServerKey("web", "nobody")) is None
 
 
@@ -99,13 +105,13 @@ def test_the_list_and_the_pools_agree(said):
         (
             one.pool,
             one.server_id,
-            one.effective["host"],
-            one.effective["weight"],
-            one.effective["max_connections"],
-            one.effective["status"] == MAINTENANCE,
+            one.effective.host,
+            one.effective.weight,
+            one.effective.max_connections,
+            one.effective.status == MAINTENANCE,
         )
         for one in shown
-        if one.origin != "orphan" and one.effective["status"] != INACTIVE
+        if one.origin != "orphan" and one.effective.status != INACTIVE
     }
     assert used == {
         (name, s.id, s.host, s.weight, s.max_connections, s.draining)
@@ -119,7 +125,7 @@ def test_the_list_and_the_pools_agree(said):
         assert one == find_server(POOLS, table, ServerKey(one.pool, one.server_id))
         for word in CHANGEABLE:
             if one.row is not None and (value := getattr(one.row, word)) is not None:
-                assert one.effective[word] == value
+                assert getattr(one.effective, word) == value
 
 
 def test_a_preview_has_what_would_be_different():
@@ -127,7 +133,7 @@ def test_a_preview_has_what_would_be_different():
     after = find_server(
         POOLS, {ServerKey("web", "a"): Registration("web", "a", weight=5)}, ServerKey("web", "a")
     )
-    assert ServerPreview.of(now, after) == ServerPreview({"weight": 2}, {"weight": 5})
-    assert ServerPreview.of(now, now) == ServerPreview({}, {})
-    assert ServerPreview.of(None, now) == ServerPreview(None, now.effective)
-    assert ServerPreview.of(now, None) == ServerPreview(now.effective, None)
+    assert preview_change(now, after) == ServerPreview({"weight": 2}, {"weight": 5})
+    assert preview_change(now, now) == ServerPreview({}, {})
+    assert preview_change(None, now) == ServerPreview(None, to_json(now.effective))
+    assert preview_change(now, None) == ServerPreview(to_json(now.effective), None)

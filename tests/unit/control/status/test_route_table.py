@@ -2,6 +2,7 @@
 
 import json
 
+from gslb.common.json_documents import to_json
 from gslb.config.schema.region import BalancerSection
 from gslb.control.status.route_table import ROUTES_SHOWN_MAX, route_table
 from gslb.model import Location, Region
@@ -13,7 +14,7 @@ POOL = {"servers": [{"id": "a", "host": "127.0.0.1", "port": 80}]}
 def table(*routes):
     pools = {"web": POOL, "canary": POOL} if routes else {"only": POOL}
     section = {"listen": ["127.0.0.1:8101"], "routes": list(routes), "pools": pools}
-    return route_table(BalancerSection.model_validate(section, strict=False), REGION)
+    return to_json(route_table(BalancerSection.model_validate(section, strict=False), REGION))
 
 
 def test_each_kind_of_destination():

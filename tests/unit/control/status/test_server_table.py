@@ -27,7 +27,7 @@ def packed(value):
 
 
 def test_rows_travel():
-    table = table_of([ROW, ROW._replace(server="web-2", checked_s=None)])
+    table = table_of([ROW, ROW._replace(server="web-2", check_age_s=None)])
     assert unpack(pack(table)) == table._replace(rows=tuple(table.rows))
 
 
@@ -99,27 +99,27 @@ def test_text_of_others_has_no_control_characters():
 
 def test_nodes_share_the_requests_of_a_server_and_may_see_it_differently():
     half = ROW._replace(
-        running=1, requests_per_s=30.0, failed_share=0.1, state="down", reason="refused"
+        active_requests=1, requests_per_s=30.0, failed_share=0.1, state="down", reason="refused"
     )
-    [one] = merge({"eu/a": table_of([ROW]), "eu/b": table_of([half])})
-    assert (one["running"], one["requests_per_s"], one["failed_share"]) == (
+    [one] = merge("eu", {"eu/a": table_of([ROW]), "eu/b": table_of([half])})
+    assert (one.active_requests, one.requests_per_s, one.failed_share) == (
         4,
         40.0,
         pytest.approx(0.075),
     )
-    assert (one["state"], one["reason"], one["seen"]) == (
+    assert (one.state, one.reason, one.node_states) == (
         "down",
         "refused",
         {"eu/a": "up", "eu/b": "down"},
     )
-    [same] = merge({"eu/a": table_of([ROW]), "eu/b": table_of([ROW])})
-    assert same["seen"] == {}
+    [same] = merge("eu", {"eu/a": table_of([ROW]), "eu/b": table_of([ROW])})
+    assert same.node_states == {}
 
 
 def test_a_slow_server_is_not_averaged_away():
     slow = ROW._replace(requests_per_s=1.0, p95_s=5.0)
-    [one] = merge({"eu/a": table_of([ROW]), "eu/b": table_of([slow])})
-    assert one["p95_s"] == 5.0
+    [one] = merge("eu", {"eu/a": table_of([ROW]), "eu/b": table_of([slow])})
+    assert one.p95_s == 5.0
 
 
 def test_a_search_finds_names_addresses_and_states_and_puts_unhealthy_servers_first():
@@ -128,10 +128,10 @@ def test_a_search_finds_names_addresses_and_states_and_puts_unhealthy_servers_fi
         ROW._replace(server="web-2", failed_share=0.5),
         ROW._replace(server="web-3", state="down"),
     )
-    rows = [{"region": "eu", **row} for row in merge({"eu/a": table_of(servers)})]
+    rows = merge("eu", {"eu/a": table_of(servers)})
 
     def found(text):
-        return [row["server"] for row in search(rows, text)]
+        return [row.server for row in search(rows, text)]
 
     assert found("") == found("10.0.0.1") == ["web-3", "web-2", "web-1"]
     assert (found("EU/web/web-1 "), found("down"), found(".*")) == (["web-1"], ["web-3"], [])

@@ -27,10 +27,10 @@ class Edge:
         plans = SimpleNamespace(
             plan=SimpleNamespace(regions=regions), config=SimpleNamespace(balancers=regions)
         )
-        self.heard = {"eu-west"}
+        self.reporting = {"eu-west"}
         context, monitor = SimpleNamespace(node="edge-1", region=""), SimpleNamespace(evidence=dict)
         self.tables = ServerTables(
-            context, plans, monitor, None, self.sync, self.heard.__contains__
+            context, plans, monitor, None, self.sync, self.reporting.__contains__
         )
 
     async def ask(self, search=""):
@@ -69,19 +69,21 @@ async def test_a_table_expires_while_redis_is_away(monkeypatch):
     await edge.hear(servers=3)
     edge.sync.is_shared = False
     edge.now += OLD_S - 1
-    assert len((await edge.ask())["servers"]) == 3
+    assert len((await edge.ask()).servers) == 3
     edge.now += 2
     found = await edge.ask()
-    assert (found["total"], found["servers"]) == (0, [])
-    assert found["unknown"] == {"eu-west": "no Redis connects edge-1 with the nodes of eu-west"}
+    assert (found.total, found.servers) == (0, [])
+    assert found.unknown_regions == {
+        "eu-west": "no Redis connects edge-1 with the nodes of eu-west"
+    }
 
 
 async def test_a_request_does_not_wait_for_a_region_whose_nodes_are_silent(monkeypatch):
     edge = Edge(monkeypatch)
     monkeypatch.setattr(server_tables, "WAIT_S", 3.0)  # for ever: the clock stands still
-    edge.heard.clear()
-    found = await asyncio.wait_for(edge.tables._answer("eu-west"), 30)
-    assert found["unknown"] == "no node of eu-west answers"
+    edge.reporting.clear()
+    found = await asyncio.wait_for(edge.tables._region("eu-west"), 30)
+    assert found.unknown_reason == "no node of eu-west is reporting"
 
 
 async def test_overrides_can_name_configured_servers_and_those_that_were_listed(monkeypatch):
@@ -92,7 +94,7 @@ async def test_overrides_can_name_configured_servers_and_those_that_were_listed(
     assert "eu-west/web/web-1" in edge.tables.servers_elsewhere()
     assert "eu-west/web/web-9" not in edge.tables.servers_elsewhere()
     await edge.hear(servers=10)
-    assert (await edge.tables._answer("eu-west"))["pools"] == {"web": 10}
+    assert (await edge.tables._region("eu-west")).pools == {"web": 10}
     edge.now += 10 * OLD_S  # the operator takes time to type a reason
     assert "eu-west/web/web-9" in edge.tables.servers_elsewhere()
     edge.sync.is_shared = False
@@ -103,10 +105,10 @@ async def test_the_answer_says_how_many_servers_were_not_searched(monkeypatch):
     edge = Edge(monkeypatch)
     await edge.hear(servers=ROWS_MAX)
     found = await edge.ask(f"web-{ROWS_MAX - 1}")
-    assert (found["matching"], found["not_searched"]) == (1, 0)
+    assert (found.matching, found.not_searched) == (1, 0)
     await edge.hear(servers=5000)
     found = await edge.ask("web-4999")
-    assert (found["total"], found["matching"], found["not_searched"]) == (5000, 0, 5000 - ROWS_MAX)
+    assert (found.total, found.matching, found.not_searched) == (5000, 0, 5000 - ROWS_MAX)
 
 
 async def test_a_table_is_unpacked_once_and_never_on_the_event_loop(monkeypatch):
@@ -122,7 +124,7 @@ async def test_a_table_is_unpacked_once_and_never_on_the_event_loop(monkeypatch)
     await edge.hear(servers=3)
     await edge.hear(servers=3)
     answers = await asyncio.gather(*(edge.ask() for _ in range(30)))
-    assert [one["total"] for one in answers] == [3] * 30
+    assert [one.total for one in answers] == [3] * 30
     assert len(threads) == 1
     assert threading.current_thread() not in threads
 
@@ -146,27 +148,27 @@ async def test_dashboards_share_the_own_table_and_other_work_goes_on_while_it_is
         for number in range(3000):
             made.append(number)
             edge.now += 0.0001
-            yield {
-                "pool": "web",
-                "server_id": str(number),
-                "host": "192.0.2.1",
-                "port": 80,
-                "state": "up",
-                "reason": "",
-                "checked_s": 1.0,
-                "since_s": 1.0,
-                "weight": 1,
-                "active_connections": 0,
-            }
+            yield SimpleNamespace(
+                pool="web",
+                server_id=str(number),
+                host="192.0.2.1",
+                port=80,
+                state="up",
+                reason="",
+                check_age_s=1.0,
+                since_s=1.0,
+                weight=1,
+                active_connections=0,
+            )
 
     traffic = SimpleNamespace(servers=dict, copy=list)
-    edge.tables._registry = SimpleNamespace(each_server=each_server, traffic=traffic)
+    edge.tables._registry = SimpleNamespace(servers=each_server, traffic=traffic)
     edge.tables._context.region = "eu-west"
     asking = asyncio.gather(*(edge.ask() for _ in range(30)))
     while not asking.done():
         seen.append(len(made))
         await asyncio.sleep(0)
-    assert [one["total"] for one in asking.result()] == [3000] * 30
+    assert [one.total for one in asking.result()] == [3000] * 30
     assert len(made) == 3000
     assert max(later - earlier for earlier, later in pairwise(seen)) <= server_tables.ROWS_PER_TURN
     edge.now += OLD_S

@@ -72,7 +72,7 @@ def test_nothing_is_dropped_at_ten_times_the_target_size():
     payload = full_payload(regions[1], regions, time.time())
     payload |= {
         "region_failures": dict.fromkeys(regions, "no connection"),
-        "looked_at": regions,
+        "wanted_tables": regions,
         "service_checks": write_report(
             [((service, regions[-1]), State.DOWN, "status 503") for service in services], regions
         ),

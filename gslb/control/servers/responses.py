@@ -1,0 +1,162 @@
+"""The responses of the admin API about a region's servers, and their sections of `/status`."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Annotated, Literal
+
+from gslb.model.keys import doc
+
+SettingValue = str | int | None
+# Some settings of a server, by their names in ServerSettings.
+PartialSettings = Mapping[str, SettingValue]
+ServerOrigin = Annotated[
+    Literal["declared", "registered", "orphan"],
+    doc(
+        "declared: configured, or discovered by DNS; registered: added at run time; "
+        "orphan: its pool or its declaration no longer exists"
+    ),
+]
+Note = Annotated[str, doc("why it is an orphan, or why its registered address is ignored")]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ServerSettings:
+    """The address and the settings of a server."""
+
+    host: str
+    port: int
+    weight: int
+    max_connections: Annotated[int, doc("concurrent requests per node; 0 for no limit")]
+    status: Annotated[str, doc("ACTIVE, INACTIVE (not used) or MAINTENANCE (no new requests)")]
+    health_check_url: str | None
+    timeout_ms: Annotated[int | None, doc("the timeout of its health check")]
+    protocol: Annotated[str, doc("http, https or tcp")]
+    priority: int
+    zone: str | None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ServerDetails(ServerSettings):
+    """A server with its current settings, its health, and its counters since the node started."""
+
+    pool: str
+    server_id: str
+    origin: ServerOrigin
+    state: Annotated[str, doc("up, unknown, draining, down, inactive or unused")]
+    reason: Annotated[str, doc("the reason for the state")]
+    check_age_s: Annotated[float | None, doc("the time since its last health check")]
+    since_s: Annotated[float | None, doc("how long it has been in this state")]
+    declared: Annotated[ServerSettings | None, doc("its settings in the configuration")]
+    differs: Annotated[Sequence[str], doc("the settings that differ from `declared`")]
+    note: Note
+    created_at: Annotated[str | None, doc("when it was registered or first changed, in ISO 8601")]
+    updated_at: Annotated[str | None, doc("when it was last changed, in ISO 8601")]
+    active_connections: int
+    total_requests: int
+    failed_requests: int
+    average_response_time: Annotated[float | None, doc("in seconds")]
+    cpu_usage: Annotated[float | None, doc("from 0 to 1, as the server reports it")]
+    memory_usage: Annotated[float | None, doc("from 0 to 1, as the server reports it")]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RemovedServer(ServerDetails):
+    """A server as it was just before its removal."""
+
+    removed: Literal[True] = True
+
+
+@dataclass(frozen=True, slots=True)
+class ServerList:
+    """The servers of a region node."""
+
+    servers: Sequence[ServerDetails]
+
+
+@dataclass(frozen=True, slots=True)
+class ServerPreview:
+    """The affected settings before and after a change. Null means that there is no such server."""
+
+    before: PartialSettings | None
+    after: PartialSettings | None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ServerMetricsSample:
+    """The counters of a server at one time. Requests are counted since the node started."""
+
+    pool: str
+    server_id: str
+    active_connections: int
+    total_requests: int
+    failed_requests: int
+    average_response_time: Annotated[float | None, doc("in seconds, since the previous sample")]
+    cpu_usage: Annotated[float | None, doc("from 0 to 1, as the server reports it")]
+    memory_usage: Annotated[float | None, doc("from 0 to 1, as the server reports it")]
+    recorded_at: Annotated[str, doc("in ISO 8601")]
+
+
+@dataclass(frozen=True, slots=True)
+class ServerMetricsHistory:
+    """The recent samples of a server, newest first."""
+
+    metrics: Sequence[ServerMetricsSample]
+
+
+# ---------------------------------------------------------------- sections of /status
+@dataclass(frozen=True, slots=True)
+class SettingDifference:
+    """A setting that was changed at run time."""
+
+    declared: SettingValue
+    effective: SettingValue
+
+
+@dataclass(frozen=True, slots=True)
+class RegistryEntry:
+    """A server that was registered or changed at run time."""
+
+    origin: ServerOrigin
+    note: Note
+    differs: Annotated[Mapping[str, SettingDifference], doc("by the name of the setting")]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RegistryState:
+    """The database of the servers that were registered or changed at run time."""
+
+    ok: Annotated[bool, doc("whether it can be read and written")]
+    reason: Annotated[str, doc("the error, if it can't")]
+    file: str
+    rows: int
+    corrupt_files: Annotated[Sequence[str], doc("the new names of files that were replaced")]
+    invalid_rows: Annotated[Sequence[str], doc("rows that are ignored, each with its error")]
+    servers: Annotated[Mapping[str, RegistryEntry], doc("by `pool/server`")]
+
+
+@dataclass(frozen=True, slots=True)
+class RegistryStatus:
+    """The server registry of a region node."""
+
+    registry: RegistryState | None = None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PoolDiscovery:
+    """The DNS discovery of one pool."""
+
+    name: Annotated[str, doc("the DNS name")]
+    type: Literal["A", "AAAA", "SRV"]
+    servers: Annotated[Sequence[str], doc("the ids of the discovered servers")]
+    ttl_s: float
+    age_s: Annotated[float | None, doc("the time since the last successful lookup")]
+    problem: Annotated[str, doc("why the last lookup failed; empty after a success")]
+
+
+@dataclass(frozen=True, slots=True)
+class DiscoveryStatus:
+    """The pools of a region node that discover their servers by DNS."""
+
+    discovery: Mapping[str, PoolDiscovery] = field(default_factory=dict)
