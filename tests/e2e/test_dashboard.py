@@ -398,7 +398,7 @@ async def test_a_region_dies_and_comes_back_while_the_browsers_clock_is_wrong(de
         assert "web-1" in await page.show("region/ap-south")
         os.killpg(int((logs / "ap-south.pid").read_text()), signal.SIGKILL)
         await page.shows("Region ap-south is down", 15)
-        await page.shows("Not known: no node of ap-south answers", 30)
+        await page.shows("The servers aren't known: no node of ap-south is reporting", 30)
         await page.resize(PHONE)
         await page.assert_fits(PHONE, "a region that is down")
         assert "The servers of ap-south aren't known" in await page.show("servers")

@@ -110,7 +110,7 @@ async def test_what_is_no_http_shows_no_secret_url(told):
     url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}{Slack.path}"
     receiver = await told(messages()[:1], slack=url)
     server.close()
-    assert receiver.failed == 1 and "no answer" in receiver.problem
+    assert receiver.failed == 1 and "no response" in receiver.problem
     assert "XXXXXX" not in receiver.problem
 
 
@@ -171,7 +171,7 @@ async def test_an_alertmanager_shows_an_alert_until_it_is_over(told, tmp_path):
         urls = (manager.url, "http://127.0.0.1:1")
         receiver = await told([began, other], alertmanager=urls)
         assert receiver.told == 2
-        assert receiver.problem.startswith("http://127.0.0.1:1: can't reach it"), (
+        assert receiver.problem.startswith("http://127.0.0.1:1: can't connect"), (
             "a cluster that lacks one is told"
         )
         ((name, alert),) = manager.alerts().items()

@@ -109,7 +109,7 @@ async def test_what_fails_three_times_is_told_and_the_next_goes_on(hook, told):
 async def test_nobody_there_is_told(told):
     receiver = await told(ReceiverSection(webhook="http://127.0.0.1:1/"))
     assert receiver.failed == 1
-    assert "can't reach it" in receiver.problem
+    assert "can't connect" in receiver.problem
 
 
 def test_of_too_many_the_oldest_are_dropped(tmp_path):
@@ -131,7 +131,7 @@ async def test_a_program_gets_the_message_on_its_standard_input(told, tmp_path):
 async def test_a_program_that_fails_is_told(told):
     receiver = await told(ReceiverSection(exec=("/bin/sh", "-c", "echo no pager >&2; exit 3")))
     assert receiver.failed == 1
-    assert "ended with 3 no pager" in receiver.problem
+    assert "exited with code 3 no pager" in receiver.problem
 
 
 # ---------------------------------------------------------------- mail
