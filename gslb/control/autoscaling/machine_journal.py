@@ -26,9 +26,8 @@ from gslb.model.units import iso_time
 REQUESTS_MAX = 100  # start requests that are kept for one pool
 LATE_S = 600.0  # machines that the driver doesn't list this long after a request don't exist
 FORGET_S = 3600.0  # machines that were never seen stop counting after this time
-TERMINATED_S = (
-    300.0  # a machine that is still listed this long after termination is terminated again
-)
+# A machine that is still listed this long after its termination is terminated again.
+TERMINATED_S = 300.0
 RETRY_S = 10.0  # the first delay after a failure of the driver
 RETRY_MAX_S = 300.0  # the longest delay
 TERMINATED_MAX = 1000  # terminated machines that are kept

@@ -256,7 +256,7 @@ class Reconciler:
         return (machine for machine in self.journal.running() if machine.terminating)
 
     def _removals(self, now: float) -> Iterator[ScalingAction]:
-        """Drains terminating machines, and terminates them when they are idle or at their deadline."""
+        """Drains marked machines, and terminates them when they are idle or at their deadline."""
         servers = self._view.servers
         peers = self._view.peers
         calls = sum(1 for machine in self.journal.running() if machine.calling)
