@@ -140,9 +140,7 @@ class ClusterServersQuery(QueryModel):
         MaxLen(NAME_MAX_CHARACTERS),
         doc("only those with this text in `region/pool/server`, address or state"),
     ] = ""
-    limit: Annotated[int, Ge(1), Le(SERVERS_SHOWN_MAX), doc("the maximum number of servers")] = (
-        SERVERS_SHOWN
-    )
+    limit: Annotated[int, Ge(1), Le(SERVERS_SHOWN_MAX), doc("servers to list")] = SERVERS_SHOWN
 
 
 class SignIn(StrictModel):

@@ -1,8 +1,8 @@
 """Computes the actions that give a pool the servers that it needs. Core.
 
 Once a second, control passes in a `PoolView` and receives actions. They follow from comparing the
-journal with that view: a machine that is missing from the pool is registered, a terminating machine is
-drained and then terminated, and a call that a crash interrupted is repeated.
+journal with that view: a machine that is missing from the pool is registered, an unneeded machine
+is drained and then terminated, and a call that a crash interrupted is repeated.
 
 Missing information (a locked registry, an incomplete DNS answer, a node that has just started)
 never counts as a lack of servers.
@@ -66,8 +66,8 @@ class ScalingAction:
     """An action for control to perform.
 
     Attributes:
-        verb: "register", "drain" and "remove" change a machine in the registry. "up", "terminate" and
-            "list" call the driver. "down" only reports that `machines` will be removed.
+        verb: "register", "drain" and "remove" change a machine in the registry. "up", "list"
+            and "terminate" call the driver. "down" only reports that `machines` will be removed.
         id: The id of the call to the driver.
     """
 
