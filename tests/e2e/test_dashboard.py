@@ -289,10 +289,10 @@ async def test_pools_have_their_true_size_if_not_all_servers_are_listed(demo, br
         await page.show("region/us-east")
         text = await page.shows(r"Pool web\s+100 servers, 3 listed")
         assert re.search(r"Pool api\s+1,000 servers, 0 listed", text)
-        assert re.search(r"1,097 servers aren't listed.*Those left out are healthy", text)
+        assert re.search(r"1,097 servers aren't listed.*The unlisted servers are healthy", text)
         await page.browser.look("window.unlisted_healthy = false")
         await page.show("region/us-east")
-        await page.shows("Those left out may be unhealthy")
+        await page.shows("The unlisted servers may be unhealthy")
 
 
 async def test_a_view_that_takes_time_says_that_it_is_loading(demo, browser):
@@ -398,7 +398,7 @@ async def test_a_region_dies_and_comes_back_while_the_browsers_clock_is_wrong(de
         assert "web-1" in await page.show("region/ap-south")
         os.killpg(int((logs / "ap-south.pid").read_text()), signal.SIGKILL)
         await page.shows("Region ap-south is down", 15)
-        await page.shows("Not known: no node of ap-south answers", 30)
+        await page.shows("The servers aren't known: no node of ap-south is reporting", 30)
         await page.resize(PHONE)
         await page.assert_fits(PHONE, "a region that is down")
         assert "The servers of ap-south aren't known" in await page.show("servers")

@@ -97,7 +97,7 @@ async def test_a_refusal_of_slack_is_shown_without_the_secret_url(told):
     async with served(slack) as url:
         receiver = await told(messages()[:1], slack=url)
     assert receiver.failed == 1
-    assert "it answered 400 xxx" in receiver.problem
+    assert "HTTP status 400 xxx" in receiver.problem
     assert "XXXXXX" not in receiver.problem
 
 
@@ -110,7 +110,7 @@ async def test_what_is_no_http_shows_no_secret_url(told):
     url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}{Slack.path}"
     receiver = await told(messages()[:1], slack=url)
     server.close()
-    assert receiver.failed == 1 and "no answer" in receiver.problem
+    assert receiver.failed == 1 and "no response" in receiver.problem
     assert "XXXXXX" not in receiver.problem
 
 
@@ -150,7 +150,7 @@ async def test_a_refusal_of_pagerduty_is_shown_without_the_key(told):
         assert "should be 32 characters" in receiver.problem
         duty.refusals += [lambda _: web.Response(status=400, text=f"no key {PAGERDUTY_KEY}")] * 3
         receiver = await told([began], pagerduty=PAGERDUTY_KEY, pagerduty_url=url)
-    assert receiver.problem == "it answered 400 no key …"
+    assert receiver.problem == "HTTP status 400 no key …"
 
 
 # ---------------------------------------------------------------- Alertmanager
@@ -171,7 +171,7 @@ async def test_an_alertmanager_shows_an_alert_until_it_is_over(told, tmp_path):
         urls = (manager.url, "http://127.0.0.1:1")
         receiver = await told([began, other], alertmanager=urls)
         assert receiver.told == 2
-        assert receiver.problem.startswith("http://127.0.0.1:1: can't reach it"), (
+        assert receiver.problem.startswith("http://127.0.0.1:1: can't connect"), (
             "a cluster that lacks one is told"
         )
         ((name, alert),) = manager.alerts().items()
@@ -194,4 +194,4 @@ async def test_a_refusal_of_an_alertmanager_is_shown(told, tmp_path):
     with Alertmanager(tmp_path) as manager:
         receiver = await told([wrong], alertmanager=(manager.url,))
     assert receiver.failed == 1
-    assert "it answered 400" in receiver.problem
+    assert "HTTP status 400" in receiver.problem
