@@ -11,8 +11,14 @@ from typing import Any
 from rich.markup import escape
 from rich.table import Table
 
-from gslb.cli.answers import Failure
+from gslb.admin import client
+from gslb.cli.answers import Failure, Responses
 from gslb.cli.terminal import new_console
+from gslb.common.json_documents import JsonObject
+from gslb.control.certificates.models import CertificatesStatus
+from gslb.control.nodes.models import NodeStatus
+from gslb.control.servers.responses import RegistryEntry, RegistryStatus
+from gslb.control.sync.models import StoreEndpointStatus, StoreStatus
 
 COLOURS = {
     "up": "green",
@@ -48,22 +54,6 @@ def format_location(location: Mapping[str, Any]) -> str:
     parts = filter(None, (location["country"], location["subdivision"], location["continent"]))
     name = f", {location['name']}" if location["name"] else ""
     return f"{'/'.join(parts)} at {location['latitude']:.2f}, {location['longitude']:.2f}{name}"
-
-
-def print_check(summary: Mapping[str, Any]) -> None:
-    """Print the result of ``gslb check`` for a valid configuration."""
-    parts = ("zones", "services", "public_names", "region_names", "regions")
-    keys = [key for key in parts if summary[key] or "names" not in key]
-    counts = ", ".join(
-        f"{key.replace('_', ' ')}: {', '.join(summary[key]) or 'none'}" for key in keys
-    )
-    folder = escape(summary["folder"])
-    cluster = escape(summary["cluster"])
-    console.print(f"{folder} is [green]valid[/]: cluster {cluster}; {escape(counts)}")
-    for note in summary["notes"]:
-        console.print(f"note: {escape(note)}")
-    if summary["unread"]:
-        console.print(f"not checked: {', '.join(summary['unread'])}")
 
 
 def _print_problems(*answers: Mapping[str, Any]) -> None:
@@ -224,20 +214,21 @@ def _strip_reason(text: str, reasons: Iterable[str]) -> str:
     return text
 
 
-def status(answers: Mapping[str, Any]) -> None:
+def status(responses: Responses[NodeStatus]) -> None:
     """Print the result of ``gslb status --node``: problems first, then a table for each node."""
-    _print_problems(*answers.values())
-    for _, answer in _answered(answers):
+    _print_problems(*responses.documents.values())
+    for name, node in responses.received.items():
+        answer = responses.documents[name]
         heading = (
-            f"[bold]{escape(answer['node'])}[/] ({answer['role']}), up {answer['uptime_s']:.0f} s, "
-            f"plan {answer['plan_generation']}, status {answer['status_generation']}"
+            f"[bold]{escape(node.node)}[/] ({node.role}), up {node.uptime_s:.0f} s, "
+            f"plan {answer['plan_generation']}, status {node.status_generation}"  # TRANSITION
         )
-        if answer.get("stale"):
+        if node.stale:
             heading += " [yellow]stale[/]"
-        if answer.get("isolated"):
+        if answer.get("isolated"):  # TRANSITION
             heading += " [red]isolated[/]"
         console.print(heading)
-        rows = table("  what", "state", "reason")
+        rows = table("  component", "state", "reason")
         for component, markup, reason in (
             *_alert_rows(answer),
             *_override_rows(answer),
@@ -245,12 +236,13 @@ def status(answers: Mapping[str, Any]) -> None:
             *_server_rows(answer),
             *_breaker_rows(answer),
             *_registry_rows(answer),
-            *_certificate_rows(answer),
-            *_process_rows(answer),
-            *_store_rows(answer),
+            *_certificate_rows(answer, name),
+            *_process_rows(node),
+            *_store_rows(answer, name),
         ):
             rows.add_row(f"  {escape(component)}", markup, escape(reason))
         console.print(rows)
+    print_failures(responses.failures)
 
 
 _Rows = Iterator[tuple[str, str, str]]  # a component, its state as markup, and the reason
@@ -308,9 +300,9 @@ def _health_rows(answer: Mapping[str, Any]) -> _Rows:
 
 
 def _server_rows(answer: Mapping[str, Any]) -> _Rows:
-    registry = answer.get("registry", {})
+    registry = client.parse(RegistryStatus, dict(answer), answer["node"]).registry
     servers = answer.get("servers", {})
-    changed = registry.get("servers", {})
+    changed = {} if registry is None else registry.servers
     for server, health in servers.items():
         text = _differences(changed[server]) if server in changed else ""
         yield f"server {server}", state(health["state"]), health.get("reason", "") + text
@@ -338,146 +330,78 @@ def _breaker_rows(answer: Mapping[str, Any]) -> _Rows:
 
 def _registry_rows(answer: Mapping[str, Any]) -> _Rows:
     """Yield the problems of the server registry."""
-    registry = answer.get("registry", {})
-    if registry and not registry["ok"]:
-        yield "registry", "[red]no changes[/]", registry["reason"]
-    for file in registry.get("set_aside", []):
-        yield "registry", "[yellow]recreated[/]", f"a corrupt file is set aside as {file}"
+    registry = client.parse(RegistryStatus, dict(answer), answer["node"]).registry
+    if registry is None:
+        return
+    if not registry.ok:
+        yield "registry", "[red]unavailable[/]", registry.reason
+    for file in registry.corrupt_files:
+        yield "registry", "[yellow]recreated[/]", f"a corrupt file was renamed to {file}"
 
 
-def _certificate_rows(answer: Mapping[str, Any]) -> _Rows:
+def _certificate_rows(document: JsonObject, node: str) -> _Rows:
     """Yield the certificates that have a problem."""
-    for certificate in answer.get("certificates", []):
-        if certificate["problem"]:
-            yield (
-                f"certificate {certificate.get('certificate') or certificate['authorities']}",
-                "[yellow]problem[/]",
-                certificate["problem"],
-            )
+    for file in client.parse(CertificatesStatus, document, node).certificates:
+        if file.problem:
+            yield f"certificate {file.certificate}", "[yellow]problem[/]", file.problem
 
 
-def _process_rows(answer: Mapping[str, Any]) -> _Rows:
+def _process_rows(node: NodeStatus) -> _Rows:
     """Yield the processes of the node, and their failed tasks."""
-    for process in answer.get("processes", []):
-        markup = "[green]ready[/]" if process["ready"] else "starting"
-        yield process["title"], markup, f"pid {process['pid']}"
-    for worker in answer.get("old_workers", ()):  # after `gslb restart`
-        count = "" if worker["connections"] is None else f"{worker['connections']} "
+    for process in node.processes:
+        markup = "[green]ready[/]" if process.ready else "starting"
+        yield process.title, markup, f"pid {process.pid}"
+    for worker in node.old_workers:
+        count = "" if worker.connections is None else f"{worker.connections} "
         reason = (
-            f"{count}connections left, for another {worker['ends_in_s']:.0f} s at most; pid "
-            f"{worker['pid']}"
+            f"{count}connections left, for another {worker.ends_in_s:.0f} s at most; "
+            f"pid {worker.pid}"
         )
         yield "old worker", state("draining"), reason
-    if answer.get("admin_socket", "") is None:
-        yield (
-            "admin socket",
-            "[yellow]none[/]",
-            "changes need the admin token; see the node's log",
-        )
-    for task in answer.get("failed_tasks", ()):  # tasks that were restarted
+    if node.admin_socket is None:
+        yield "admin socket", "[yellow]none[/]", "changes need the admin token; see the node's log"
+    for task in node.failed_tasks:
         reason = (
-            f"{task['failures']} times in {task['since_s']:.0f} s, the last {task['age_s']:.0f} s "
-            f"ago: {task['error']}"
+            f"{task.failures} times in {task.since_s:.0f} s, "
+            f"the last {task.age_s:.0f} s ago: {task.error}"
         )
-        yield f"{task['process']}: {task['task']}", "[red]failed[/]", reason
+        yield f"{task.process}: {task.task}", "[red]failed[/]", reason
 
 
-def _store_rows(answer: Mapping[str, Any]) -> _Rows:
+def _store_rows(document: JsonObject, node: str) -> _Rows:
     """Yield the endpoints of the shared store."""
-    for store in answer.get("store", []):
-        yield (
-            f"store {store['endpoint']}",
-            state("up" if store["up"] else "down"),
-            _describe_store(store),
-        )
+    for endpoint in client.parse(StoreStatus, document, node).store:
+        markup = state("up" if endpoint.up else "down")
+        yield f"store {endpoint.endpoint}", markup, _describe_store(endpoint)
 
 
-def _describe_store(endpoint: Mapping[str, Any]) -> str:
+def _describe_store(endpoint: StoreEndpointStatus) -> str:
     """Describe the state of an endpoint of the shared store."""
-    if endpoint.get("kind") == "memory":
+    if not endpoint.is_shared:
         return "in this process: nothing is shared"
-    parts = [endpoint["reason"]] if endpoint["reason"] else []
-    if endpoint["age_s"] is not None:
-        parts.append(f"{endpoint['age_s']:.1f} s ago, in {1000 * endpoint['round_trip_s']:.1f} ms")
-    if endpoint["failures"]:
-        parts.append(f"{endpoint['failures']} failures")
-    for reason, count in endpoint["ignored"].items():
+    parts = [endpoint.reason] if endpoint.reason else []
+    if endpoint.age_s is not None:
+        parts.append(f"{endpoint.age_s:.1f} s ago, in {1000 * endpoint.round_trip_s:.1f} ms")
+    if endpoint.failures:
+        parts.append(f"{endpoint.failures} failures")
+    for reason, count in endpoint.ignored.items():
         # Every starting node causes a few "unproven" values, which would look like a fault.
         if reason != "unproven":
             parts.append(f"{count} values ignored ({reason})")
-    if unsigned := endpoint.get("unsigned", []):
-        ellipsis = " …" if len(unsigned) > 10 else ""
-        parts.append(f"not signed by {', '.join(unsigned[:10])}{ellipsis}")
-    return f"{endpoint['kind']}: " + "; ".join(parts)
+    if endpoint.unsigned:
+        ellipsis = " …" if len(endpoint.unsigned) > 10 else ""
+        parts.append(f"not signed by {', '.join(endpoint.unsigned[:10])}{ellipsis}")
+    return f"{endpoint.kind}: " + "; ".join(parts)
 
 
-def _differences(entry: Mapping[str, Any]) -> str:
+def _differences(entry: RegistryEntry) -> str:
     """Describe how a server's entry in the registry differs from the configuration."""
-    parts = ["registered at run time"] if entry["origin"] == "registered" else []
-    for name, values in entry["differs"].items():
-        parts.append(f"{name} {values['effective']} (configured: {values['declared']})")
-    if entry["note"]:
-        parts.append(entry["note"])
+    parts = ["registered at run time"] if entry.origin == "registered" else []
+    for name, setting in entry.differs.items():
+        parts.append(f"{name} {setting.effective} (configured: {setting.declared})")
+    if entry.note:
+        parts.append(entry.note)
     return "".join(f"; {part}" for part in parts)
-
-
-def print_servers(answers: Mapping[str, Any]) -> None:
-    """Print the result of ``gslb servers``: a table for each region."""
-    for name, answer in _answered(answers):
-        console.print(f"[bold]{escape(name)}[/]")
-        rows = table(
-            "  server",
-            "health",
-            "status",
-            "address",
-            "weight",
-            "limit",
-            "active",
-            "requests",
-            "failed",
-            "",
-        )
-        for column in rows.columns:
-            column.overflow = "fold"  # wrap instead of truncating
-        for server in answer["servers"]:
-            rows.add_row(*_server_cells(server))
-        console.print(rows)
-
-
-def print_server(server: Mapping[str, Any]) -> None:
-    """Print a server after a change."""
-    if server.get("removed"):
-        text = f"[green]removed[/] {escape(server['pool'])}/{escape(server['server_id'])}"
-        if server["active_connections"]:
-            text += f"; {server['active_connections']} requests are being finished"
-    else:
-        key, _, status, address, weight, *_, notes = _server_cells(server)
-        text = f"{key.strip()}: {status}, {address}, weight {weight}"
-        if notes:
-            text += f"; {notes}"
-    console.print(text)
-
-
-def _server_cells(server: Mapping[str, Any]) -> tuple[str, ...]:
-    notes = ["registered"] if server["origin"] == "registered" else []
-    notes += [
-        f"{name} {server[name]} (configured: {server['declared'][name]})"
-        for name in server["differs"]
-    ]
-    if server["note"]:
-        notes.append(server["note"])
-    return (
-        f"  {escape(server['pool'])}/{escape(server['server_id'])}",
-        state(server["state"]),
-        server["status"],
-        escape(f"{server['host']}:{server['port']}" if server["host"] else ""),
-        str(server["weight"]),
-        str(server["max_connections"] or ""),
-        str(server["active_connections"]),
-        str(server["total_requests"]),
-        str(server["failed_requests"]),
-        escape("; ".join(notes)),
-    )
 
 
 def print_override(answers: Mapping[str, Any], override: Mapping[str, Any]) -> None:
@@ -589,50 +513,6 @@ def print_silence(answers: Mapping[str, Any], silence: Mapping[str, Any]) -> Non
     result = f"silenced for {silence['for_s']:.0f} s" if silence["for_s"] else "no longer silenced"
     text = f"{escape(silence['rule'])} is {result}"
     print_grouped({name: text for name, _ in _answered(answers)})
-
-
-def print_scaling(answers: Mapping[str, Any]) -> None:
-    """Print the result of ``gslb scaling``."""
-    for name, answer in _answered(answers):
-        if answer["pools"]:
-            console.print(f"[bold]{escape(name)}[/]")
-            console.print(_scaling_table(answer["pools"]))
-        else:
-            console.print(f"[bold]{escape(name)}[/]: no pool scales")
-        for pool, scaling in answer["pools"].items():
-            if scaling.get("leader"):
-                console.print(escape(f"  {pool}: {scaling['leader']} calls the driver"))
-            for problem in scaling["problems"]:
-                console.print(f"  [red]{escape(pool)}[/]: {escape(problem)}")
-            for server in scaling.get("unknown", ()):
-                where = f"{server['server_id']} at {server['host']} port {server['port']}"
-                console.print(
-                    escape(f"  {pool}: the driver lists {where}, which gslb didn't start")
-                )
-        for event in answer["events"]:
-            action = f"{event['at']} {event['pool']} {event['action']} {event['count']}"
-            reason = f": {event['reason']}" if event.get("reason") else ""
-            console.print(escape(f"  {action}{reason}; {event['result']}: {event['outcome']}"))
-
-
-def _scaling_table(pools: Mapping[str, Any]) -> Table:
-    rows = table("pool", "servers", "min-max", "mean per server", "leaving", "waits")
-    for pool, scaling in pools.items():
-        means = ", ".join(
-            f"{metric} {value:.3g}"
-            for metric, value in scaling["means"].items()
-            if value is not None
-        )
-        wait_s = max(scaling["held_s"], min(scaling["up_after_s"], scaling["down_after_s"]))
-        rows.add_row(
-            pool,
-            f"{scaling['active']} of {scaling['servers']}",
-            f"{scaling['min']}-{scaling['max']}",
-            means,
-            ", ".join(scaling["leaving"]),
-            f"{wait_s:g} s" if wait_s else "",
-        )
-    return rows
 
 
 def print_restart(answers: Mapping[str, Any]) -> None:

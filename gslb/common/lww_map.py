@@ -11,7 +11,7 @@ import json
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Mapping
 from dataclasses import asdict, replace
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Generic, Protocol, TypeVar
 
 from gslb.common.json_documents import JsonObject
 
@@ -86,7 +86,7 @@ class LwwMap(Generic[T]):
         self,
         node: str,
         capacity: int,
-        read: Callable[[JsonObject], T | None],
+        read: Callable[[object], T | None],
         times: Iterable[str] = (),
         group: Callable[[T], Hashable] = lambda _: "",
     ) -> None:
@@ -146,7 +146,7 @@ class LwwMap(Generic[T]):
         """Return a stamp that is newer than all that were issued or received so far."""
         return self._clock.tick(now_ms)
 
-    def restore(self, rows: Iterable[Any], now_ms: int, then_ms: int) -> None:
+    def restore(self, rows: Iterable[object], now_ms: int, then_ms: int) -> None:
         """Load rows from disk, like `merge`.
 
         A host knows how long it was off only from its clock, which may be wrong. So the next node
@@ -155,7 +155,7 @@ class LwwMap(Generic[T]):
         self.merge(rows, now_ms, then_ms)
         self._restored = set(self.entries)
 
-    def merge(self, rows: Iterable[Any], now_ms: int, then_ms: int | None = None) -> bool:
+    def merge(self, rows: Iterable[object], now_ms: int, then_ms: int | None = None) -> bool:
         """Merge the rows of another node, and return whether any entry was new.
 
         Args:
@@ -228,16 +228,3 @@ class LwwMap(Generic[T]):
                 break
             fitting.append(row)
         return fitting
-
-
-def read_stamp(row: Mapping[str, object]) -> Stamp | None:
-    """Return the stamp in a row, or None if it is invalid."""
-    stamp = row.get("stamp")
-    if not isinstance(stamp, list | tuple) or len(stamp) != 3:
-        return None
-    ms, count, node = stamp
-    if not all(type(number) is int and 0 <= number <= COUNT_MAX for number in (ms, count)):
-        return None
-    if not isinstance(node, str) or len(node) > 255:
-        return None
-    return ms, count, node

@@ -104,7 +104,7 @@ def test_an_edge_lists_all_nodes_servers_and_routes(demo):
     until(lambda: read(demo, "cluster/servers")["total"] == 6, 30, "the servers of both regions")
     found = read(demo, "cluster/servers?search=us-east/web/web-2")
     assert [(one["region"], one["server"]) for one in found["servers"]] == [("us-east", "web-2")]
-    assert (found["matching"], found["not_searched"], found["unknown"]) == (1, 0, {})
+    assert (found["matching"], found["not_searched"], found["unknown_regions"]) == (1, 0, {})
     routes = read(demo, "regions/us-east/routes")
     assert routes["total"] == len(routes["routes"]) > 0
     assert routes["routes"][-1]["pools"] == {"web": 1.0}
@@ -113,9 +113,9 @@ def test_an_edge_lists_all_nodes_servers_and_routes(demo):
 @pytest.mark.parametrize(
     ("path", "status"),
     [
-        (f"cluster/servers?search={'x' * 256}&most=5000", 200),
+        (f"cluster/servers?search={'x' * 256}&limit=5000", 200),
         (f"cluster/servers?search={'x' * 257}", 400),
-        ("cluster/servers?most=5001", 400),
+        ("cluster/servers?limit=5001", 400),
         (f"explain?name=www.example.com&client={'1' * 257}", 400),
         ("regions/nowhere/routes", 404),
     ],
@@ -239,7 +239,7 @@ def test_a_second_demo_names_the_first_and_leaves_it_alone(demo):
     with live_demo(demo.box, "second") as second:
         assert second.process.wait(START_S) == 2
     remedy = f"stop it with Ctrl-C or `kill {demo.process.pid}`"
-    assert second.output == f"gslb: a demo is running already at {demo.box.admin}: {remedy}\n"
+    assert second.output == f"gslb: a demo is already running at {demo.box.admin}: {remedy}\n"
     assert demo.folder.exists() and demo.region("eu-west")["running"]
 
 
@@ -259,7 +259,7 @@ def test_a_port_in_use_is_named_in_one_line(small, sample_port, kind):
         with live_demo(small) as demo:
             assert demo.process.wait(START_S) == 2
     [line] = demo.output.splitlines()
-    assert f"127.0.0.1:{small.ports[sample_port]}: another program is using it" in line
+    assert f"127.0.0.1:{small.ports[sample_port]}: the address is in use" in line
     assert demo.processes() == [*demo.temporary.iterdir()] == []
 
 

@@ -130,7 +130,7 @@ export function regionIcon(region) {
 
 /** What the nodes of a region report about a server, if they disagree; otherwise "". */
 export const disagreement = (server) =>
-  Object.entries(server.seen)
+  Object.entries(server.node_states)
     .map(([node, serverState]) => `${node} reports ${serverState}`)
     .join("; ");
 
@@ -239,4 +239,4 @@ export function nodeCount() {
 
 /** A chart of a series of `state.recent`; null until that has been fetched. */
 export const recentPlot = (values, scale) =>
-  state.recent && plot(values ?? [], state.recent.times, state.recent.to, scale);
+  state.recent && plot(values ?? [], state.recent.times, state.recent.to_unix_s, scale);

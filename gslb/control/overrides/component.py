@@ -24,10 +24,9 @@ from gslb.control.overrides.failback import FailbackDrain, failback_drains
 from gslb.control.overrides.models import OVERRIDES, OverrideChange
 from gslb.control.overrides.problems import forced_up, forgotten_overrides, ready_to_return
 from gslb.control.plans.component import Plans
-from gslb.control.plans.pools import ServerKey
 from gslb.errors import ChangeRefused
 from gslb.health.overrides import FAILBACK, STATES, Override, Overrides
-from gslb.model import RegionStatus, State
+from gslb.model import RegionStatus, ServerKey, State
 from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
@@ -126,7 +125,15 @@ class OverrideControl(Component):
                 details["sessions_until"] = self._format_time(override.sessions_until_ms)
             if violation:
                 details["against_the_rule"] = violation
-        emit(log, "override", override.target, override.action, text, by=override.author, **details)
+        emit(
+            log,
+            "override",
+            override.target,
+            override.action,
+            text,
+            author=override.author,
+            **details,
+        )
 
     def _format_time(self, at_ms: int) -> str:
         return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(self._context.unix_s(at_ms)))
@@ -163,7 +170,7 @@ class OverrideControl(Component):
             emit(log, "failback", target, "refused", text, level=logging.ERROR)
             return False
         text = f"{target} is back after a loss, and gets no new clients yet"
-        emit(log, "failback", target, "waiting", text, by=FAILBACK, reason=drain.reason)
+        emit(log, "failback", target, "pending", text, author=FAILBACK, reason=drain.reason)
         return True
 
     # ------------------------------------------------------------ among nodes

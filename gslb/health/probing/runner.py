@@ -18,7 +18,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 
 from gslb.common.tasks import Contained, keep_running
-from gslb.health.check import Check, Result
+from gslb.health.check import Check
 from gslb.health.probing.prober import Prober
 from gslb.health.probing.probes import ProbeTarget
 from gslb.model import ServerTls
@@ -87,7 +87,7 @@ class ProbeRunner:
         changing: Callable[[Hashable], bool],
         concurrent_max: int = CONCURRENT_MAX,
         rate_max: float = math.inf,
-        probe: Callable[[ProbeTarget], Awaitable[Result]] | None = None,
+        probe: Callable[[ProbeTarget], Awaitable[ProbeResult]] | None = None,
     ) -> None:
         self._on_result = on_result
         self._clock = clock

@@ -27,7 +27,7 @@ from gslb.config.schema.config import Config
 from gslb.config.schema.region import RegionFile
 from gslb.errors import NodeError
 from gslb.model import UNIX
-from gslb.model.units import host_port
+from gslb.model.units import host_port, split_host_port
 from gslb.runtime.context import CLUSTER_KEY, OPERATOR
 from gslb.runtime.sockets import open_socket, split
 from gslb.tools.demo import child_process, scaler
@@ -73,9 +73,8 @@ def _living_groups() -> Iterator[int]:
 
 
 def _accepts(address: str) -> bool:
-    host, _, port = address.rpartition(":")
     try:
-        socket.create_connection((host.strip("[]"), int(port)), 1.0).close()
+        socket.create_connection(split_host_port(address), 1.0).close()
     except OSError:
         return False
     return True
@@ -265,12 +264,12 @@ class Cluster:
     def kill_region(self, region: str) -> None:
         """Kill the node and all servers of a region at once, as a power failure would."""
         self._kill_groups(region, f"{region}-backends")
-        scaler.end_all(self.folder, region)
+        scaler.kill_all(self.folder, region)
 
     def kill_all(self) -> None:
         """Kill all groups at once."""
         self._kill_groups(*self.members)
-        scaler.end_all(self.folder)
+        scaler.kill_all(self.folder)
 
     def _kill_groups(self, *names: str) -> None:
         """Kill groups, and wait until all their processes have released their ports and locks."""
@@ -303,7 +302,7 @@ class Cluster:
                     member.process.wait(max(0.1, deadline - time.monotonic()))
                 except subprocess.TimeoutExpired:
                     self.kill(member.name)
-        scaler.end_all(self.folder)
+        scaler.kill_all(self.folder)
 
     @contextlib.contextmanager
     def running(self) -> Iterator[Cluster]:

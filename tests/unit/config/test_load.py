@@ -306,7 +306,7 @@ def test_inline_and_master_file_are_one_zone(tmp_path):
     ("content", "line", "words"),
     [
         (b"ftp IN A 192.0.2.7\nbad IN A 192.0.2.777\n", 2, "192.0.2.777"),
-        (b"\n\nftp IN A ( 192.0.2.7\n", 3, "without its other half"),
+        (b"\n\nftp IN A ( 192.0.2.7\n", 3, "unmatched"),
         (b"ftp IN QQ 1\n", 1, "unknown record type"),
         (b"blog IN A 192.0.2.7\n", 1, "beside its CNAME"),
         (b"ftp IN A 192.0.2.\xff\n", 1, "is not an IPv4 address"),
