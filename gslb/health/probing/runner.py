@@ -20,7 +20,7 @@ from functools import partial
 from gslb.common.tasks import Contained, keep_running
 from gslb.health.check import Check
 from gslb.health.probing.prober import Prober
-from gslb.health.probing.probes import ProbeTarget
+from gslb.health.probing.probes import ProbeResult, ProbeTarget
 from gslb.model import ServerTls
 
 CONCURRENT_MAX = 256  # probes in flight
