@@ -134,7 +134,7 @@ tests:
         alertname: GslbRegionsHeld
         exp_alerts:
           - exp_labels: {instance: e1, severity: critical}
-            exp_annotations: {summary: "e1 holds regions as they were: too much fails at once"}
+            exp_annotations: {summary: "e1 holds the state of regions: too many are failing at once"}
       - eval_time: 2m
         alertname: GslbRegionFailoverNowhere
         exp_alerts:

@@ -85,7 +85,7 @@ groups:
       - alert: GslbRegionsHeld
         expr: gslb_regions_held > 0
         labels: {severity: critical}
-        annotations: {summary: "{{ $labels.instance }} holds regions as they were: too much fails at once"}
+        annotations: {summary: "{{ $labels.instance }} holds the state of regions: too many are failing at once"}
       - alert: GslbObserverSuspect
         expr: gslb_suspect_observers > 0
         for: 1m
@@ -95,7 +95,7 @@ groups:
         expr: gslb_own_capacity_ratio < 1
         for: 1m
         labels: {severity: warning}
-        annotations: {summary: "{{ $labels.instance }} says it can have {{ $value | humanizePercentage }} of its clients"}
+        annotations: {summary: "{{ $labels.instance }} reports that it can serve {{ $value | humanizePercentage }} of its clients"}
       - alert: GslbRegionFailoverNowhere
         expr: sum by (instance) (rate(gslb_region_failover_total{result="nowhere"}[1m])) > 0
         for: 1m

@@ -24,6 +24,7 @@ from multidict import istr
 
 from gslb import __version__
 from gslb.admin import demo_api, openapi, static_files, unix_socket
+from gslb.admin.explanation import Explanation
 from gslb.admin.handlers import (
     IDENTITY,
     STILL_ALLOWED,
@@ -88,7 +89,7 @@ class NodeView(Protocol):
     def health(self) -> dict[str, Any]:
         """Returns the body of `/healthz`, whose `ok` says whether the node is serving."""
 
-    def explain(self, name: str, client: str, without: str = "") -> dict[str, Any]:
+    def explain(self, name: str, client: str, without: str = "") -> Explanation:
         """Explains the answer that a client gets for the service `name`.
 
         If `without` names a region, that region is assumed to be down.
@@ -327,7 +328,7 @@ class AdminApi:
             node.status,
             sections=node.status_sections(),
         )
-        api.get("/explain", "Why a client gets its region", self._explain)
+        api.get("/explain", "Explains the answers that a client gets", self._explain)
         api.get("/answers", "What a sample of clients gets, for `gslb plan`", self._answers)
         api.change(
             "POST",
@@ -365,7 +366,7 @@ class AdminApi:
         health = self._node.health()
         return respond(health, 200 if health["ok"] else 503)
 
-    def _explain(self, query: ExplainQuery) -> dict[str, Any]:
+    def _explain(self, query: ExplainQuery) -> Explanation:
         return self._node.explain(query.name, query.client, query.without)
 
     async def _answers(self) -> dict[str, Any]:

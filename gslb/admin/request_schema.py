@@ -109,7 +109,7 @@ class ExplainQuery(QueryModel):
     name: Annotated[Name, doc("the service, as `www.example.com`")]
     client: Annotated[Name, doc("the client's address")]
     without: Annotated[
-        str, MaxLen(NAME_MAX_CHARACTERS), doc("a region that is supposed to be down")
+        str, MaxLen(NAME_MAX_CHARACTERS), doc("a region that is assumed to be down")
     ] = ""
 
 

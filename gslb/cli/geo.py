@@ -6,12 +6,12 @@ import gc
 import ipaddress
 import os
 from collections.abc import Sequence
-from dataclasses import asdict
 from pathlib import Path
 
 import click
 from rich.progress import BarColumn, Progress, TextColumn, TimeElapsedColumn
 
+from gslb.admin.explanation import NamedLocation
 from gslb.cli import render
 from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, show
 from gslb.cli.options import FILE, config_option, json_option
@@ -57,7 +57,7 @@ def lookup(text: str, database: Path | None, directory: Path, as_json: bool) -> 
     name = reader.place_name(int(address), address.version)
     network = ipaddress.ip_network(f"{address}/{prefix_length}", strict=False)
     if location:
-        details = {**asdict(location), "name": name}
+        details = NamedLocation.from_location(location, name)
         description = f"{render.format_location(details)} (network {network})"
     else:
         details = None

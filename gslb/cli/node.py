@@ -14,6 +14,7 @@ import click
 
 from gslb.admin import client
 from gslb.admin.client import admin_urls
+from gslb.admin.explanation import Explanation
 from gslb.cli import render
 from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, node_urls, show
 from gslb.cli.options import json_option, node_options, own_config_option, secrets_option
@@ -108,19 +109,19 @@ def explain(name: str, client_text: str, directory: Path, node: str | None, as_j
     client subnet scope.
     """
     try:
-        answer = _explain(directory, name, client_text, node)
+        explanation = _explain(directory, name, client_text, node)
     except (client.NodeRefused, ExplainError) as error:
         click.echo(f"gslb: {error}", err=True)
         return EXIT_FAILURE
-    show(answer, render.print_explanation, as_json=as_json)
+    show(explanation, render.print_explanation, as_json=as_json)
     return EXIT_OK
 
 
-def _explain(directory: Path, name: str, client_text: str, node: str | None) -> dict[str, Any]:
+def _explain(directory: Path, name: str, client_text: str, node: str | None) -> Explanation:
     """Get the explanation from a running node, or else from the configuration alone."""
     url = next(iter(node_urls(directory, node).values()))  # the first edge
     try:
-        return client.request_json(url, "/explain", name=name, client=client_text)
+        return client.request(url, "/explain", Explanation, name=name, client=client_text)
     except client.NodeUnreachable:
         if node:
             raise
@@ -134,7 +135,7 @@ def _open_databases(config: Config) -> tuple[Database | None, AsnDatabase | None
     return locations, asn
 
 
-def _explain_offline(directory: Path, name: str, client_text: str) -> dict[str, Any]:
+def _explain_offline(directory: Path, name: str, client_text: str) -> Explanation:
     config = load(directory, environment=dict(os.environ))
     edge = next(iter(config.edges), None)  # the edge that `_explain` queries
     plan = compile_plan(config, generation=1, region=None, geo=geo_source(config), edge=edge)

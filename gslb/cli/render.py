@@ -11,8 +11,24 @@ from typing import Any
 from rich.markup import escape
 from rich.table import Table
 
+from gslb.admin import client
+from gslb.admin.explanation import (
+    FRONT_DOOR,
+    ExplainedAnswer,
+    ExplainedRegion,
+    Explanation,
+    NamedLocation,
+)
 from gslb.cli.answers import Failure
 from gslb.cli.terminal import new_console
+from gslb.common.json_documents import JsonObject
+from gslb.control.monitors.responses import (
+    BreakersSection,
+    CapacityShareSection,
+    LeadersSection,
+    RegionHealthSection,
+    ServerHealthSection,
+)
 
 COLOURS = {
     "up": "green",
@@ -29,6 +45,11 @@ COLOURS = {
 # The notification counters of a receiver: the label, and its key in the response.
 _NOTIFICATION_COUNTERS = {"sent": "told", "failed": "failed", "waiting": "waiting"}
 EXPLAIN_WIDTH = 120  # two columns of sentences are hard to read if they are wider
+_FRONT_DOOR_MODES = {
+    "auto": "redirect for pages, else forward",
+    "redirect": "redirect",
+    "proxy": "forward",
+}
 
 console = new_console()
 
@@ -43,11 +64,11 @@ def table(*columns: str) -> Table:
     return Table(*columns, box=None, pad_edge=False, header_style="bold")
 
 
-def format_location(location: Mapping[str, Any]) -> str:
+def format_location(location: NamedLocation) -> str:
     """Format a GeoIP location on one line."""
-    parts = filter(None, (location["country"], location["subdivision"], location["continent"]))
-    name = f", {location['name']}" if location["name"] else ""
-    return f"{'/'.join(parts)} at {location['latitude']:.2f}, {location['longitude']:.2f}{name}"
+    parts = filter(None, (location.country, location.subdivision, location.continent))
+    name = f", {location.name}" if location.name else ""
+    return f"{'/'.join(parts)} at {location.latitude:.2f}, {location.longitude:.2f}{name}"
 
 
 def print_check(summary: Mapping[str, Any]) -> None:
@@ -82,90 +103,94 @@ def _print_problems(*answers: Mapping[str, Any]) -> None:
             console.print(f"[red]{node}: {escape(problem)}[/]")
 
 
-def print_explanation(answer: Mapping[str, Any]) -> None:
+def print_explanation(explanation: Explanation) -> None:
     """Print the result of ``gslb explain``."""
-    if answer["offline"]:
+    if explanation.offline:
         console.print(
             "[yellow]offline: health unknown[/] (no node answers; this is based on the "
             "configuration alone)"
         )
-    _print_problems(answer)
-    where = "not in the GeoIP database"
-    if answer["location"]:
-        where = format_location(answer["location"])
-    if answer.get("asn"):
-        where += f"; AS{answer['asn']} {answer['asn_holder']}"
-    if answer["networks"]:
-        where += f"; in {', '.join(answer['networks'])}"
-    if answer.get("via"):
-        leads = f"{answer['via']} leads to {answer['name']} in DNS"
+    for problem in explanation.worker_problems:
+        console.print(f"[red]this node: {escape(problem)}[/]")
+    if explanation.via:
         console.print(
             escape(
-                f"{leads}. The front door and the regions know it only if it is among its "
-                "`aliases`."
+                f"{explanation.via} leads to {explanation.name} in DNS. The front door and the "
+                "regions know it only if it is among its `aliases`."
             )
         )
-    console.print(f"[bold]{escape(answer['name'])}[/] for {answer['client']}: {escape(where)}\n")
-    if answer.get("by_leader"):
+    origin = escape(_describe_client(explanation))
+    console.print(f"[bold]{escape(explanation.name)}[/] for {explanation.client}: {origin}\n")
+    if explanation.addresses_by_leader:
         console.print(
             "All clients get the region where the service's check passes. Only a running edge "
             "knows which:"
         )
-        for name, addresses in answer["by_leader"].items():
+        for name, addresses in explanation.addresses_by_leader.items():
             console.print(escape(f"  if {name} is the leader: {', '.join(addresses)}"))
         return
-    _print_regions(answer["regions"])
+    _print_regions(explanation.regions)
     console.print()
-    for kind, result in answer["answers"].items():
-        _print_steered_answer(kind, result)
-    for text in answer["families"]:
-        console.print(escape(text))
+    for kind, answer in explanation.answers.items():
+        _print_steered_answer(kind, answer)
+    for note in explanation.family_notes:
+        console.print(escape(note))
 
 
-def _print_regions(regions: Iterable[Mapping[str, Any]]) -> None:
+def _describe_client(explanation: Explanation) -> str:
+    """Describe a client's location, autonomous system and networks."""
+    text = "not in the GeoIP database"
+    if explanation.location:
+        text = format_location(explanation.location)
+    if explanation.asn:
+        text += f"; AS{explanation.asn} {explanation.asn_organization}"
+    if explanation.networks:
+        text += f"; in {', '.join(explanation.networks)}"
+    return text
+
+
+def _print_regions(regions: Iterable[ExplainedRegion]) -> None:
     rows = table("region", "distance", "health", "evidence", "", "reason")
     for region in regions:
-        distance = f"{region['distance_km']:,} km" if region["distance_km"] is not None else "?"
-        reasons = "; ".join(f"{note['stage']}: {note['reason']}" for note in region["notes"])
-        chosen = "[green]in[/]" if region["in"] else "out"
+        distance = f"{region.distance_km:,} km" if region.distance_km is not None else "?"
+        reasons = "; ".join(f"{note.stage}: {note.reason}" for note in region.notes)
         rows.add_row(
-            region["name"],
+            region.name,
             distance,
-            state(region["state"]),
+            state(region.state),
             escape(evidence(region)),
-            chosen,
+            "[green]in[/]" if region.selected else "out",
             escape(reasons),
         )
     console.print(rows, width=min(console.width, EXPLAIN_WIDTH))
 
 
-def _print_steered_answer(kind: str, result: Mapping[str, Any]) -> None:
+def _print_steered_answer(kind: str, answer: ExplainedAnswer) -> None:
     """Print what the client gets from DNS or from the front door."""
-    text = ", ".join(result.get("addresses") or filter(None, [result.get("url")]))
-    if "url" in result:
-        details = result.get("does", "redirect")
+    if kind == FRONT_DOOR:
+        text = answer.url or ""
+        details = _FRONT_DOOR_MODES.get(answer.mode or "", "redirect")
     else:
-        details = f"TTL {result['ttl_s']} s, ECS scope /{result['scope']}"
-    if result["alternatives"]:
-        details += f"; one of {result['alternatives']} answers in turn"
-    console.print(f"{kind:<10} {escape(text) or 'nothing'}  ({result['outcome']}; {details})")
+        text = ", ".join(answer.addresses)
+        details = f"TTL {answer.ttl_s} s, ECS scope /{answer.scope}"
+    if answer.alternatives:
+        details += f"; one of {answer.alternatives} answers in turn"
+    console.print(f"{kind:<10} {escape(text) or 'nothing'}  ({answer.outcome}; {details})")
 
 
-def evidence(region: Mapping[str, Any]) -> str:
+def evidence(region: ExplainedRegion) -> str:
     """Describe the evidence for a region's state, with its age, on one line.
 
     If the service's state in the region differs from the region's own, both are explained.
     """
     items = []
-    for kind, item in region.get("evidence", {}).items():
-        if isinstance(item, Mapping):
-            age = f" {item['age_s']:.1f} s ago" if item.get("age_s") is not None else ""
-            items.append(f"{kind}: {item.get('says', '')}{age}")
-    region_state = region["region_state"]
-    if region_state == region["state"]:
-        return "; ".join([region["reason"], *items] if region["reason"] else items)
-    source = "override for this service" if region["forced"] else "check of this service"
-    text = f"{source}: {region['reason']}; the region itself is {region_state}"
+    for source, item in region.evidence.items():
+        age = f" {item.age_s:.1f} s ago" if item.age_s is not None else ""
+        items.append(f"{source}: {item.message}{age}")
+    if region.region_state is region.state:
+        return "; ".join([region.reason, *items] if region.reason else items)
+    source = "override for this service" if region.forced else "check of this service"
+    text = f"{source}: {region.reason}; the region itself is {region.region_state}"
     if items:
         text += ": " + "; ".join(items)
     return text
@@ -186,9 +211,7 @@ def print_failures(failures: Mapping[str, Failure], prefix: str = "") -> None:
 
 
 # TRANSITION: use print_failures.
-def _answered(
-    answers: Mapping[str, Any], refusal: str = ""
-) -> Iterator[tuple[str, Mapping[str, Any]]]:
+def _answered(answers: Mapping[str, Any], refusal: str = "") -> Iterator[tuple[str, JsonObject]]:
     """Yield the nodes that responded, then print the errors and the nodes that aren't running.
 
     Args:
@@ -256,11 +279,10 @@ def status(answers: Mapping[str, Any]) -> None:
 _Rows = Iterator[tuple[str, str, str]]  # a component, its state as markup, and the reason
 
 
-def _alert_rows(answer: Mapping[str, Any]) -> _Rows:
+def _alert_rows(answer: JsonObject) -> _Rows:
     """Yield the alerts, and the differences between nodes that have no alert yet."""
-    regions = answer.get("regions", {})
-    held = answer.get("held", {})
-    reasons = [*held.values(), *(region["reason"] for region in regions.values())]
+    health = client.parse(RegionHealthSection, answer, answer["node"])
+    reasons = [*health.held.values(), *(region.reason for region in health.regions.values())]
     for alert in answer.get("alerts", []):
         level = f"[red]{escape(alert['level'])}[/]"
         yield f"alert {alert['rule']}", level, _strip_reason(alert["text"], reasons)
@@ -282,58 +304,50 @@ def _override_rows(answer: Mapping[str, Any]) -> _Rows:
         )
 
 
-def _health_rows(answer: Mapping[str, Any]) -> _Rows:
+def _health_rows(answer: JsonObject) -> _Rows:
     """Yield the health of services and regions."""
-    regions = answer.get("regions", {})
-    held = answer.get("held", {})
-    for observer in answer.get("suspect_observers", []):
+    node = answer["node"]
+    health = client.parse(RegionHealthSection, answer, node)
+    for observer in health.suspect_observers:
         yield f"observer {observer}", "[yellow]suspect[/]", "sees no region up, while others do"
-    for service, health in answer.get("services", {}).items():
-        yield f"service {service}", state(health["state"]), health["reason"]
-    for service, leader in answer.get("leaders", {}).items():
-        colour = "green" if leader["passing"] == [leader["region"]] else "red"
-        yield f"leader of {service}", f"[{colour}]{leader['region'] or 'none'}[/]", leader["reason"]
-    for region, health in regions.items():
-        markup = state(health["state"])
-        if region in held:
+    for key, service in answer.get("services", {}).items():  # TRANSITION
+        yield f"service {key}", state(service["state"]), service["reason"]
+    for name, leader in client.parse(LeadersSection, answer, node).leaders.items():
+        colour = "green" if list(leader.passing) == [leader.region] else "red"
+        yield f"leader of {name}", f"[{colour}]{leader.region or 'none'}[/]", leader.reason
+    for name, region in health.regions.items():
+        markup = state(region.state)
+        if name in health.held:
             markup += " [red]held[/]"
-        yield f"region {region}", markup, health["reason"]
-    share = answer.get("share", {})
-    if share.get("reason"):
-        yield (
-            "share",
-            f"[yellow]{share['share']:.0%}[/]",
-            f"of its clients can be served: {share['reason']}",
-        )
+        yield f"region {name}", markup, region.reason
+    capacity = client.parse(CapacityShareSection, answer, node).capacity_share
+    if capacity.reason:
+        reason = f"of its clients can be served: {capacity.reason}"
+        yield "share", f"[yellow]{capacity.share:.0%}[/]", reason
 
 
-def _server_rows(answer: Mapping[str, Any]) -> _Rows:
+def _server_rows(answer: JsonObject) -> _Rows:
     registry = answer.get("registry", {})
-    servers = answer.get("servers", {})
+    servers = client.parse(ServerHealthSection, answer, answer["node"]).servers
     changed = registry.get("servers", {})
     for server, health in servers.items():
         text = _differences(changed[server]) if server in changed else ""
-        yield f"server {server}", state(health["state"]), health.get("reason", "") + text
+        yield f"server {server}", state(health.state), health.reason + text
     for server, entry in changed.items():
         if server not in servers:
             yield f"server {server}", "not used", _differences(entry).removeprefix("; ")
 
 
-def _breaker_rows(answer: Mapping[str, Any]) -> _Rows:
+def _breaker_rows(answer: JsonObject) -> _Rows:
     """Yield the circuit breakers, and the pools in panic mode."""
-    for server, breaker in answer.get("breakers", {}).items():
-        yield (
-            f"breaker {server}",
-            state(breaker["state"]),
-            f"{breaker['reason']}; for {breaker['age_s']:.0f} s",
-        )
-    for pool, panic in answer.get("panic", {}).items():
-        if panic["panic"]:
-            yield (
-                f"pool {pool}",
-                state("panic"),
-                f"{panic['available']} of {panic['total']} servers are available",
-            )
+    section = client.parse(BreakersSection, answer, answer["node"])
+    for server, breaker in section.breakers.items():
+        reason = f"{breaker.reason}; for {breaker.age_s:.0f} s"
+        yield f"breaker {server}", state(breaker.state), reason
+    for name, pool in section.panic.items():
+        if pool.panic:
+            reason = f"{pool.available} of {pool.total} servers are available"
+            yield f"pool {name}", state("panic"), reason
 
 
 def _registry_rows(answer: Mapping[str, Any]) -> _Rows:

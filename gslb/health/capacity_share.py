@@ -5,10 +5,10 @@ of the weights times 1.4 (Envoy's overprovisioning factor), rounded up to a quar
 stay until more than 46 % of the servers are down. The decaying average of failures is Akamai's
 score, in which intermittent failures count, too.
 
-A quarter is restored after BACK_S, or after RETURN_S if servers are healthy again. The share rises
-more slowly than it falls, to avoid oscillation. The last quarter always stays, because without
-clients there is no evidence of recovery. Only a self-report of no servers, or the probes of other
-nodes, take a whole region out of service.
+A quarter is restored after RECOVERY_S, or after SERVER_RECOVERY_S if servers are healthy again. The
+share rises more slowly than it falls, to avoid oscillation. The last quarter always stays, because
+without clients there is no evidence of recovery. Only a self-report of no servers, or the probes of
+other nodes, take a whole region out of service.
 """
 
 from __future__ import annotations
@@ -17,11 +17,12 @@ import math
 from dataclasses import dataclass, replace
 
 STEPS = 4
-LEAST = 1 / STEPS
+SHARE_STEP = 1 / STEPS
+SHARE_MIN = SHARE_STEP
 OVERPROVISIONED = 1.4
 STEP_S = 5.0
-BACK_S = 15.0
-RETURN_S = 2.0
+RECOVERY_S = 15.0
+SERVER_RECOVERY_S = 2.0
 # Thresholds of the load, as a share of the capacity.
 OVERLOADED = 1.0
 RELAXED = 0.8
@@ -52,19 +53,19 @@ class CapacitySample:
 class _Level:
     """A share that falls and rises by quarters, with a minimum time between two steps."""
 
-    def __init__(self, back_s: float) -> None:
+    def __init__(self, recovery_s: float) -> None:
         self.share = 1.0
-        self._back_s = back_s
+        self._recovery_s = recovery_s
         self.moved_at = -math.inf
 
     def move(self, bad: bool, good: bool, now: float) -> None:
-        if bad and self.share > LEAST and now - self.moved_at >= STEP_S:
-            self.share = self.share - LEAST
+        if bad and self.share > SHARE_MIN and now - self.moved_at >= STEP_S:
+            self.share -= SHARE_STEP
             self.moved_at = now
-        elif good and self.share < 1.0 and now - self.moved_at >= self._back_s:
-            self.share = self.share + LEAST
+        elif good and self.share < 1.0 and now - self.moved_at >= self._recovery_s:
+            self.share += SHARE_STEP
             self.moved_at = now
-        elif bad and self.share <= LEAST:
+        elif bad and self.share <= SHARE_MIN:
             self.moved_at = now
 
 
@@ -74,16 +75,16 @@ class ShareController:
     def __init__(self) -> None:
         self.share = 1.0
         self.reason = ""
-        self._healthy = _Level(RETURN_S)
-        self._load = _Level(BACK_S)
-        self._failing = _Level(BACK_S)
+        self._healthy = _Level(SERVER_RECOVERY_S)
+        self._load = _Level(RECOVERY_S)
+        self._failing = _Level(RECOVERY_S)
         self._average = 0.0  # the decaying average of the share of failures
         self._scored_at = 0.0
 
     def update(self, sample: CapacitySample, now: float) -> float:
         """Add a sample, and return the new share. Call this about once a second."""
         overprovisioned = min(1.0, OVERPROVISIONED * sample.healthy)
-        wanted = max(LEAST, min(1.0, math.ceil(STEPS * overprovisioned) / STEPS))
+        wanted = max(SHARE_MIN, min(1.0, math.ceil(STEPS * overprovisioned) / STEPS))
         healthy = self._healthy
         if wanted < healthy.share:  # servers that are down can't be used, so don't wait
             healthy.share = wanted
@@ -92,7 +93,7 @@ class ShareController:
             healthy.move(bad=False, good=wanted > healthy.share, now=now)
         self._load.move(sample.load > OVERLOADED, sample.load < RELAXED, now)
         if not sample.healthy:  # the self-report covers this case, so failures don't count
-            self._failing = _Level(BACK_S)
+            self._failing = _Level(RECOVERY_S)
             self._average = 0.0
             sample = replace(sample, requests=0, failed=0)
         score = self._score(sample, now)

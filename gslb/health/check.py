@@ -35,7 +35,7 @@ class ProbeRequest:
 class Exchange:
     """Bytes to send once connected.
 
-    The reply is read until the check's method `whole` returns true, or until it ends.
+    The reply is read until the check's method `is_complete` returns true, or until it ends.
 
     Attributes:
         send: The bytes to send.
@@ -105,7 +105,7 @@ class Result:
 class Check(Protocol):
     """A kind of health check: a frozen dataclass whose fields are its options.
 
-    A refused connection, a timeout or a malformed reply is a failure, and never reaches `judge`.
+    A refused connection, a timeout or a malformed reply is a failure, and never reaches `evaluate`.
     """
 
     name: ClassVar[str]
@@ -113,11 +113,11 @@ class Check(Protocol):
     def request(self) -> ProbeAction:
         """Return what the probe does, or None if it only connects.
 
-        A check that returns an Exchange also has a method `whole(data)`, which says whether the
-        reply is complete.
+        A check that returns an Exchange also has a method `is_complete(data)`, which returns
+        whether the whole reply has arrived.
         """
 
-    def judge(self, reply: ProbeReply) -> Result:
+    def evaluate(self, reply: ProbeReply) -> Result:
         """Evaluate a complete reply that arrived in time."""
 
 

@@ -30,33 +30,33 @@ class AgentReply:
 
     Attributes:
         share: The share of the server's weight to use.
-        leaves: "drain", "maint" or "".
+        admin_state: "drain", "maint" or "".
         down: The word that marked the server down, with the reason; "" if it isn't down.
         maxconn: The reported connection limit.
-        refused: The unknown words in the last reply.
+        unknown_words: The unknown words in the last reply.
     """
 
     share: float = 1.0
-    leaves: str = ""
+    admin_state: str = ""
     down: str = ""
     maxconn: int | None = None
-    refused: tuple[str, ...] = ()
+    unknown_words: tuple[str, ...] = ()
 
     @property
     def state(self) -> State | None:
         """The server's state according to its agent; None if its checks decide."""
         if self.down:
             return State.DOWN
-        if self.leaves:
+        if self.admin_state:
             return State.DRAINING
         return None
 
     @property
     def text(self) -> str:
-        parts = [self.down, self.leaves, f"{self.share:.0%}"]
+        parts = [self.down, self.admin_state, f"{self.share:.0%}"]
         if self.maxconn is not None:
             parts.append(f"maxconn:{self.maxconn} is ignored")
-        parts += [f"{word!r} is not recognized" for word in self.refused]
+        parts += [f"{word!r} is not recognized" for word in self.unknown_words]
         return ", ".join(part for part in parts if part)
 
 
@@ -65,7 +65,7 @@ def update_reply(before: AgentReply, body: bytes) -> AgentReply:
     line = body[:LINE_MAX].partition(b"\n")[0].decode("ascii", "replace").strip()
     words, _, comment = line.partition("#")
     settings = before
-    refused = []
+    unknown_words = []
     for word in filter(None, _WORDS.split(words.strip())):
         lower = word.lower()
         if (match := _PERCENT(lower)) and int(match[1]) <= PERCENT_MAX:
@@ -73,17 +73,17 @@ def update_reply(before: AgentReply, body: bytes) -> AgentReply:
         elif match := _MAXCONN(lower):
             settings = replace(settings, maxconn=int(match[1]))
         elif lower in ("drain", "maint"):
-            settings = replace(settings, leaves=lower)
+            settings = replace(settings, admin_state=lower)
         elif lower == "ready":
-            settings = replace(settings, leaves="")
+            settings = replace(settings, admin_state="")
         elif lower == "up":
             settings = replace(settings, down="")
         elif lower in _DOWN:
             reason = "".join(char for char in comment.strip()[:REASON_MAX] if char.isprintable())
             settings = replace(settings, down=f"{lower}: {reason}" if reason else lower)
         else:
-            refused.append(word[:32])
-    return replace(settings, refused=tuple(refused[:8]))
+            unknown_words.append(word[:32])
+    return replace(settings, unknown_words=tuple(unknown_words[:8]))
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,10 +96,10 @@ class AgentQuery:
     def request(self) -> ProbeAction:
         return Exchange(self.send)
 
-    def whole(self, data: bytes) -> bool:
+    def is_complete(self, data: bytes) -> bool:
         return b"\n" in data or len(data) > LINE_MAX
 
-    def judge(self, reply: ProbeReply) -> Result:
+    def evaluate(self, reply: ProbeReply) -> Result:
         """Fail only if the reply is empty."""
         ok = bool(reply.body.strip())
         return Result(ok, "" if ok else "its reply is empty", reply.body[:LINE_MAX])

@@ -102,7 +102,7 @@ class MassFailureGuard:
                 withdrawn.add(name)
                 continue
             if is_online:
-                doubt = f"{share:.0%} of the capacity would be gone at once"
+                doubt = f"{share:.0%} of the capacity would be removed at once"
             else:
                 doubt = "no other region has answered since"
             reason = f"{statuses[name].reason}; but {doubt}: suspect"

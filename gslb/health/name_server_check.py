@@ -37,11 +37,11 @@ class NameServerCheck:
             return Exchange(len(wire).to_bytes(2, "big") + wire)
         return Exchange(wire, udp=True)
 
-    def whole(self, data: bytes) -> bool:
+    def is_complete(self, data: bytes) -> bool:
         """Whether an answer over TCP is complete: its first two bytes are its length."""
         return len(data) >= 2 and len(data) >= 2 + int.from_bytes(data[:2], "big")
 
-    def judge(self, reply: ProbeReply) -> Result:
+    def evaluate(self, reply: ProbeReply) -> Result:
         wire = reply.body[2:] if self.tcp else reply.body
         if len(wire) < 12 or not wire[2] & 0x80:
             return Result(False, "its reply is not a DNS response")

@@ -1,9 +1,9 @@
 """Decides whether a region is up, from all evidence about it. Pure.
 
-Control calls `judge` for every region on every tick, with fresh evidence only. The first kind of
-evidence that is conclusive decides; docs/health.md#region-state has the table. A
-view of "draining" means that the region was reached, so it doesn't count as down. If all regions
-are down, the steering engine follows the service's `when_all_down`.
+Control calls `decide_status` for every region on every tick, with fresh evidence only. The first
+kind of evidence that is conclusive decides; docs/health.md#region-state has the table. A view of
+"draining" means that the region was reached, so it doesn't count as down. If all regions are down,
+the steering engine follows the service's `when_all_down`.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ class SelfReportState(StrEnum):
     NO_SERVERS = "no_servers"
 
 
-def judge(
+def decide_status(
     *,
     override: tuple[State, str] | None,
     self_report: SelfReportState | None,

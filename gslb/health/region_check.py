@@ -21,13 +21,13 @@ class RegionCheck(HttpCheck):
     region: str = ""
     was: str = ""  # its former name, because a reload reaches the nodes one after another
 
-    def judge(self, reply: ProbeReply) -> Result:
+    def evaluate(self, reply: ProbeReply) -> Result:
         """Evaluate the status, and the self-report if there is one.
 
         A reply that is not a self-report is a success: it may come from a third-party load
         balancer.
         """
-        result = HttpCheck.judge(self, reply)
+        result = HttpCheck.evaluate(self, reply)
         try:
             report = json.loads(reply.body) if result.ok else None
         except ValueError:

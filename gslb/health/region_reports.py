@@ -10,7 +10,7 @@ from annotated_types import Ge, Le
 from pydantic import AfterValidator, Strict
 
 from gslb.common.report_fields import Displayed, Entries, Name, ReportField, declare_field
-from gslb.health.capacity_share import LEAST
+from gslb.health.capacity_share import SHARE_MIN, SHARE_STEP
 from gslb.health.quorum import SelfReportState
 from gslb.model import State
 from gslb.model.keys import FromText
@@ -20,7 +20,11 @@ REASON_MAX = 100  # characters of the reason why a probe failed
 
 # A share is rounded to the steps in which regions report it.
 CapacityShare = Annotated[
-    float, Strict(), Ge(LEAST), Le(1), AfterValidator(lambda share: round(share / LEAST) * LEAST)
+    float,
+    Strict(),
+    Ge(SHARE_MIN),
+    Le(1),
+    AfterValidator(lambda share: round(share / SHARE_STEP) * SHARE_STEP),
 ]
 # FromText, because pydantic would pass any value to the enum, whose error has the value's repr.
 ReportedState = Annotated[State, FromText(State)]

@@ -1,9 +1,9 @@
 """The evidence that one observer has about all regions. Pure.
 
 The evidence consists of its own probes, the regions' self-reports, and the views of other
-observers. Control passes it in, and calls `judge` for the status of every region; quorum.py defines
-the precedence. The last known good states are kept, and count again while this observer sees
-nothing.
+observers. Control passes it in, and calls `evaluate` for the status of every region; quorum.py
+defines the precedence. The last known good states are kept, and count again while this observer
+sees nothing.
 """
 
 from __future__ import annotations
@@ -12,12 +12,13 @@ import json
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import Any, TypeVar
+from typing import TypeVar
 
-from gslb.health.capacity_share import LEAST
+from gslb.health.capacity_share import SHARE_MIN
+from gslb.health.evidence import OWN_PROBE, Evidence
 from gslb.health.mass_failure import LastProbes, MassFailureGuard
 from gslb.health.probe_options import ProbeOptions
-from gslb.health.quorum import SelfReportState, judge
+from gslb.health.quorum import SelfReportState, decide_status
 from gslb.health.region_reports import REASON_MAX, SHARE, RegionReport
 from gslb.health.tracker import Tracker
 from gslb.health.uptimes import Uptimes
@@ -29,11 +30,12 @@ FAILURES_MAX = 3  # reasons in one text
 FRESH_S = 3.0
 # A region's last report counts for this time, even if probes see the region down.
 LAST_REPORT_S = 2.0
-BLINDING_S = 5.0  # an isolated node sees all regions go down within this time
-BLIND_MIN_S = 4.5  # a shorter isolation may be chance, in a network that loses half of all packets
+ISOLATION_ONSET_S = 5.0  # an isolated node sees all regions go down within this time
+# A shorter isolation may be chance, in a network that loses half of all packets.
+ISOLATION_MIN_S = 4.5
 # The consecutive successes after which an observer that was isolated sees a region up. Until then,
 # the views of other observers decide.
-SURE = 5
+RISE_AFTER_ISOLATION = 5
 ROUND = 1.1  # the longest time between two probes is this many intervals
 _BEST_FIRST = tuple(State).index
 T = TypeVar("T")
@@ -90,7 +92,7 @@ class RegionHealth:
         views: By node.
         restored: The regions whose states were known before the start.
         agreed: The regions that two or more vantages see down.
-        judged: The last states, before the mass failure guard held any.
+        evaluated: The last states, before the mass failure guard held any.
         split: By vantage, the views of each region that some see up and others down.
         unforced: The status that each region with an override would have without it.
         suspects: The vantages that see no region up while others do. Their views don't count.
@@ -107,7 +109,7 @@ class RegionHealth:
     last_good: dict[str, State] = field(default_factory=dict)
     restored: frozenset[str] = frozenset()
     agreed: set[str] = field(default_factory=set)
-    judged: dict[str, State] = field(default_factory=dict)
+    evaluated: dict[str, State] = field(default_factory=dict)
     uptimes: Uptimes = field(default_factory=Uptimes)
     isolated: bool = False
     split: dict[str, dict[str, State]] = field(default_factory=dict)
@@ -164,10 +166,10 @@ class RegionHealth:
                 del table[name]
 
     # ------------------------------------------------------------ evidence
-    def take_probe(
+    def record_probe(
         self, name: str, ok: bool, reason: str, body: bytes | None, now: float, took_s: float = 0.0
     ) -> None:
-        """Take the result of a probe. The body of a successful response is a self-report."""
+        """Record the result of a probe. The body of a successful response is a self-report."""
         observation = self.observations.get(name)
         if observation is None:
             return
@@ -184,8 +186,8 @@ class RegionHealth:
             state, share = report
             _put(self.self_reports.setdefault(name, {}), "probe", SelfReport(state, now, share))
 
-    def take_self_report(self, node: str, report: RegionReport, now: float) -> None:
-        """Take the report of a region node: its self-report, and its view of the other regions."""
+    def record_self_report(self, node: str, report: RegionReport, now: float) -> None:
+        """Record a region node's report: its self-report, and its view of the other regions."""
         region = report.region
         if region is None or node == self.node:
             return
@@ -196,8 +198,8 @@ class RegionHealth:
             self_report = SelfReport(report.state, now, report.share)
             _put(self.self_reports.setdefault(region, {}), node, self_report)
 
-    def take_view(self, node: str, report: RegionReport, now: float) -> None:
-        """Take the report of an edge."""
+    def record_view(self, node: str, report: RegionReport, now: float) -> None:
+        """Record the report of an edge."""
         if node != self.node and report.view is not None:
             self._add_view(node, node, report.view, report.failures, now)
 
@@ -275,7 +277,7 @@ class RegionHealth:
         return min(states, key=tuple(SelfReportState).index, default=None)
 
     def share(self, name: str, now: float) -> float:
-        """Return the share of its clients that a region can take, at least LEAST.
+        """Return the share of its clients that a region can take, at least SHARE_MIN.
 
         It is the mean of the fresh reports of its nodes, or else what the last probe returned.
         """
@@ -286,9 +288,9 @@ class RegionHealth:
         if not fresh:
             return 1.0
         shares = [share for source, share in fresh.items() if source != "probe"] or [fresh["probe"]]
-        return max(LEAST, 1.0 - self.options.spill, sum(shares) / len(shares))
+        return max(SHARE_MIN, 1.0 - self.options.spill, sum(shares) / len(shares))
 
-    def judge(
+    def evaluate(
         self, now: float, overrides: Mapping[str, tuple[State, str]] | None = None
     ) -> dict[str, RegionStatus]:
         """Evaluate the status of every region, by the precedence in quorum.py.
@@ -315,30 +317,30 @@ class RegionHealth:
             silent = report is None and all(state is State.UNKNOWN for state in views.values())
             if silent and name in self.last_good:
                 self.stale = True
-            evaluate = partial(
-                judge,
+            decide = partial(
+                decide_status,
                 self_report=report,
                 views=views,
                 isolated=self.isolated,
                 last_good=self.last_good.get(name),
                 changes_in_s=observation.tracker.changes_in(observation.options.fast_interval_s),
-                before=self.judged.get(name),
+                before=self.evaluated.get(name),
                 recovering=observation.tracker.recovering,
             )
-            status = evaluate(override=(overrides or {}).get(name))
+            status = decide(override=(overrides or {}).get(name))
             if status.forced:
-                self.unforced[name] = _with_reason(evaluate(override=None), observation)
+                self.unforced[name] = _with_reason(decide(override=None), observation)
             if status.forced or not silent:
                 up[name] = status.state is State.UP and (status.forced or not self.isolated)
             if not status.forced and report is not SelfReportState.NO_SERVERS:
                 status = _with_reason(status, observation)
             share = 1.0 if status.forced else self.share(name, now)
             if share < 1.0 and status.state is not State.DOWN:
-                reason = f"{status.reason}; it can have {share:.0%} of its clients"
+                reason = f"{status.reason}; it can serve {share:.0%} of its clients"
                 status = replace(status, share=share, reason=reason)
             statuses[name] = status
 
-        self.judged = {name: status.state for name, status in statuses.items()}
+        self.evaluated = {name: status.state for name, status in statuses.items()}
         forced_out = [name for name, status in statuses.items() if status.forced and not up[name]]
         self.uptimes.observe(up, forced_out, now)
         self.agreed = _agreed(vantages, statuses)
@@ -376,16 +378,20 @@ class RegionHealth:
 
         Regions that went down meanwhile become unknown again, because their failures were evidence
         about this node. They go down one after another, some before the isolation is detected, so
-        this looks back by BLINDING_S. A moment in which all probes happen to fail doesn't count.
+        this looks back by ISOLATION_ONSET_S. A moment in which all probes happen to fail doesn't
+        count.
         """
         ended = self.isolated and not isolated
         if isolated and not self.isolated:
             self._isolated_at = now
-        elif ended and now - self._isolated_at > BLIND_MIN_S:
+        elif ended and now - self._isolated_at > ISOLATION_MIN_S:
             for observation in self.observations.values():
                 tracker = observation.tracker
-                if tracker.state is State.DOWN and tracker.since >= self._isolated_at - BLINDING_S:
-                    observation.tracker = observation.options.tracker(first=SURE)
+                if (
+                    tracker.state is State.DOWN
+                    and tracker.since >= self._isolated_at - ISOLATION_ONSET_S
+                ):
+                    observation.tracker = observation.options.tracker(first=RISE_AFTER_ISOLATION)
         self.isolated = isolated
         return ended
 
@@ -420,31 +426,26 @@ class RegionHealth:
         answered_at = now - self.mass_failure.together_s
         return {name: LastProbes(answered_at if name in up else None) for name in self.observations}
 
-    def evidence(self, now: float) -> dict[str, dict[str, Any]]:
-        """Return the evidence behind each region's status for display, with ages in seconds."""
-        evidence: dict[str, dict[str, Any]] = {}
+    def evidence(self, now: float) -> dict[str, dict[str, Evidence]]:
+        """Return the evidence behind each region's status, by region and source."""
+        evidence = {}
         for name, observation in self.observations.items():
-            rows: dict[str, Any] = {
-                "probe": {
-                    "says": f"{observation.tracker.state.value}: {observation.reason}",
-                    "age_s": None if observation.ok is None else round(now - observation.at, 3),
-                }
-            }
+            message = f"{observation.tracker.state.value}: {observation.reason}"
+            age_s = None if observation.ok is None else round(now - observation.at, 3)
+            by_source = {OWN_PROBE: Evidence(message, age_s)}
             for source, report in sorted(self.self_reports.get(name, {}).items()):
-                rows[f"self-report ({source})"] = {
-                    "says": report.state.value,
-                    "age_s": round(now - report.at, 3),
-                }
+                age_s = round(now - report.at, 3)
+                by_source[f"self-report ({source})"] = Evidence(report.state.value, age_s)
             for node, view in sorted(self.views.items()):
                 if name not in view.states:
                     continue
-                text: str = view.states[name].value
+                message = view.states[name].value
                 if view.vantage in self.suspects:
-                    text += " (sees nothing up: not counted)"
+                    message += " (suspect observer: not counted)"
                 elif now - view.at > FRESH_S:
-                    text += " (stale)"
-                rows[f"view of {node}"] = {"says": text, "age_s": round(now - view.at, 3)}
-            evidence[name] = rows
+                    message += " (stale)"
+                by_source[f"view of {node}"] = Evidence(message, round(now - view.at, 3))
+            evidence[name] = by_source
         return evidence
 
 
@@ -481,13 +482,16 @@ def _with_reason(status: RegionStatus, observation: RegionObservation) -> Region
     """Add the result of the last probe, if the status or this observer sees the region down."""
     if observation.ok is None or State.DOWN not in (status.state, observation.tracker.state):
         return status
-    result = met(observation.reason, observation.tracker, ok=observation.ok)
+    result = describe_result(observation.reason, observation.tracker, ok=observation.ok)
     return replace(status, reason=f"{status.reason}; from here: {result}")
 
 
-def met(reason: str, tracker: Tracker, *, ok: bool) -> str:
+def describe_result(reason: str, tracker: Tracker, *, ok: bool) -> str:
     """Describe the result of a check. One success may not be enough for a target to be up."""
-    return f"{reason}; it needs more good checks" if ok and tracker.state is State.DOWN else reason
+    if not (ok and tracker.state is State.DOWN):
+        return reason
+    passed, needed = tracker.recovery_progress
+    return f"{reason}; recovering: {passed} of {needed} checks passed"
 
 
 def _suspects(views: Mapping[str, Mapping[str, State]]) -> tuple[str, ...]:

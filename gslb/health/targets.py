@@ -18,7 +18,7 @@ from dataclasses import dataclass, field, replace
 from gslb.health.check import CheckRule
 from gslb.health.probe_options import ProbeOptions
 from gslb.health.quorum import SelfReportState
-from gslb.health.region_view import met, parse_self_report
+from gslb.health.region_view import describe_result, parse_self_report
 from gslb.health.tracker import Tracker
 from gslb.model import RegionAddresses, State
 
@@ -26,7 +26,7 @@ UP = SelfReportState.UP
 # This host may lack IPv6, which doesn't mean that the region is down.
 _NO_ROUTE = os.strerror(errno.ENETUNREACH)
 _SELF_REPORT_REASONS = {
-    SelfReportState.DRAINING: "its node drains",
+    SelfReportState.DRAINING: "its node is draining",
     SelfReportState.NO_SERVERS: "its node has no servers left",
 }
 
@@ -57,7 +57,7 @@ class Targets:
 
     addresses: RegionAddresses = field(default_factory=RegionAddresses)
     trackers: dict[str, Tracker] = field(default_factory=dict)
-    # The results of the current round: ok, why, and when the probe was sent.
+    # The results of the current round: ok, reason, and when the probe was sent.
     _round: dict[str, tuple[bool, str, float]] = field(default_factory=dict)
     # The last result of each address, for display.
     _last: dict[str, str] = field(default_factory=dict)
@@ -65,9 +65,9 @@ class Targets:
     _reports: dict[str, tuple[SelfReportState, bytes]] = field(default_factory=dict)
 
     @property
-    def states(self) -> dict[str, str]:
+    def states(self) -> dict[str, State]:
         """The state of each address, for display."""
-        return {address: tracker.state.value for address, tracker in self.trackers.items()}
+        return {address: tracker.state for address, tracker in self.trackers.items()}
 
     def configure(self, addresses: RegionAddresses, options: ProbeOptions) -> None:
         """Track exactly these addresses. Existing ones keep their state."""
@@ -122,7 +122,7 @@ class Targets:
         ]
         return tuple(serving or left)
 
-    def left_out(self) -> dict[str, str]:
+    def excluded(self) -> dict[str, str]:
         """Return the reason, for display, for each address that clients don't get.
 
         These are the addresses that `usable` leaves out, and those of a family that is down.
@@ -141,7 +141,7 @@ class Targets:
                 reasons[address] = _SELF_REPORT_REASONS[self._reports[address][0]]
         return reasons
 
-    def take_probe(
+    def record_probe(
         self,
         address: str,
         ok: bool,
@@ -168,7 +168,7 @@ class Targets:
         needed = [other for other in self.trackers if not self._is_down(other)] or [*self.trackers]
         self.trackers[address].observe(ok, now)
         self._round[address] = ok, reason, now - took_s
-        self._last[address] = met(reason, self.trackers[address], ok=ok)
+        self._last[address] = describe_result(reason, self.trackers[address], ok=ok)
         report = parse_self_report(body) if ok and body else None
         if report is not None and body is not None:
             self._reports[address] = report[0], body

@@ -125,6 +125,11 @@ class Tracker:
         return self.state is State.DOWN and self._successes > 0
 
     @property
+    def recovery_progress(self) -> tuple[int, int]:
+        """While it is down: the consecutive successes so far, and how many it needs."""
+        return self._successes, self._rise_now
+
+    @property
     def changing(self) -> bool:
         """Whether the state is unknown or may be about to change. It is then checked more often."""
         return self.state is State.UNKNOWN or self._failures > 0 or self._successes > 0

@@ -18,13 +18,28 @@ from __future__ import annotations
 import math
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
-from typing import Any
+
+from pydantic import FiniteFloat
 
 from gslb.model import State
 
 GOOD_S = 60.0
 WINDOW_S = 600.0
 AWAY_MAX_S = 120.0  # regions count as up during a restart if the last save is at most this old
+
+
+@dataclass(frozen=True, slots=True)
+class SavedUptimes:
+    """Uptimes in the state directory. The durations end at `clock_s`, a Unix time.
+
+    Attributes:
+        up_for_s: By region, for how long it has been up.
+        good_ago_s: By region, how long ago it was last good.
+    """
+
+    clock_s: FiniteFloat
+    up_for_s: Mapping[str, FiniteFloat]
+    good_ago_s: Mapping[str, FiniteFloat]
 
 
 @dataclass(slots=True)
@@ -61,32 +76,23 @@ class Uptimes:
         return tuple(name for name, good_at in times.items() if good_at >= first)
 
     # ------------------------------------------------------------ across a restart
-    def keep(self, now: float, clock_s: float) -> dict[str, Any]:
+    def saved_state(self, now: float, clock_s: float) -> SavedUptimes:
         """Return the times in a form that can be saved. `clock_s` is the Unix time."""
-        return {
-            "clock_s": clock_s,
-            "up_for_s": {name: now - since for name, since in self.up_since.items()},
-            "good_ago_s": {name: now - good_at for name, good_at in self.good_at.items()},
-        }
+        return SavedUptimes(
+            clock_s,
+            up_for_s={name: now - since for name, since in self.up_since.items()},
+            good_ago_s={name: now - good_at for name, good_at in self.good_at.items()},
+        )
 
-    def restore(self, kept: Mapping[str, Any], now: float, clock_s: float) -> None:
-        """Restore the result of `keep`. The restart doesn't interrupt a region's uptime.
-
-        Raises:
-            LookupError, TypeError, ValueError: The saved data is invalid.
-        """
-        away_s = max(0.0, clock_s - float(kept["clock_s"]))
-        good_at = {
-            str(name): now - away_s - float(ago_s) for name, ago_s in kept["good_ago_s"].items()
-        }
-        up_since = {
-            str(name): now - away_s - float(for_s) for name, for_s in kept["up_for_s"].items()
-        }
-        if not all(map(math.isfinite, (*good_at.values(), *up_since.values()))):
-            raise ValueError("a time is not finite")
-        self.good_at = good_at
-        self.up_since = up_since if away_s < AWAY_MAX_S else {}
-        self.seen_at = max(good_at.values(), default=-math.inf)
+    def restore(self, saved: SavedUptimes, now: float, clock_s: float) -> None:
+        """Restore the result of `saved_state`. The restart doesn't interrupt a region's uptime."""
+        away_s = max(0.0, clock_s - saved.clock_s)
+        saved_at = now - away_s
+        self.good_at = {name: saved_at - ago_s for name, ago_s in saved.good_ago_s.items()}
+        self.up_since = {}
+        if away_s < AWAY_MAX_S:
+            self.up_since = {name: saved_at - for_s for name, for_s in saved.up_for_s.items()}
+        self.seen_at = max(self.good_at.values(), default=-math.inf)
 
 
 @dataclass(slots=True)
@@ -106,6 +112,6 @@ class LostRegions:
         self.names |= {
             name for name, state in states.items() if state is State.DOWN and name in agreed
         }
-        back = sorted(name for name in self.names if states.get(name) is State.UP)
-        self.names -= {*back}
-        return back
+        recovered = sorted(name for name in self.names if states.get(name) is State.UP)
+        self.names -= {*recovered}
+        return recovered

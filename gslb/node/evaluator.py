@@ -14,6 +14,8 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from gslb.common.events import emit
+from gslb.common.json_documents import JsonObject, from_json, to_json
+from gslb.control.monitors.models import SavedRegions, SavedServices
 from gslb.model import RegionStatus, State, Status
 from gslb.node.components import Components
 from gslb.runtime.context import NodeContext
@@ -126,7 +128,7 @@ class StatusEvaluator:
             services=services,
             stale=components.regions.health.stale,
             draining=bool(drain_reason),
-            breakers=components.breakers.standings(),
+            breakers=components.breakers.states(),
             addresses=components.regions.addresses(regions),
             session_share=session_share,
             aliases=components.regions.names.aliases(),
@@ -159,13 +161,13 @@ class StatusEvaluator:
         is_edge = self._context.role == "edge"
 
         regions = components.regions.evaluate(now, overrides.regions())
-        if is_edge and overrides.delay_failback(components.regions.back(regions, now)):
+        if is_edge and overrides.delay_failback(components.regions.recovered(regions, now)):
             regions = components.regions.evaluate(now, overrides.regions())
         regions = overrides.with_session_shares(regions)
 
         services = components.services.evaluate(regions, now)
         if is_edge:
-            overrides.delay_failback(components.services.back(regions))
+            overrides.delay_failback(components.services.recovered(regions))
         return overrides.with_weights(regions, services | overrides.services())
 
     def _drain_reason(self) -> str:
@@ -219,11 +221,15 @@ class StatusEvaluator:
     # ------------------------------------------------------------ across restarts
     def restore_last_good(self) -> None:
         """Loads the last good states of regions and services, for a start without any evidence."""
-        self._context.directory.restore("last-good", self._components.regions.remember)
-        self._context.directory.restore("last-good", self._components.services.remember)
+        self._context.directory.restore("last-good", self._restore_last_good)
+
+    def _restore_last_good(self, document: JsonObject) -> None:
+        self._components.regions.restore(from_json(SavedRegions, document))
+        self._components.services.restore(from_json(SavedServices, document))
 
     def _save_last_good(self, status: Status) -> None:
         self._saved_at = time.monotonic()
         if not status.stale:
-            states = self._components.regions.keep() | self._components.services.keep()
-            self._context.directory.save("last-good", states)
+            regions = self._components.regions.saved_state()
+            services = self._components.services.saved_state()
+            self._context.directory.save("last-good", to_json(regions) | to_json(services))

@@ -47,7 +47,7 @@ def saw_down(hosts, edge):
     """Whether the edge's own probes of eu-west fail."""
     status = hosts.status(edge)
     return bool(status) and json.loads(status)["regions"]["eu-west"]["evidence"]["probe"][
-        "says"
+        "message"
     ].startswith("down")
 
 

@@ -43,17 +43,17 @@ def test_what_is_asked_is_of_a_known_kind(name):
     if isinstance(asked, ProbeRequest):
         assert asked.path.startswith("/")
     if isinstance(asked, Exchange):
-        assert check.whole(b"") in {True, False}
+        assert check.is_complete(b"") in {True, False}
 
 
 @given(REPLIES)
 def test_judges_any_reply_purely(name, reply):
     check = made(name)
-    verdict = check.judge(reply)
+    verdict = check.evaluate(reply)
     assert isinstance(verdict, Result)
     assert verdict.reason
     assert "\n" not in verdict.reason
-    assert verdict == check.judge(reply)
+    assert verdict == check.evaluate(reply)
 
 
 def test_a_typo_is_told_with_what_is_known(name):

@@ -74,9 +74,9 @@ def test_a_text_agent_takes_its_server_out_by_share_by_drain_and_by_its_word_tha
             return sandbox.status("9471")["servers"][f"web/{name}"]
 
         with running(sandbox.cluster(), "eu-west", "eu-west-backends"):
-            until(lambda: row()["agent"]["says"] == "100%", 20, "it is heard")
+            until(lambda: (row()["agent"] or {}).get("message") == "100%", 20, "it is heard")
             until(
-                lambda: "Connection refused" in row("other")["agent"]["problem"],
+                lambda: "Connection refused" in (row("other")["agent"] or {}).get("error", ""),
                 5,
                 "the other has no agent",
             )

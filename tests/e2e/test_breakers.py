@@ -121,7 +121,7 @@ def test_in_a_panic_all_get_requests_and_status_says_so(sandbox):
             until(
                 lambda: all(server.requests[-1].at > began + 0.5 for server in servers),
                 10,
-                "all get requests",
+                "all servers get requests",
             )
         assert sandbox.status("9471")["panic"]["web"] == {"panic": True, "available": 1, "total": 3}
         assert sandbox.metric('gslb_pool_panic{pool="web"}') == 1

@@ -43,7 +43,7 @@ def spoiled(box, tmp_path, *words):
 
 def seen(box, region):
     """What the edge's last probe of a region says."""
-    return box.status()["regions"][region]["evidence"]["probe"]["says"]
+    return box.status()["regions"][region]["evidence"]["probe"]["message"]
 
 
 def test_every_task_of_an_edge_fails_and_goes_on(sandbox, tmp_path):

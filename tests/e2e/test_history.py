@@ -58,7 +58,7 @@ def test_who_drained_it(tmp_path):
             # who asked in the first seconds, before the tables of client subnets are ready, isn't
             def is_known():
                 assert {box.region_of(f"141.{net}.0.0/24") for net in range(20, 60)} == {"eu-west"}
-                return get(f"{urls['edge-1']}/v1/clients").json()["asked"]
+                return get(f"{urls['edge-1']}/v1/clients").json()["measured"]
 
             until(is_known, 30, "edge-1 knows these clients")
             page = f"http://127.0.0.1:{box.ports['8101']}/"

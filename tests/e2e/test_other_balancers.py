@@ -169,7 +169,7 @@ def test_a_target_with_a_host_name(small):
                 "the state of each address",
             )
             until(lambda: answer()[0] == [second], 3, "the address alone that answers")
-            reason = "127.0.0.6 is left out: no connection: Connection refused"
+            reason = "127.0.0.6 is excluded: no connection: Connection refused"
             explain = "explain", "www.example.com", "--client", NEW_YORK, "--json"
             for command in (("status", "--node", small.admin), explain):
                 assert reason in " ".join(small.gslb(*command).stdout.split()), command

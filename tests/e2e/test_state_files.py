@@ -22,7 +22,7 @@ PARTS = {  # as of another release, or written by hand: the checksum is right, t
     "incarnation": {"incarnation": "x"},
     "session-secret": {"secret": None},
 }
-UNUSABLE = {"overrides", "alerts", "scaling", "discovered"}
+UNUSABLE = {"last-good", "overrides", "alerts", "scaling", "discovered"}
 
 
 def spoil(folder):

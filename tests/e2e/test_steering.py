@@ -84,7 +84,7 @@ def test_rules_for_an_autonomous_system_outlive_a_damaged_database(sandbox):
         told = json.loads(
             sandbox.gslb("explain", "www.example.com", "--client", "141.20.1.9", "--json").stdout
         )
-        assert (told["asn"], told["asn_holder"]) == (64496, "Example Net")
+        assert (told["asn"], told["asn_organization"]) == (64496, "Example Net")
 
         file.write_bytes(b"not a database")
         until(

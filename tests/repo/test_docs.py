@@ -187,7 +187,7 @@ def test_the_configuration_in_the_readme_is_a_whole_cluster_of_20_lines(tmp_path
     for client, region in (("81.2.69.142", "eu-west"), ("8.8.8.8", "us-east")):
         # the command would ask a running demo
         explained = _explain_offline(tmp_path, "www.example.com", client)
-        assert [one["name"] for one in explained["regions"] if one["in"]] == [region]
+        assert [row.name for row in explained.regions if row.selected] == [region]
 
 
 # ---------------------------------------------------------------- examples in Python

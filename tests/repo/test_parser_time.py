@@ -150,7 +150,7 @@ def test_an_answer_that_comes_in_pieces_is_not_parsed_again_for_each() -> None:
         return [frames[:end] for end in range(0, size, 256)]
 
     assert not grows_too_fast(
-        make, lambda pieces: list(map(GrpcCheck().whole, pieces)), BODY_MAX_BYTES // 8
+        make, lambda pieces: list(map(GrpcCheck().is_complete, pieces)), BODY_MAX_BYTES // 8
     )
 
 
@@ -163,13 +163,13 @@ def test_views_of_regions_are_compared_in_linear_time() -> None:
         health = RegionHealth("edge", ProbeOptions())
         health.configure(names, ProbeOptions())
         for number in range(16):
-            health.take_view(
+            health.record_view(
                 f"edge-{number}", region_report({"regions": dict.fromkeys(names, "down")}), 1.0
             )
-        health.take_view("another", region_report({"regions": dict.fromkeys(names, "up")}), 1.0)
+        health.record_view("another", region_report({"regions": dict.fromkeys(names, "up")}), 1.0)
         return health
 
-    assert not grows_too_fast(make, lambda health: health.judge(1.0), REGIONS_MAX // 8)
+    assert not grows_too_fast(make, lambda health: health.evaluate(1.0), REGIONS_MAX // 8)
 
 
 @pytest.mark.timed

@@ -71,7 +71,7 @@ class Simulation:
             for name in watched:
                 self.at(self.rng.random(), lambda node=node, name=name: self.probe(node, name))
             self.at(self.rng.random() * REPORT_S, lambda node=node: self.exchange(node))
-        self.at(1.5 + self.rng.random() * TICK_S, self.judge)
+        self.at(1.5 + self.rng.random() * TICK_S, self.evaluate)
 
     def at(self, when: float, call: Callable[[], None]) -> None:
         heapq.heappush(self.queue, (when, next(self.count), call))
@@ -105,7 +105,7 @@ class Simulation:
             health = self.health[node]
             body = b'{"state": "up"}' if ok and name in self.observers.values() else None
             before = health.own_view()
-            health.take_probe(name, ok, "", body, self.now, took_s)
+            health.record_probe(name, ok, "", body, self.now, took_s)
             if health.own_view() != before:  # it is reported and judged at once
                 self.share(node)
                 self.judge_at("edge-1")
@@ -142,15 +142,15 @@ class Simulation:
         for reader in self.health if changed != payload else (node,):
             for writer, (number, report) in self.reports.items():
                 health = self.health[reader]
-                take = health.take_self_report if "region" in report else health.take_view
+                take = health.record_self_report if "region" in report else health.record_view
                 if self.heard.get((reader, writer), 0) < number:  # as StoreSync
                     self.heard[reader, writer] = number
                     take(writer, region_report(report), self.now)
             if changed != payload:
                 self.judge_at(reader)
 
-    def judge(self) -> None:
-        self.at(self.now + TICK_S, self.judge)
+    def evaluate(self) -> None:
+        self.at(self.now + TICK_S, self.evaluate)
         self.judge_at("edge-1")
 
     def judge_at(self, node: str) -> None:
@@ -163,7 +163,7 @@ class Simulation:
     def answer_of(self, node: str, mode: WhenAllDown) -> tuple[str, ...]:
         """The regions that an edge answers with, as the steering engine finds them."""
         health = self.health[node]
-        status = Status(regions=health.judge(self.now, self.forced))
+        status = Status(regions=health.evaluate(self.now, self.forced))
         found = last_resort([self.services[mode]], status, health, self.now).get("www.test")
         up = tuple(
             name for name, one in status.regions.items() if one.state in {State.UP, State.UNKNOWN}

@@ -302,7 +302,7 @@ def pointers(size: int, count_at: int, head: bytes, record: bytes, most: int = 6
 
 # ---------------------------------------------------------------- health
 def read_agent(data: bytes) -> None:
-    AgentQuery().whole(data)
+    AgentQuery().is_complete(data)
     update_reply(AgentReply(), data)
 
 
@@ -314,14 +314,14 @@ def read_probe(data: bytes) -> None:
         TcpCheck("", "x"),
         NameServerCheck("a.b", tcp=True),
     ):
-        check.whole(data)
-        check.judge(ProbeReply(body=data))
+        check.is_complete(data)
+        check.evaluate(ProbeReply(body=data))
     regions = RegionHealth("edge", ProbeOptions())
     regions.configure(["eu"], ProbeOptions())
-    regions.take_probe("eu", True, "", data, 1.0)
+    regions.record_probe("eu", True, "", data, 1.0)
     targets = Targets()
     targets.configure(RegionAddresses(("192.0.2.1",)), ProbeOptions())
-    targets.take_probe("192.0.2.1", True, "", 1.0, 0.1, data)
+    targets.record_probe("192.0.2.1", True, "", 1.0, 0.1, data)
 
 
 # ---------------------------------------------------------------- Redis

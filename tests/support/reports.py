@@ -86,7 +86,7 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
         "service_checks": {
             "regions": [regions[0]],
             "states": {service: "d"},
-            "reason": [[service, regions[0], "status 503"]],
+            "failures": [[service, regions[0], "status 503"]],
         },
         "name_servers": [["ns1.example.com", "192.0.2.53", "UDP", "no answer", "edge-1"]],
         "configuration": {"version": "0a1b", "since_ms": now_ms, "problem": "", "refused": ""},

@@ -194,7 +194,7 @@ export async function start() {
   repeatWhileVisible(refreshClients, CLIENTS_INTERVAL_MS);
   // The first clients become known within seconds after the cluster starts.
   repeatWhileVisible(() => {
-    if (Object.values(state.clients).some((clients) => !clients.asked)) refreshClients();
+    if (Object.values(state.clients).some((clients) => !clients.measured)) refreshClients();
   }, FIRST_CLIENTS_INTERVAL_MS);
   setInterval(checkStreamTimeout, 1000);
   document.addEventListener("visibilitychange", connectStream);
@@ -213,21 +213,17 @@ export function countryName(code) {
 }
 
 /**
- * Converts the rows of /clients to objects. `share` is the location's share of all clients.
+ * Converts the locations of /clients for the map. `share` is the location's share of all clients.
  * `current` and `previous` map region names to their shares of the location's clients.
  */
 export const parseLocations = (rows) =>
-  (rows || []).map(([network, country, lat, lon, share, current, previous]) => ({
-    network,
-    country,
-    lat,
-    lon,
-    share,
-    current,
-    previous: previous || current,
+  (rows || []).map(({ latitude, longitude, ...location }) => ({
+    ...location,
+    lat: latitude,
+    lon: longitude,
   }));
 
-const locationsOf = (service) => parseLocations(state.clients[service]?.places);
+const locationsOf = (service) => parseLocations(state.clients[service]?.locations);
 
 const largestRegion = (shares) => Object.entries(shares).sort((a, b) => b[1] - a[1])[0]?.[0] || "";
 

@@ -139,7 +139,7 @@ function mapLegend(service) {
   );
   const movedShare = sum(gains);
   const movedText = `${wholePercent(movedShare)} of the clients moved in the last hour`;
-  const clientsText = state.clients[service]?.asked
+  const clientsText = state.clients[service]?.measured
     ? "clients, and the region that serves them"
     : "too few clients are known yet: these are spread evenly over the Internet";
   return h(

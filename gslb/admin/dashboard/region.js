@@ -40,16 +40,16 @@ function observerName(source) {
   return source.replace(/^view of /, "");
 }
 
-function reportedState({ says, age_s }) {
+function reportedState({ message, age_s }) {
   if (age_s > STALE_S) return "unknown";
-  if (says.startsWith("up")) return "up";
-  if (says.startsWith("down") || says.startsWith("no_servers")) return "down";
-  if (says.startsWith("draining")) return "draining";
+  if (message.startsWith("up")) return "up";
+  if (message.startsWith("down") || message.startsWith("no_servers")) return "down";
+  if (message.startsWith("draining")) return "draining";
   return "unknown";
 }
 
-const reportText = ({ says, age_s }) =>
-  age_s > STALE_S && !says.includes("stale") ? `${says} (stale)` : says;
+const reportText = ({ message, age_s }) =>
+  age_s > STALE_S && !message.includes("stale") ? `${message} (stale)` : message;
 
 const OBSERVER_COLUMNS = [
   ["Observer", (report) => [icon(reportedState(report)), report.observer], "wrap"],

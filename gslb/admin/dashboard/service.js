@@ -68,7 +68,7 @@ function distributionSection(service) {
 function reasonText(region) {
   const decisive = region.notes.filter((note) => {
     if (note.stage === "answer") return false;
-    return region.in ? note.stage !== "health" : !note.kept;
+    return region.selected ? note.stage !== "health" : !note.kept;
   });
   const notes = decisive.length ? decisive : region.notes.slice(-2);
   return notes.map((note) => `${note.stage}: ${note.reason}`).join("; ") || region.reason;
@@ -77,7 +77,10 @@ function reasonText(region) {
 const distanceCell = ({ distance_km }) => (distance_km === null ? "–" : `${count(distance_km)} km`);
 
 const TRACE_COLUMNS = [
-  ["Region", (region) => [icon(region.state), region.in ? h("b", {}, region.name) : region.name]],
+  [
+    "Region",
+    (region) => [icon(region.state), region.selected ? h("b", {}, region.name) : region.name],
+  ],
   ["Distance", distanceCell, "number.desktop-only"],
   ["Reason", reasonText, "text"],
 ];
@@ -90,7 +93,9 @@ function trace(explanation, lead) {
   const locationName = location
     ? [location.name, location.country].filter(Boolean).join(", ")
     : "an unknown location";
-  const rows = explanation.regions.toSorted((a, b) => b.in - a.in || a.distance_km - b.distance_km);
+  const rows = explanation.regions.toSorted(
+    (a, b) => b.selected - a.selected || a.distance_km - b.distance_km,
+  );
   return [
     h(
       "p.result",
@@ -99,7 +104,7 @@ function trace(explanation, lead) {
       h("b", {}, answer.regions[0] || "no region"),
       h("small", {}, `${addresses} for ${answer.ttl_s} s. ${client} is in ${locationName}.`),
     ),
-    explanation.families.map((text) => h("p.sentence", {}, text)),
+    explanation.family_notes.map((text) => h("p.sentence", {}, text)),
     table("Regions and the reasons", TRACE_COLUMNS, rows, { limit: 5 }),
   ];
 }

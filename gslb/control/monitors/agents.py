@@ -6,19 +6,34 @@ unreachable, its last reply stays in effect.
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Mapping
-from typing import Any
+from collections.abc import Hashable
+from typing import NamedTuple
 
 from gslb.control.monitors.probes import Probes, SendProbe
+from gslb.control.monitors.responses import AgentStatus
 from gslb.health.haproxy_agent import AgentQuery, AgentReply, update_reply
 from gslb.health.probing.probes import ProbeTarget
 from gslb.model import Balancer, Plan, State
+from gslb.model.identifiers import ServerKey
 from gslb.model.units import host_port
 from gslb.runtime.component import Component
 
 AGENT = "agent"
 SHARE_STEP = 0.05
 SHARES_APART_S = 5.0
+
+
+class _Agent(NamedTuple):
+    """What is known about one agent.
+
+    Attributes:
+        error: Why the last query failed; "" if it succeeded.
+        replied_at: The time of the last reply, or else of the first query.
+    """
+
+    reply: AgentReply
+    error: str
+    replied_at: float
 
 
 class AgentMonitor(Component):
@@ -28,9 +43,8 @@ class AgentMonitor(Component):
     """
 
     def __init__(self, probe: SendProbe | None = None) -> None:
-        self.probes = Probes(self.take_reply, in_doubt=lambda _: False, probe=probe)
-        # By pool and server id: the last reply, the error of the last query, and the reply's time.
-        self._replies: dict[tuple[str, str], tuple[AgentReply, str, float]] = {}
+        self.probes = Probes(self.record_reply, is_changing=lambda _: False, probe=probe)
+        self._agents: dict[ServerKey, _Agent] = {}
         self._shares: dict[tuple[str, str], float] = {}
         self._shares_changed_at = -SHARES_APART_S
 
@@ -52,31 +66,30 @@ class AgentMonitor(Component):
                         agent.interval_s,
                         agent.timeout_s,
                     )
-        self._replies = {
-            key: reply for key, reply in self._replies.items() if (AGENT, *key) in targets
+        self._agents = {
+            key: agent for key, agent in self._agents.items() if (AGENT, *key) in targets
         }
         return targets
 
-    def take_reply(
+    def record_reply(
         self, key: Hashable, ok: bool, reason: str, body: bytes | None, now: float
     ) -> None:
         """Records an agent's reply, or the error of the query."""
         assert isinstance(key, tuple)
-        server = str(key[1]), str(key[2])
-        reply, _, replied_at = self._replies.get(server, (AgentReply(), "", now))
-        if not ok:
-            self._replies[server] = reply, reason, replied_at
-            return
-        if body is not None:
-            reply = update_reply(reply, body)
-        self._replies[server] = reply, "", now
+        server = ServerKey(str(key[1]), str(key[2]))
+        agent = self._agents.get(server, _Agent(AgentReply(), "", now))
+        if ok:
+            reply = agent.reply if body is None else update_reply(agent.reply, body)
+            self._agents[server] = _Agent(reply, "", now)
+        else:
+            self._agents[server] = agent._replace(error=reason)
 
     def states(self) -> dict[str, State]:
         """Returns the states that agents set for their servers, by `pool/server id`."""
         return {
-            f"{pool}/{server}": reply.state
-            for (pool, server), (reply, _, _) in self._replies.items()
-            if reply.state is not None
+            str(key): agent.reply.state
+            for key, agent in self._agents.items()
+            if agent.reply.state is not None
         }
 
     def shares(self, now: float) -> dict[tuple[str, str], float]:
@@ -86,8 +99,8 @@ class AgentMonitor(Component):
         SHARES_APART_S.
         """
         if now - self._shares_changed_at >= SHARES_APART_S:
-            rounded = {
-                key: _round_share(reply.share) for key, (reply, _, _) in self._replies.items()
+            rounded: dict[tuple[str, str], float] = {
+                key: _round_share(agent.reply.share) for key, agent in self._agents.items()
             }
             shares = {key: share for key, share in rounded.items() if share != 1.0}
             if shares != self._shares:
@@ -95,11 +108,11 @@ class AgentMonitor(Component):
                 self._shares_changed_at = now
         return self._shares
 
-    def rows(self, now: float) -> Mapping[str, Any]:
+    def rows(self, now: float) -> dict[str, AgentStatus]:
         """Returns each agent's last reply for display, by `pool/server id`."""
         return {
-            f"{pool}/{server}": {"says": reply.text, "problem": reason, "age_s": round(now - at, 1)}
-            for (pool, server), (reply, reason, at) in self._replies.items()
+            str(key): AgentStatus(agent.reply.text, agent.error, round(now - agent.replied_at, 1))
+            for key, agent in self._agents.items()
         }
 
 

@@ -9,13 +9,14 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Callable, Mapping
-from typing import Any
 
 from gslb.balancer.availability import EligibleServers, eligible, of_pool
 from gslb.balancer.breakers.pool_breakers import PoolBreakers
 from gslb.balancer.breakers.route_breaker import pools_of
 from gslb.common.events import emit
+from gslb.control.monitors.responses import BreakersSection, PoolPanic, TrippedBreaker
 from gslb.model import BreakerPhase, BreakerState, Plan, Pool, State
+from gslb.model.identifiers import ServerKey
 from gslb.runtime.component import Component
 from gslb.runtime.messages import Lease, Outcomes
 from gslb.runtime.publisher import Publisher
@@ -102,10 +103,10 @@ class BreakerControl(Component):
                     breakers.cancel(grant)
 
     # ------------------------------------------------------------ results
-    def standings(self) -> dict[str, BreakerState]:
+    def states(self) -> dict[str, BreakerState]:
         """Returns the state of each breaker by `pool/server id`, as in `Status.breakers`."""
         return {
-            f"{name}/{server}": breaker
+            str(ServerKey(name, server)): breaker
             for name, breakers in self._breakers.items()
             for server, breaker in breakers.states.items()
         }
@@ -123,16 +124,9 @@ class BreakerControl(Component):
                     state = "ejected"
                 else:
                     state = f"breaker {breaker.gate.value}"
-                text = f"server {name}/{server}: {state}"
-                emit(
-                    log,
-                    "server",
-                    f"{name}/{server}",
-                    state,
-                    text,
-                    level=level,
-                    reason=breaker.reason,
-                )
+                key = str(ServerKey(name, server))
+                text = f"server {key}: {state}"
+                emit(log, "server", key, state, text, level=level, reason=breaker.reason)
             breakers.changes.clear()
         if changed:
             self._panic_checked_for = None
@@ -154,42 +148,29 @@ class BreakerControl(Component):
             if current.panic != (previous is not None and previous.panic):
                 reason = f"{current.available} of {current.total} servers are available"
                 if current.panic:
-                    effect = "all get requests" if pool.panic == "all" else "none gets any"
-                    emit(log, "pool", name, "panic", f"pool {name}: panic, {effect}", reason=reason)
+                    recipients = "all servers get" if pool.panic == "all" else "no server gets"
+                    state = "panic"
+                    text = f"pool {name}: panic mode, {recipients} requests"
                 else:
-                    emit(
-                        log,
-                        "pool",
-                        name,
-                        "no panic",
-                        f"pool {name}: the panic is over",
-                        reason=reason,
-                    )
+                    state = "no panic"
+                    text = f"pool {name}: panic mode has ended"
+                emit(log, "pool", name, state, text, reason=reason)
         self._panic = by_pool
 
     # ------------------------------------------------------------ status and metrics
-    def describe(self) -> Mapping[str, Any]:
+    def describe(self) -> BreakersSection:
         """Returns the breakers that aren't closed, and the pools that have a panic threshold."""
         now = time.monotonic()
-        return {
-            "breakers": {
-                key: {
-                    "state": breaker.gate.value,
-                    "reason": breaker.reason,
-                    "age_s": round(now - breaker.since_s, 3),
-                }
-                for key, breaker in self.standings().items()
-                if breaker.gate is not BreakerPhase.CLOSED
-            },
-            "panic": {
-                name: {
-                    "panic": servers.panic,
-                    "available": servers.available,
-                    "total": servers.total,
-                }
-                for name, servers in self._panic.items()
-            },
+        breakers = {
+            key: TrippedBreaker(breaker.gate, breaker.reason, round(now - breaker.since_s, 3))
+            for key, breaker in self.states().items()
+            if breaker.gate is not BreakerPhase.CLOSED
         }
+        panic = {
+            name: PoolPanic(servers.panic, servers.available, servers.total)
+            for name, servers in self._panic.items()
+        }
+        return BreakersSection(breakers, panic)
 
     def gauge(self, put: Callable[..., None]) -> None:
         for name, breakers in self._breakers.items():

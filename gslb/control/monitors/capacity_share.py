@@ -6,15 +6,15 @@ The workers' counters are sampled once a second. health/capacity_share.py comput
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from functools import partial
-from typing import Any
 
 from gslb.balancer.routing.pool_services import services_of_pools
 from gslb.balancer.self_report import healthy_capacity
 from gslb.common.events import emit
 from gslb.common.metrics import CLASSES
 from gslb.common.telemetry import total
+from gslb.control.monitors.responses import CapacityShareSection, OwnCapacityShare
 from gslb.control.plans.component import Plans
 from gslb.health.capacity_share import CapacitySample, ShareController
 from gslb.health.checks.http import HttpCheck
@@ -88,7 +88,7 @@ class CapacityMonitor(Component):
         sample = CapacitySample(healthy, load, requests, min(requests, failed))
         share = self._controller.update(sample, now)
         if share != old_share:
-            reason = self._controller.reason or "all of its capacity is back"
+            reason = self._controller.reason or "its full capacity is restored"
             text = f"the region can serve {100 * share:.0f} % of its clients"
             emit(log, "share", plan.balancer.region, f"{share:.2f}", text, reason=reason)
         return share
@@ -119,8 +119,9 @@ class CapacityMonitor(Component):
         )
         return requests, failed, failed_over, no_server
 
-    def describe(self) -> Mapping[str, Any]:
-        return {"share": {"share": self._controller.share, "reason": self._controller.reason}}
+    def describe(self) -> CapacityShareSection:
+        controller = self._controller
+        return CapacityShareSection(OwnCapacityShare(controller.share, controller.reason))
 
     def gauge(self, put: Callable[..., None]) -> None:
         if self._role == "region":

@@ -7,11 +7,13 @@ a single leader. It uses its results only for the safety rule of overrides.
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterator, Mapping
-from typing import Any
+from collections.abc import Iterator
 
 from gslb.common.events import emit
+from gslb.common.json_documents import JsonObject, from_json, json_fields
+from gslb.control.monitors.models import SavedLeaders
 from gslb.control.monitors.problems.restrictions import unclear_leaders
+from gslb.control.monitors.responses import LeadersSection, ServiceLeader
 from gslb.control.monitors.service_monitor import ServiceMonitor
 from gslb.health.services.leadership import find_leader
 from gslb.model import Leadership, Plan, RegionStatus, Service, State, Status
@@ -35,10 +37,8 @@ class LeaderMonitor(Component):
         self._saved: dict[str, str] = {}  # the leaders on disk, by service
         context.directory.restore("leaders", self._restore)
 
-    def _restore(self, saved: Mapping[str, Any]) -> None:
-        self._saved = {
-            str(service): str(region) for service, region in saved.get("leaders", {}).items()
-        }
+    def _restore(self, document: JsonObject) -> None:
+        self._saved = dict(from_json(SavedLeaders, document).leaders)
         self._leaders = {service: Leadership(region) for service, region in self._saved.items()}
 
     def configure(self, plan: Plan) -> None:
@@ -107,23 +107,18 @@ class LeaderMonitor(Component):
         leaders = {name: leader.region for name, leader in by_service.items() if leader.region}
         if leaders != self._saved:
             self._saved = leaders
-            self._context.directory.save("leaders", {"leaders": leaders})
+            self._context.directory.save("leaders", json_fields(SavedLeaders(leaders)))
         return by_service
 
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
         if not snapshot.is_starting:
             yield from unclear_leaders(snapshot.status.leaders)  # a region node's Status has none
 
-    def describe(self) -> Mapping[str, Any]:
+    def describe(self) -> LeadersSection:
         if not self._services:
-            return {}
-        return {
-            "leaders": {
-                name: {
-                    "region": leader.region or None,
-                    "passing": leader.passing,
-                    "reason": leader.reason,
-                }
-                for name, leader in self._leaders.items()
-            }
+            return LeadersSection()
+        leaders = {
+            name: ServiceLeader(leader.region or None, leader.passing, leader.reason)
+            for name, leader in self._leaders.items()
         }
+        return LeadersSection(leaders)

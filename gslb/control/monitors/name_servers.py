@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from ipaddress import ip_address, ip_network
-from typing import Any, cast
+from typing import cast
 
 from gslb.config.files.zone_names import nameservers
 from gslb.control.monitors.models import ADDRESSES_MAX, NAME_SERVERS, REASON_MAX, NameServerRow
@@ -127,10 +127,11 @@ class NameServerMonitor(Component):
         return silent_name_servers(self._zone, views)
 
     # ------------------------------------------------------------ reports between nodes
-    def report(self) -> Mapping[str, Any]:
+    def report(self) -> Mapping[str, Sequence[NameServerRow]]:
         if self._isolated():
             return {}
-        return {NAME_SERVERS.name: [[*server, *view] for server, view in self._own_views.items()]}
+        rows = [NameServerRow(*server, *view) for server, view in self._own_views.items()]
+        return {NAME_SERVERS.name: rows}
 
     def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
         for report in reports:

@@ -25,15 +25,15 @@ from gslb.runtime.shared_memory import READY, Row
 BEAT_INTERVAL_S = 0.25
 GRACE_S = 10.0  # how long to wait for a result, after twice the probe's timeout
 TRIES = 2
-NO_RESULT = ProbeResult(False, "its reply can't be read: the process that reads it has ended twice")
+NO_RESULT = ProbeResult(False, "its reply can't be read: the prober process has exited twice")
 
 
 class RemoteProber:
     """Control's end of the link to the prober. Probes wait while there is no link."""
 
-    def __init__(self, take_failures: Callable[[FailedTasks], None]) -> None:
-        """`take_failures` is called with the tasks that have failed in the prober."""
-        self._on_failures = take_failures
+    def __init__(self, on_failures: Callable[[FailedTasks], None]) -> None:
+        """`on_failures` is called with the tasks that have failed in the prober."""
+        self._on_failures = on_failures
         self._link: Link | None = None
         self._linked = asyncio.Event()
         self.keys = TlsSecrets()

@@ -23,8 +23,8 @@ class Probes(Component):
     """Sends the probes of its targets, and counts the results.
 
     Args:
-        on_result: Called with `(key, ok, why, body, now)` after each probe.
-        in_doubt: Returns whether the target with this key is probed at its fast interval.
+        on_result: Called with `(key, ok, reason, body, now)` after each probe.
+        is_changing: Returns whether the target with this key is probed at its fast interval.
         rate_max: The limit of probes a second.
         probe: Sends one probe; by default, from this process.
     """
@@ -32,7 +32,7 @@ class Probes(Component):
     def __init__(
         self,
         on_result: Callable[[Hashable, bool, str, bytes | None, float], None],
-        in_doubt: Callable[[Hashable], bool],
+        is_changing: Callable[[Hashable], bool],
         rate_max: float = math.inf,
         probe: SendProbe | None = None,
     ) -> None:
@@ -43,7 +43,7 @@ class Probes(Component):
             self._count,
             clock=time.monotonic,
             rng=random.Random(),
-            changing=in_doubt,
+            changing=is_changing,
             rate_max=rate_max,
         )
         if probe is not None:

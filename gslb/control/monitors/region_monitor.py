@@ -11,12 +11,13 @@ import logging
 import time
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from typing import Any
+from typing import TypeVar
 
 from gslb.common.events import emit
 from gslb.config.compile.region_names import direct_addresses
 from gslb.config.schema.config import Config
 from gslb.config.schema.region import TARGETS_MAX
+from gslb.control.monitors.models import SavedRegions
 from gslb.control.monitors.probes import Probes, SendProbe
 from gslb.control.monitors.problems.observers import observers_differ
 from gslb.control.monitors.problems.regions import (
@@ -28,9 +29,11 @@ from gslb.control.monitors.problems.regions import (
 )
 from gslb.control.monitors.problems.restrictions import fences_down
 from gslb.control.monitors.problems.state_changes import StateChanges, flapping_regions
+from gslb.control.monitors.responses import MonitoredRegion, RegionHealthSection
 from gslb.control.monitors.target_names import TargetNames
 from gslb.control.plans.component import Plans
 from gslb.health.check import CheckRule
+from gslb.health.evidence import OWN_PROBE, Evidence
 from gslb.health.last_resort import Fences, last_resort
 from gslb.health.probe_options import ProbeOptions
 from gslb.health.probing.probes import ProbeTarget
@@ -47,6 +50,8 @@ from gslb.runtime.context import NodeContext
 from gslb.runtime.publisher import Publisher
 from gslb.steering.restrictions import follows_leader, groups_by_key
 from gslb.store.store import Report
+
+T = TypeVar("T")
 
 log = logging.getLogger("gslb.control")
 
@@ -75,7 +80,7 @@ class RegionMonitor(Component):
         self._view_changed = view_changed
         self._context = context
         self.health = RegionHealth(context.node, ProbeOptions(), context.region)
-        self.probes = Probes(self.take_probe, self._in_doubt, probe=probe)
+        self.probes = Probes(self.record_probe, self._is_changing, probe=probe)
         self._lost = LostRegions()
         self._losses = RegionLosses()
         self._state_changes = StateChanges()
@@ -119,17 +124,12 @@ class RegionMonitor(Component):
         """
         health = self.health
         health.vantage = self._context.region
-        tables: tuple[dict[str, Any], ...] = (
-            health.observations,
-            health.self_reports,
-            health.last_good,
-            health.judged,
-            health.uptimes.up_since,
-            health.uptimes.good_at,
-        )
-        for table in tables:
-            for old in former.keys() & table.keys():
-                table[former[old]] = table.pop(old)
+        _rename_keys(health.observations, former)
+        _rename_keys(health.self_reports, former)
+        _rename_keys(health.last_good, former)
+        _rename_keys(health.evaluated, former)
+        _rename_keys(health.uptimes.up_since, former)
+        _rename_keys(health.uptimes.good_at, former)
 
     def _set_targets(self, plan: Plan) -> None:
         for name, targets in self.targets.items():
@@ -169,7 +169,7 @@ class RegionMonitor(Component):
                 self._view_changed(False)
 
     # ------------------------------------------------------------ evidence
-    def take_probe(
+    def record_probe(
         self, key: Hashable, ok: bool, reason: str, body: bytes | None, now: float
     ) -> None:
         """Records the result of a probe of a region, or of one of its addresses."""
@@ -178,7 +178,7 @@ class RegionMonitor(Component):
         if isinstance(key, tuple):
             tracker = self.targets[name].trackers[key[1]]
             old_state = tracker.state
-            result = self.targets[name].take_probe(key[1], ok, reason, now, took_s, body)
+            result = self.targets[name].record_probe(key[1], ok, reason, now, took_s, body)
             if State.DOWN in {old_state, tracker.state} and tracker.state is not old_state:
                 level = logging.WARNING if tracker.state is State.DOWN else logging.INFO
                 text = f"target {key[1]} of region {name} is {tracker.state.value}"
@@ -204,11 +204,11 @@ class RegionMonitor(Component):
     ) -> None:
         observation = self.health.observations[name]
         before = observation.ok is None, observation.tracker.state
-        self.health.take_probe(name, ok, reason, body, now, took_s)
+        self.health.record_probe(name, ok, reason, body, now, took_s)
         if (observation.ok is None, observation.tracker.state) != before:
             self._view_changed(True)
 
-    def _in_doubt(self, key: Hashable) -> bool:
+    def _is_changing(self, key: Hashable) -> bool:
         name = _region_of(key)
         address_changing = isinstance(key, tuple) and self.targets[name].trackers[key[1]].changing
         return address_changing or self.health.observations[name].tracker.changing
@@ -218,7 +218,7 @@ class RegionMonitor(Component):
         return all(observation.ok is not None for observation in self.health.observations.values())
 
     def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
-        record = self.health.take_self_report if kind == "region" else self.health.take_view
+        record = self.health.record_self_report if kind == "region" else self.health.record_view
         changed = False
         for report in reports:
             old_view = self.health.view_of(report.node)
@@ -227,7 +227,7 @@ class RegionMonitor(Component):
         if changed:
             self._view_changed(False)
 
-    def report(self) -> Mapping[str, Any]:
+    def report(self) -> Mapping[str, Mapping[str, str]]:
         """Returns the results of this node's own probes."""
         payload = {VIEW.name: {name: state.value for name, state in self.health.own_view().items()}}
         if failures := self.health.own_failures():
@@ -253,10 +253,10 @@ class RegionMonitor(Component):
             overrides: The forced state and its reason, by region.
         """
         held_before = self.health.mass_failure.held
-        statuses = self.health.judge(now, overrides)
+        statuses = self.health.evaluate(now, overrides)
         held = self.health.mass_failure.held
         for name in held.keys() - held_before.keys():
-            text = f"region {name} keeps its state: too much fails at once"
+            text = f"region {name} keeps its state: too many regions are failing at once"
             emit(log, "region", name, "held", text, level=logging.ERROR, reason=held[name])
         for name in held_before.keys() - held.keys():
             state = statuses[name].state.value
@@ -290,7 +290,7 @@ class RegionMonitor(Component):
                 usable |= {name: replace(usable[name], lost=0) for name in lost}
         return usable if len(static_only) == len(plan.regions) else usable | static_only
 
-    def back(self, regions: Mapping[str, RegionStatus], now: float) -> list[str]:
+    def recovered(self, regions: Mapping[str, RegionStatus], now: float) -> list[str]:
         """Returns the regions that have recovered from an outage.
 
         For a region with an override, this node's own probes decide.
@@ -320,7 +320,7 @@ class RegionMonitor(Component):
         current = last_resort(failing_over, status, self.health, now, self._fences)
         services = {name for name, service in plan.services.items() if not service.home}
         for name in services & (current.keys() - previous.keys()):
-            text = f"no region of {name} is up: clients get the next best ones"
+            text = f"no region of {name} is up: clients get the regions of last resort"
             emit(
                 log,
                 "service",
@@ -331,31 +331,22 @@ class RegionMonitor(Component):
                 regions=", ".join(current[name]),
             )
         for name in services & (previous.keys() - current.keys()):
-            emit(log, "service", name, "up", f"{name} has a region again that is up")
+            emit(log, "service", name, "up", f"a region of {name} is up again")
         return current
 
-    def remember(self, saved: Mapping[str, Any]) -> None:
-        """Restores what `keep` returned in this node's last run. Invalid entries are skipped."""
-        states = saved.get("regions")
-        if isinstance(states, Mapping):
-            valid_states = set(State)
-            former = self._plans.plan.former
-            last_good = {
-                former.get(str(name), str(name)): State(state)
-                for name, state in states.items()
-                if isinstance(state, str) and state in valid_states
-            }
-            self.health.restore(last_good)
-            self._lost.names = {name for name, state in last_good.items() if state is State.DOWN}
-        if "uptimes" in saved:
-            self.health.uptimes.restore(saved["uptimes"], time.monotonic(), time.time())
+    def restore(self, saved: SavedRegions) -> None:
+        """Restores what `saved_state` returned in this node's last run."""
+        former = self._plans.plan.former
+        last_good = {former.get(name, name): state for name, state in saved.regions.items()}
+        self.health.restore(last_good)
+        self._lost.names = {name for name, state in last_good.items() if state is State.DOWN}
+        if saved.uptimes is not None:
+            self.health.uptimes.restore(saved.uptimes, time.monotonic(), time.time())
 
-    def keep(self) -> dict[str, Any]:
-        """Returns the state to save: the last known good states, and the regions' uptimes."""
-        return {
-            "regions": {name: state.value for name, state in self.health.last_good.items()},
-            "uptimes": self.health.uptimes.keep(time.monotonic(), time.time()),
-        }
+    def saved_state(self) -> SavedRegions:
+        """Returns the state that must survive a restart."""
+        uptimes = self.health.uptimes.saved_state(time.monotonic(), time.time())
+        return SavedRegions(dict(self.health.last_good), uptimes)
 
     # ------------------------------------------------------------ problems
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
@@ -390,34 +381,35 @@ class RegionMonitor(Component):
     # ------------------------------------------------------------ status and metrics
     def _excluded_addresses_text(self, name: str) -> str:
         """Returns a suffix for a region's reason that lists the addresses omitted from answers."""
-        excluded = self.targets[name].left_out() if name in self.targets else {}
-        return "".join(f"; {address} is left out: {reason}" for address, reason in excluded.items())
+        excluded = self.targets[name].excluded() if name in self.targets else {}
+        return "".join(f"; {address} is excluded: {reason}" for address, reason in excluded.items())
 
-    def evidence(self) -> dict[str, dict[str, Any]]:
+    def evidence(self) -> dict[str, dict[str, Evidence]]:
         """Returns the evidence for each region's status, and the addresses omitted from answers."""
         evidence = self.health.evidence(time.monotonic())
-        for name, rows in evidence.items():
-            rows["probe"]["says"] += self._excluded_addresses_text(name)
+        for name, by_source in evidence.items():
+            probe = by_source[OWN_PROBE]
+            message = probe.message + self._excluded_addresses_text(name)
+            by_source[OWN_PROBE] = replace(probe, message=message)
         return evidence
 
-    def describe(self) -> Mapping[str, Any]:
-        health = self.health
+    def describe(self) -> RegionHealthSection:
         evidence = self.evidence()
-        regions: dict[str, dict[str, Any]] = {}
-        for name, status in self._publisher.status.regions.items():
-            regions[name] = {
-                "state": status.state.value,
-                "reason": status.reason + self._excluded_addresses_text(name),
-                "evidence": evidence.get(name, {}),
-            }
-            if name in self.targets:
-                regions[name]["targets"] = self.targets[name].states
-        return {
-            "isolated": health.isolated,
-            "held": dict(health.mass_failure.held),
-            "suspect_observers": list(health.suspects),
-            "regions": regions,
+        regions = {
+            name: MonitoredRegion(
+                state=status.state,
+                reason=status.reason + self._excluded_addresses_text(name),
+                evidence=evidence.get(name, {}),
+                targets=self.targets[name].states if name in self.targets else {},
+            )
+            for name, status in self._publisher.status.regions.items()
         }
+        return RegionHealthSection(
+            isolated=self.health.isolated,
+            held=dict(self.health.mass_failure.held),
+            suspect_observers=self.health.suspects,
+            regions=regions,
+        )
 
     def gauge(self, put: Callable[..., None]) -> None:
         health = self.health
@@ -437,7 +429,7 @@ class RegionMonitor(Component):
                     region=name,
                     state=state.value,
                 )
-            age_s = evidence.get(name, {}).get("probe", {}).get("age_s")
+            age_s = evidence[name][OWN_PROBE].age_s if name in evidence else None
             if age_s is not None:
                 put("gslb_region_state_age_seconds", age_s, region=name)
         if not regions:
@@ -467,6 +459,11 @@ def region_report(report: Report) -> RegionReport:
         state=report.get(REGION_STATE),
         share=report.get(SHARE),
     )
+
+
+def _rename_keys(table: dict[str, T], new_keys: Mapping[str, str]) -> None:
+    for old in new_keys.keys() & table.keys():
+        table[new_keys[old]] = table.pop(old)
 
 
 def _region_of(key: Hashable) -> str:

@@ -9,8 +9,7 @@ import json
 import logging
 import time
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
-from dataclasses import dataclass
-from typing import Any
+from dataclasses import dataclass, replace
 
 from gslb.balancer.routing.pool_services import (
     has_fenced_clients,
@@ -19,13 +18,16 @@ from gslb.balancer.routing.pool_services import (
 )
 from gslb.balancer.self_report import has_servers, healthy_capacity, self_report
 from gslb.common.events import emit
+from gslb.common.json_documents import JsonObject
 from gslb.control.monitors.agents import AgentMonitor
 from gslb.control.monitors.probes import Probes, SendProbe
 from gslb.control.monitors.problems.checks import region_capacity_short, servers_down
 from gslb.control.monitors.problems.state_changes import StateChanges, flapping_servers
+from gslb.control.monitors.responses import MonitoredServer, ServerHealthSection
 from gslb.health.probing.probes import ProbeTarget
 from gslb.health.tracker import Tracker, server_state
 from gslb.model import Balancer, HealthCheck, Plan, Pool, Server, State
+from gslb.model.identifiers import ServerKey
 from gslb.model.problems import Problem
 from gslb.model.units import host_port
 from gslb.runtime.component import Component, NodeSnapshot
@@ -34,6 +36,7 @@ from gslb.runtime.publisher import Publisher
 LOGGED_MAX = 50  # state changes that are logged at a time; one line counts the rest
 FAST_SHARE = 5  # a server's fast interval is its interval divided by this
 FAST_MIN_S = 0.3  # the shortest fast interval
+AGENT_REASON = "reported by its agent"
 
 log = logging.getLogger("gslb.control")
 
@@ -80,7 +83,7 @@ class ServerMonitor(Component):
         self._publisher = publisher
         self._agents = agents
         self._previous_states = before
-        self.probes = Probes(self._record_result, self._in_doubt, probe=probe)
+        self.probes = Probes(self._record_result, self._is_changing, probe=probe)
         self._watched: dict[str, WatchedServer] = {}  # by pool/server id, like all below
         self._first_passes = 0  # servers with their first success since the last evaluation
         self._unwatched: list[str] = []
@@ -105,7 +108,7 @@ class ServerMonitor(Component):
         self._draining = []
         for pool in plan.balancer.pools.values():
             for server in pool.servers:
-                key = f"{pool.name}/{server.id}"
+                key = str(ServerKey(pool.name, server.id))
                 health = server.health or pool.health
                 if server.draining:
                     self._draining.append(key)
@@ -151,7 +154,7 @@ class ServerMonitor(Component):
         watched.reason = reason
         watched.at = now
 
-    def _in_doubt(self, key: Hashable) -> bool:
+    def _is_changing(self, key: Hashable) -> bool:
         return self._watched[str(key)].tracker.changing
 
     # ------------------------------------------------------------ evaluation
@@ -180,11 +183,11 @@ class ServerMonitor(Component):
                 states[key] = state
         return states
 
-    def report(self) -> Mapping[str, Any]:
+    def report(self) -> JsonObject:
         """Returns the region's self-report, as a worker serves it at `/.well-known/gslb`."""
         if self._balancer is None:
             return {}
-        report: dict[str, Any] = json.loads(
+        report: JsonObject = json.loads(
             self_report(self._balancer, self._publisher.status, self._generation)
         )
         return report
@@ -207,7 +210,7 @@ class ServerMonitor(Component):
         logged = [key for key in changed if key in rows and key not in passed]
         for key in logged[:LOGGED_MAX]:
             level = logging.INFO if changed[key] is State.UP else logging.WARNING
-            emit(log, "server", key, changed[key].value, level=level, reason=rows[key]["reason"])
+            emit(log, "server", key, changed[key].value, level=level, reason=rows[key].reason)
         if len(logged) > LOGGED_MAX:
             log.warning(
                 "%d more servers changed their state: see gslb servers", len(logged) - LOGGED_MAX
@@ -243,12 +246,12 @@ class ServerMonitor(Component):
         pools: dict[str, dict[str, tuple[str, float]]] = {}
         for key, state in self._publisher.status.servers.items():
             if state is State.DOWN and key not in self._overrides:
-                pool, _, server = key.partition("/")
+                pool, server = ServerKey.parse(key)
                 watched = self._watched.get(key)
                 if watched is not None and watched.state is State.DOWN:
                     failure = (watched.reason, watched.tracker.since)
                 else:
-                    failure = ("its agent says so", 0.0)
+                    failure = (AGENT_REASON, 0.0)
                 pools.setdefault(pool, {})[server] = failure
         for name, down in pools.items():
             if self._balancer is not None and name in self._balancer.pools:
@@ -265,7 +268,7 @@ class ServerMonitor(Component):
                     count,
                     down,
                     threshold,
-                    sends_on=fails_over,
+                    fails_over=fails_over,
                     fenced=fenced,
                 )
 
@@ -279,55 +282,49 @@ class ServerMonitor(Component):
         watched = self._watched.get(key)
         return None if watched is None else (watched.state, watched.reason)
 
-    def _rows_without_overrides(self) -> dict[str, dict[str, Any]]:
-        """Returns a row for display for every server, without the overrides."""
+    def _rows_without_overrides(self) -> dict[str, MonitoredServer]:
+        """Returns the state of every server, without the overrides."""
         now = time.monotonic()
-        rows: dict[str, Any] = {
-            key: {"state": "up", "reason": "not checked", "age_s": None} for key in self._unwatched
-        }
+        rows = dict.fromkeys(self._unwatched, MonitoredServer(State.UP, "not checked"))
         for key, watched in self._watched.items():
             age_s = round(now - watched.at, 3) if watched.at is not None else None
             since_s = round(now - watched.tracker.since, 1) if watched.tracker.since else None
-            rows[key] = {
-                "state": watched.tracker.state.value,
-                "reason": watched.reason,
-                "age_s": age_s,
-                "since_s": since_s,
-            }
+            rows[key] = MonitoredServer(watched.tracker.state, watched.reason, age_s, since_s)
         for key in self._draining:
-            if rows[key]["state"] != State.DOWN.value:
-                rows[key] |= {
-                    "state": State.DRAINING.value,
-                    "reason": "in maintenance: no new requests",
-                }
-        for key, reply in self._agents.rows(now).items():
-            rows.get(key, {})["agent"] = reply
-        for key, state in self._agents.states().items():
-            if key in rows and rows[key]["state"] != State.DOWN.value:
-                rows[key] |= {
-                    "state": state.value,
-                    "reason": f"its agent says so: {rows[key]['agent']['says']}",
-                }
+            if rows[key].state is not State.DOWN:
+                reason = "in maintenance: no new requests"
+                rows[key] = replace(rows[key], state=State.DRAINING, reason=reason)
+        agent_states = self._agents.states()
+        for key, agent in self._agents.rows(now).items():
+            row = rows.get(key)
+            if row is None:
+                continue
+            state = row.state
+            reason = row.reason
+            if key in agent_states and state is not State.DOWN:
+                state = agent_states[key]
+                reason = f"{AGENT_REASON}: {agent.message}"
+            rows[key] = MonitoredServer(state, reason, row.age_s, row.since_s, agent)
         return rows
 
-    def rows(self) -> dict[str, dict[str, Any]]:
-        """Returns a row for display for every server, by `pool/server id`."""
+    def rows(self) -> dict[str, MonitoredServer]:
+        """Returns the state of every server for display, by `pool/server id`."""
         rows = self._rows_without_overrides()
         for key, (state, text) in self._overrides.items():
-            rows[key] = {
-                **rows.get(key, {}),
-                "state": state.value,
-                "reason": f"an override forces it: {text}",
-            }
+            reason = f"an override forces it: {text}"
+            if key in rows:
+                rows[key] = replace(rows[key], state=state, reason=reason)
+            else:
+                rows[key] = MonitoredServer(state, reason)
         return rows
 
-    def describe(self) -> Mapping[str, Any]:
-        return {"servers": self.rows()}
+    def describe(self) -> ServerHealthSection:
+        return ServerHealthSection(self.rows())
 
     def gauge(self, put: Callable[..., None]) -> None:
         for key, row in self._rows_without_overrides().items():
-            pool, _, server = key.partition("/")
-            put("gslb_server_up", row["state"] in {"up", "unknown"}, pool=pool, server=server)
+            pool, server = ServerKey.parse(key)
+            put("gslb_server_up", row.state in {State.UP, State.UNKNOWN}, pool=pool, server=server)
 
 
 def server_targets(pools: Iterable[Pool]) -> dict[Hashable, ProbeTarget]:
@@ -337,7 +334,7 @@ def server_targets(pools: Iterable[Pool]) -> dict[Hashable, ProbeTarget]:
         for server in pool.servers:
             health = server.health or pool.health
             if health is not None:
-                targets[f"{pool.name}/{server.id}"] = _target(pool, server, health)
+                targets[str(ServerKey(pool.name, server.id))] = _target(pool, server, health)
     return targets
 
 

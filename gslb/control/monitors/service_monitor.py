@@ -10,13 +10,16 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from typing import Any, cast
+from typing import cast
 
 from gslb.common.events import emit
+from gslb.common.json_documents import JsonObject
 from gslb.config.compile.region_names import direct_addresses
+from gslb.control.monitors.models import SavedServices
 from gslb.control.monitors.probes import Probes, SendProbe
 from gslb.control.monitors.problems.services import services_down
 from gslb.control.monitors.region_monitor import RegionMonitor, token_for
+from gslb.control.monitors.responses import ServiceChecksSection, ServiceCheckSummary
 from gslb.control.plans.component import Plans
 from gslb.health.probing.probes import ProbeTarget
 from gslb.health.region_reports import REGION
@@ -25,6 +28,7 @@ from gslb.health.services.reports import SERVICE_CHECKS
 from gslb.health.services.service_view import ServiceHealth
 from gslb.health.uptimes import LostRegions
 from gslb.model import Plan, RegionStatus, ServerTls, Service, State
+from gslb.model.identifiers import OverrideTarget, service_key
 from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
@@ -55,16 +59,15 @@ class ServiceMonitor(Component):
         self._hurry = hurry
         self._is_edge = context.role == "edge"
         self.health = ServiceHealth(context.node, regions.health.vantage)
-        self.probes = Probes(self._record_result, self._in_doubt, RATE_MAX, probe)
+        self.probes = Probes(self._record_result, self._is_changing, RATE_MAX, probe)
         self._configured: dict[Pair, ServiceProbe] = {}
         # Excludes services with the policy `leader`, for which a failing check is normal.
         self._failing_over: dict[str, Service] = {}
         self._usable: dict[str, tuple[str, ...]] = {}  # see _find_usable
         # Whether this node's own results have changed since the last evaluation.
         self._changed = False
-        # The services that were down at the last evaluation, as `service@region`.
-        self._down: set[str] = set()
-        self._lost = LostRegions()  # the same for `failback`
+        self._down: set[OverrideTarget] = set()  # at the last evaluation
+        self._lost = LostRegions()  # the same for `failback`, as `service@region`
 
     def configure(self, plan: Plan) -> None:
         self.health.vantage = self._regions.health.vantage
@@ -127,10 +130,10 @@ class ServiceMonitor(Component):
     def _record_result(
         self, key: Hashable, ok: bool, reason: str, body: bytes | None, now: float
     ) -> None:
-        if self.health.take_probe(cast("Pair", key), ok, reason, now):
+        if self.health.record_probe(cast("Pair", key), ok, reason, now):
             self._changed = True
 
-    def _in_doubt(self, key: Hashable) -> bool:
+    def _is_changing(self, key: Hashable) -> bool:
         return self.health.observations[cast("Pair", key)].tracker.changing
 
     def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
@@ -139,11 +142,11 @@ class ServiceMonitor(Component):
             vantage = report.get(REGION) if kind == "region" else report.node
             checks = report.get(SERVICE_CHECKS)
             if vantage is not None and checks is not None:
-                suspect |= self.health.take_report(report.node, vantage, checks, now)
+                suspect |= self.health.record_report(report.node, vantage, checks, now)
         if suspect:
             self.probes.runner.hurry(suspect)
 
-    def report(self) -> Mapping[str, Any]:
+    def report(self) -> Mapping[str, JsonObject]:
         return {SERVICE_CHECKS.name: self.health.report()} if self.health.options else {}
 
     # ------------------------------------------------------------ evaluation
@@ -160,7 +163,7 @@ class ServiceMonitor(Component):
             self._usable = usable
             self._set_targets()
         region_health = self._regions.health
-        results = self.health.judge(
+        results = self.health.evaluate(
             regions, region_health.suspects, isolated=region_health.isolated
         )
         statuses = self.health.statuses(self._failing_over.values(), regions, results)
@@ -182,18 +185,22 @@ class ServiceMonitor(Component):
         """
         overridden = {name for name, status in regions.items() if status.forced}
         down_before = self._down
-        self._down = {key for key, status in statuses.items() if status.state is State.DOWN}
-        self._down |= {key for key in down_before if key.partition("@")[2] in overridden}
+        self._down = {
+            OverrideTarget.parse(key)
+            for key, status in statuses.items()
+            if status.state is State.DOWN
+        }
+        self._down |= {target for target in down_before if target.region in overridden}
         changed: dict[tuple[str, bool], list[str]] = {}
-        for key in sorted(down_before ^ self._down):
-            service, _, region = key.partition("@")
+        for target in sorted(down_before ^ self._down, key=str):
+            region = target.region
             if region in regions and regions[region].state is not State.DOWN:
-                changed.setdefault((region, key in self._down), []).append(service)
+                changed.setdefault((region, target in self._down), []).append(target.service)
         for (region, is_down), services in changed.items():
             more = f" and {len(services) - NAMES_MAX} more" if len(services) > NAMES_MAX else ""
             names = ", ".join(services[:NAMES_MAX]) + more
             if is_down:
-                reason = statuses[f"{services[0]}@{region}"].reason
+                reason = statuses[service_key(services[0], region)].reason
                 emit(
                     log,
                     "services",
@@ -206,53 +213,50 @@ class ServiceMonitor(Component):
                 text = f"services are up again in region {region}: {names}"
                 emit(log, "services", region, "up", text, level=logging.INFO)
 
-    def back(self, regions: Mapping[str, RegionStatus]) -> list[str]:
+    def recovered(self, regions: Mapping[str, RegionStatus]) -> list[str]:
         """Returns the services with `failback` that have just recovered, as `service@region`."""
         states = {}
+        agreed = []
+        is_only_observer = not self._regions.health.views
         for name, service in self._plans.plan.services.items():
             if not service.failback_s or not self.health.options:
                 continue
             for region in service.regions:
-                if region.name in regions and regions[region.name].state is State.UP:
-                    key = f"{name}@{region.name}"
-                    states[key] = State.DOWN if key in self._down else State.UP
-        is_only_observer = not self._regions.health.views
-        lost = [key for key, state in states.items() if state is State.DOWN]
-        agreed = [key for key in lost if is_only_observer or self.health.agreed(*key.split("@"))]
+                if region.name not in regions or regions[region.name].state is not State.UP:
+                    continue
+                key = service_key(name, region.name)
+                is_down = OverrideTarget(region.name, service=name) in self._down
+                states[key] = State.DOWN if is_down else State.UP
+                if is_down and (is_only_observer or self.health.agreed(name, region.name)):
+                    agreed.append(key)
         return self._lost.observe(states, agreed)
 
-    def remember(self, saved: Mapping[str, Any]) -> None:
-        """Restores what `keep` returned in this node's last run."""
-        pairs = [(str(service), str(region)) for service, region in saved.get("services", ())]
-        down = frozenset(pairs).intersection(self.health.options)
+    def restore(self, saved: SavedServices) -> None:
+        """Restores what `saved_state` returned in this node's last run."""
+        down = frozenset(saved.services).intersection(self.health.options)
         self.health.down = down
         self._lost.names = {
-            "@".join(pair) for pair, checked in self.health.shared.items() if checked in down
+            service_key(*pair) for pair, checked in self.health.shared.items() if checked in down
         }
 
-    def keep(self) -> dict[str, Any]:
-        """Returns the state to save: the services and regions whose check is down."""
-        return {"services": sorted(self.health.down)}
+    def saved_state(self) -> SavedServices:
+        """Returns the state that must survive a restart."""
+        return SavedServices(sorted(self.health.down))
 
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
         if self._is_edge:
             yield from services_down(snapshot.plan.services.values(), snapshot.status)
 
-    def describe(self) -> Mapping[str, Any]:
+    def describe(self) -> ServiceChecksSection:
         if not self.health.options:
-            return {}
-        local_checks = len(self.health.observations)
-        interval_min_s = local_checks / RATE
+            return ServiceChecksSection()
+        local = len(self.health.observations)
         down = sorted(
-            f"{service}@{region}"
+            service_key(service, region)
             for service, region in self.health.down
             if service in self._failing_over
         )
-        return {
-            "service_checks": {
-                "all": len(self.health.options),
-                "here": local_checks,
-                "least_interval_s": interval_min_s,
-                "down": down,
-            }
-        }
+        summary = ServiceCheckSummary(
+            total=len(self.health.options), local=local, interval_min_s=local / RATE, down=down
+        )
+        return ServiceChecksSection(summary)

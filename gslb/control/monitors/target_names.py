@@ -11,18 +11,18 @@ import logging
 import math
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from dataclasses import asdict
 from functools import partial
-from typing import Any
 from urllib.parse import urlsplit
 
 from gslb.balancer.own_address import is_loopback, is_own_address
 from gslb.common.events import emit
+from gslb.common.json_documents import JsonObject, json_fields
 from gslb.common.resolver.client import NoReply, lookup, system_resolvers
 from gslb.common.resolver.dns_query import DnsReply
 from gslb.common.resolver.names import ADDRESSES_MAX, ResolvedName, renewed, restored
 from gslb.common.tasks import keep_running
 from gslb.config.schema.config import Config
+from gslb.control.monitors.responses import ResolvedTarget, TargetNamesSection
 from gslb.control.plans.component import Plans
 from gslb.edge.dns.aliases import alias_targets, host_names, unproven_aliases, unproven_services
 from gslb.errors import ConfigProblem
@@ -64,7 +64,7 @@ class TargetNames(Component):
         self.known: dict[str, ResolvedName] = {}
         context.directory.restore("targets", self._restore)
 
-    def _restore(self, saved: Mapping[str, Any]) -> None:
+    def _restore(self, saved: JsonObject) -> None:
         self.known = {name: restored(entry) for name, entry in saved.items()}
 
     def configure(self, plan: Plan) -> None:
@@ -119,7 +119,7 @@ class TargetNames(Component):
                 text = f"the target {alias.target} of its new ALIAS can't be resolved: {reason}"
                 failures.append((alias.owner, text))
         for name, service in services.items():
-            if reason := self._why_no_address(service, resolved):
+            if reason := self._no_address_reason(service, resolved):
                 failures.append((name, f"it would have no address: {reason}"))
         folder = str(self._context.config_directory)
         remedy = "correct it, or reload when it can be resolved"
@@ -144,7 +144,7 @@ class TargetNames(Component):
             self._save()
         return results
 
-    def _why_no_address(self, service: Service, resolved: Mapping[str, ResolvedName]) -> str:
+    def _no_address_reason(self, service: Service, resolved: Mapping[str, ResolvedName]) -> str:
         """Returns why the host names of a service's regions yield no address; "" if they do."""
         for region in service.regions:
             addresses = self._addresses_of(region, (resolved[name] for name in region.names))
@@ -163,9 +163,10 @@ class TargetNames(Component):
             self.known[name] = current
             has_changed = (current.ipv4, current.ipv6) != (previous.ipv4, previous.ipv6)
             if current.problem and current.problem != previous.problem:
-                limit = "" if name in self._aliases else " for a day"
-                stay = f"; its last addresses stay{limit}" if current.ipv4 or current.ipv6 else ""
-                text = f"the target {name} can't be resolved{stay}"
+                text = f"the target {name} can't be resolved"
+                if current.ipv4 or current.ipv6:
+                    limit = "" if name in self._aliases else " for a day"
+                    text += f"; its last known addresses stay in use{limit}"
                 emit(log, "target", name, "unresolved", text, reason=current.problem)
             elif has_changed:
                 addresses = [*current.ipv4, *current.ipv6]
@@ -192,7 +193,8 @@ class TargetNames(Component):
         self._has_unsaved_changes = False
         cached = self._spare | self.known
         self._context.directory.save(
-            "targets", {name: asdict(resolved) for name, resolved in cached.items() if resolved.at}
+            "targets",
+            {name: json_fields(resolved) for name, resolved in cached.items() if resolved.at},
         )
 
     # ------------------------------------------------------------ addresses
@@ -274,18 +276,18 @@ class TargetNames(Component):
                     clients = "its ALIAS records have no address"
                 yield Problem("alias_unresolved", name, text, level, clients, "gslb status")
 
-    def describe(self) -> Mapping[str, Any]:
+    def describe(self) -> TargetNamesSection:
         now = time.time()
-        rows = {
-            name: {
-                "addresses": [*resolved.ipv4, *resolved.ipv6],
-                "ttl_s": resolved.ttl_s,
-                "age_s": round(now - resolved.at, 1) if resolved.at else None,
-                "problem": resolved.problem,
-            }
+        targets = {
+            name: ResolvedTarget(
+                addresses=(*resolved.ipv4, *resolved.ipv6),
+                ttl_s=resolved.ttl_s,
+                age_s=round(now - resolved.at, 1) if resolved.at else None,
+                error=resolved.problem,
+            )
             for name, resolved in self.known.items()
         }
-        return {"targets": rows} if rows else {}
+        return TargetNamesSection(targets)
 
     def gauge(self, put: Callable[..., None]) -> None:
         for name, resolved in self.known.items():

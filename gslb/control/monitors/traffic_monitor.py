@@ -191,7 +191,7 @@ class TrafficMonitor(Component):
         worst_pools = sorted(failing, key=lambda name: -failing[name][0] * failing[name][1])
         worst_faults = sorted(
             self._faults.values(),
-            key=lambda fault: -fault.found.value / max(fault.found.usual, 0.001),
+            key=lambda fault: -fault.outlier.value / max(fault.outlier.usual, 0.001),
         )
         last = self._last_sample or old
         self._last_sample = new
@@ -214,7 +214,12 @@ class TrafficMonitor(Component):
                 for name in worst_pools[:SHOWN_MAX]
             ],
             "worst": [
-                [fault.server, fault.kind, round(fault.found.value, 3), round(fault.found.usual, 3)]
+                [
+                    fault.server,
+                    fault.kind,
+                    round(fault.outlier.value, 3),
+                    round(fault.outlier.usual, 3),
+                ]
                 for fault in worst_faults[:SHOWN_MAX]
             ],
         }

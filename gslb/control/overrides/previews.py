@@ -9,7 +9,7 @@ from gslb.control.comparison.statuses import after_override
 from gslb.control.overrides.drain_cost_api import DrainCosts
 from gslb.control.overrides.models import OverrideChange
 from gslb.control.plans.component import Plans
-from gslb.control.status.client_map import moved, shares_by_region, to_json
+from gslb.control.status.client_map import moved, rounded, shares_by_region
 from gslb.control.status.client_map_api import ClientMap
 from gslb.control.status.component import ClusterMonitor
 
@@ -50,7 +50,7 @@ class OverridePreviews:
         )
         places = await self._clients.find(after=after)
         preview["moved"] = round(moved(places), 5)
-        preview["places"] = to_json(places)
+        preview["places"] = rounded(places)
         preview["regions"] = self._loads(
             shares_by_region(places, before=True), shares_by_region(places)
         )

@@ -244,7 +244,7 @@ class ServerPreCheck:
 
         if trackers:
             self._load_keys([pool.tls for pool in checked if pool.tls is not None])
-            probes = Probes(on_result, in_doubt=lambda _: True, probe=self._prober.probe)
+            probes = Probes(on_result, is_changing=lambda _: True, probe=self._prober.probe)
             probes.runner.set_targets(server_targets(checked))
             await probes.run()
             try:

@@ -24,6 +24,7 @@ from gslb.balancer.own_address import is_own_address
 from gslb.balancer.server_stats import NOTHING
 from gslb.common.signals import Signal
 from gslb.common.tasks import run_once
+from gslb.control.monitors.responses import MonitoredServer
 from gslb.control.monitors.server_monitor import ServerMonitor
 from gslb.control.plans.component import Plans
 from gslb.control.plans.pools import ServerKey
@@ -396,13 +397,14 @@ class ServerRegistry(Component):
             raise ChangeRefused(f"there is no server {server_id!r} in pool {pool!r}", 404)
         return self._describe_server(listing, self._monitor.rows())
 
-    def _describe_server(self, listing: ServerListing, states: Mapping[str, Any]) -> dict[str, Any]:
+    def _describe_server(
+        self, listing: ServerListing, states: Mapping[str, MonitoredServer]
+    ) -> dict[str, Any]:
         key = f"{listing.pool}/{listing.server_id}"
         row = listing.row
         inactive = listing.effective["status"] == INACTIVE
-        health = states.get(
-            key, {"state": "inactive" if inactive else "unused", "reason": listing.note}
-        )
+        health = states.get(key)
+        unused_state = "inactive" if inactive else "unused"
         stats = self.traffic.of((listing.pool, listing.server_id))
         average_s = stats.average_s(NOTHING)
         return {
@@ -410,10 +412,10 @@ class ServerRegistry(Component):
             "server_id": listing.server_id,
             "origin": listing.origin,
             **listing.effective,
-            "state": health["state"],
-            "reason": health["reason"],
-            "checked_s": health.get("age_s"),
-            "since_s": health.get("since_s"),
+            "state": health.state.value if health else unused_state,
+            "reason": health.reason if health else listing.note,
+            "checked_s": health.age_s if health else None,
+            "since_s": health.since_s if health else None,
             "declared": None if listing.declared is None else dict(listing.declared),
             "differs": list(listing.differs),
             "note": listing.note,

@@ -13,6 +13,7 @@ from typing import Any, get_type_hints
 
 from gslb import __version__
 from gslb.admin.api import FilesPreview
+from gslb.admin.explanation import Explanation
 from gslb.common.events import emit
 from gslb.common.json_documents import json_fields
 from gslb.common.metrics import Labels
@@ -140,7 +141,7 @@ class AdminView:
             )
         return rows
 
-    def explain(self, name: str, client: str, without: str = "") -> dict[str, Any]:
+    def explain(self, name: str, client: str, without: str = "") -> Explanation:
         """Explain the answer that a client gets for a name.
 
         Args:
@@ -153,7 +154,7 @@ class AdminView:
         """
         status = self._publisher.status
         if without:
-            down = RegionStatus(State.DOWN, "it is supposed to be down")
+            down = RegionStatus(State.DOWN, "assumed to be down")
             status = replace(status, regions={**status.regions, without: down})
         world = World(self._plans.plan, status)
         inputs = ExplainInput(
@@ -161,7 +162,8 @@ class AdminView:
         )
         explanation = explain(inputs, name, client, time.time())
         # A worker with a problem may answer differently, so include the state of the workers.
-        return {**explanation, **self._workers.describe()}
+        problems = self._workers.describe()["problems"]  # TRANSITION
+        return replace(explanation, worker_problems=problems)
 
     async def answers(self) -> dict[str, Any]:
         """Return the answers that a sample of clients gets under the current Plan."""

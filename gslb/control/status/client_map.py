@@ -9,15 +9,17 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Hashable, Mapping, Sequence
+from dataclasses import dataclass, replace
 from ipaddress import IPv6Address, ip_address
-from typing import Any, NamedTuple
+from typing import Annotated
 
 from gslb.control.comparison.answers import Regions, even_sample, locate, regions_of, steered_by
 from gslb.model import Location, Plan, Service, Status
+from gslb.model.keys import doc
 from gslb.steering.geo.locate import Locator
 from gslb.steering.hashing import unit_address
 
-PLACES_MAX = 150
+LOCATIONS_MAX = 150
 GRID_DEGREES = 2.0  # subnets in the same cell of this grid count as one location
 KINDS_MAX = 4  # differently steered groups of services that count for "all services"
 SAMPLE_SIZE = 400  # subnets that represent all clients if none are known
@@ -25,26 +27,47 @@ SAMPLE_SIZE = 400  # subnets that represent all clients if none are known
 Shares = Mapping[str, float]
 
 
-class Place(NamedTuple):
-    """The clients at one location.
+@dataclass(frozen=True, slots=True)
+class ClientGroup:
+    """The clients at one location."""
 
-    Attributes:
-        network: One of their subnets, which can be passed to `gslb explain`.
-        share: Their share of all clients.
-        now: The share of these clients that each region gets.
-        before: The same, under the earlier Status.
-    """
-
-    network: str
+    network: Annotated[str, doc("one of their subnets, which can be passed to `gslb explain`")]
     country: str
     latitude: float
     longitude: float
-    share: float
-    now: Shares
-    before: Shares
+    share: Annotated[float, doc("their share of all clients")]
+    current: Annotated[Shares, doc("the share of these clients that each region gets")]
+    previous: Annotated[Shares, doc("the same at the time with which the map compares")]
 
 
-def gather(networks: Mapping[int, int], locator: Locator) -> dict[int, int]:
+@dataclass(frozen=True, slots=True)
+class ClientMapResponse:
+    """The response of `GET /clients`."""
+
+    measured: Annotated[
+        bool,
+        doc("true: the clients of recent DNS queries; false: an even sample of the Internet"),
+    ]
+    locations: Sequence[ClientGroup]
+
+
+@dataclass(frozen=True, slots=True)
+class ConfiguredService:
+    """A service of the configuration."""
+
+    name: str
+    regions: Sequence[str]
+    policies: Annotated[Sequence[str], doc("the names of its steering policies, in order")]
+
+
+@dataclass(frozen=True, slots=True)
+class ConfiguredServices:
+    """The response of `GET /services`."""
+
+    services: Sequence[ConfiguredService]
+
+
+def group_by_location(networks: Mapping[int, int], locator: Locator) -> dict[int, int]:
     """Group subnets by location.
 
     Args:
@@ -52,7 +75,7 @@ def gather(networks: Mapping[int, int], locator: Locator) -> dict[int, int]:
         locator: Locates the subnets.
 
     Returns:
-        The same shape with one unit for each location, for the PLACES_MAX largest locations.
+        The same shape with one unit for each location, for the LOCATIONS_MAX largest locations.
     """
     cells: dict[Hashable, list[int]] = {}
     for unit, location in _located(list(networks), locator):
@@ -63,12 +86,12 @@ def gather(networks: Mapping[int, int], locator: Locator) -> dict[int, int]:
         )
         cells.setdefault(key, []).append(unit)
     sizes = Counter({units[0]: sum(networks[unit] for unit in units) for units in cells.values()})
-    return dict(sizes.most_common(PLACES_MAX))
+    return dict(sizes.most_common(LOCATIONS_MAX))
 
 
 def evenly_spread(locator: Locator) -> dict[int, int]:
     """Group an even sample of the Internet by location, for a cluster without queries so far."""
-    return gather(dict.fromkeys(even_sample(SAMPLE_SIZE), 1), locator)
+    return group_by_location(dict.fromkeys(even_sample(SAMPLE_SIZE), 1), locator)
 
 
 def _located(units: Sequence[int], locator: Locator) -> list[tuple[int, Location]]:
@@ -76,20 +99,20 @@ def _located(units: Sequence[int], locator: Locator) -> list[tuple[int, Location
     return [(unit, network.location) for unit, network in networks if network.location is not None]
 
 
-def places(
+def client_groups(
     plan: Plan,
     locator: Locator,
     networks: Mapping[int, int],
     before: Status,
     now: Status,
     service: str = "",
-) -> list[Place]:
+) -> list[ClientGroup]:
     """Find the regions that the clients at each location get under two Statuses.
 
     Args:
         plan: The current Plan.
         locator: Locates the subnets.
-        networks: The result of `gather`.
+        networks: The result of `group_by_location`.
         before: The earlier Status.
         now: The later Status.
         service: The name of a service, or "" for all services.
@@ -103,7 +126,7 @@ def places(
     new_shares = _shares(services, units, locator, now)
     total = sum(networks[unit] for unit in units)
     return [
-        Place(
+        ClientGroup(
             network_text(unit),
             location.country,
             round(location.latitude, 1),
@@ -153,18 +176,15 @@ def network_text(unit: int) -> str:
     return f"{IPv6Address(address)}/48"
 
 
-def to_json(locations: Sequence[Place]) -> list[list[Any]]:
-    """Return the dashboard's rows: the fields of Place, with None for an unchanged `before`."""
+def rounded(locations: Sequence[ClientGroup]) -> list[ClientGroup]:
+    """Round the shares, to keep a response small."""
     return [
-        [
-            location.network,
-            location.country,
-            location.latitude,
-            location.longitude,
-            round(location.share, 5),
-            _rounded(location.now),
-            None if location.before == location.now else _rounded(location.before),
-        ]
+        replace(
+            location,
+            share=round(location.share, 5),
+            current=_rounded(location.current),
+            previous=_rounded(location.previous),
+        )
         for location in locations
     ]
 
@@ -173,22 +193,23 @@ def _rounded(shares: Shares) -> dict[str, float]:
     return {name: round(share, 4) for name, share in shares.items()}
 
 
-def moved(locations: Sequence[Place]) -> float:
+def moved(locations: Sequence[ClientGroup]) -> float:
     """Return the share of all clients whose region has changed."""
     return sum(location.share * _moved_share(location) for location in locations)
 
 
-def _moved_share(location: Place) -> float:
+def _moved_share(location: ClientGroup) -> float:
     return sum(
-        max(0.0, share - location.before.get(region, 0.0)) for region, share in location.now.items()
+        max(0.0, share - location.previous.get(region, 0.0))
+        for region, share in location.current.items()
     )
 
 
-def shares_by_region(locations: Sequence[Place], *, before: bool = False) -> dict[str, float]:
+def shares_by_region(locations: Sequence[ClientGroup], *, before: bool = False) -> dict[str, float]:
     """Return the share of all clients that each region gets now, or got before."""
     totals: dict[str, float] = {}
     for location in locations:
-        shares = location.before if before else location.now
+        shares = location.previous if before else location.current
         for region, share in shares.items():
             totals[region] = totals.get(region, 0.0) + location.share * share
     return totals

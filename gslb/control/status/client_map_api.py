@@ -11,7 +11,6 @@ import time
 from collections import Counter, deque
 from collections.abc import Callable, Hashable, Mapping, Sequence
 from dataclasses import replace
-from typing import Any
 
 from gslb.admin.handlers import Operations
 from gslb.admin.request_schema import ClientsQuery
@@ -19,10 +18,20 @@ from gslb.control.comparison.answers import steered_by
 from gslb.control.comparison.statuses import destinations, with_known_regions, with_own_region
 from gslb.control.plans.component import Plans
 from gslb.control.plans.plan_comparison import locator_of
-from gslb.control.status.client_map import Place, evenly_spread, gather, places, to_json
+from gslb.control.status.client_map import (
+    ClientGroup,
+    ClientMapResponse,
+    ConfiguredService,
+    ConfiguredServices,
+    client_groups,
+    evenly_spread,
+    group_by_location,
+    rounded,
+)
 from gslb.control.status.models import CLIENTS
 from gslb.errors import ChangeRefused
 from gslb.model import Leadership, Plan, Service, Status
+from gslb.model.identifiers import service_key
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
 from gslb.runtime.publisher import Publisher
@@ -32,7 +41,7 @@ from gslb.store.store import Report
 TICK_S = 1.0
 GATHER_S = 60.0  # the interval at which an edge groups its recent client subnets
 FIRST_S = 5.0  # the same, while fewer than NETWORKS_MIN are known
-NETWORKS_MIN = 30  # fewer subnets say nothing about where the clients are
+NETWORKS_MIN = 30  # fewer subnets don't show where the clients are
 BEFORE_S = 3600.0  # the age of the Status that the map compares with
 CHANGES_MAX = 200  # Statuses that are kept for that time
 REPORT_TTL_S = 600.0  # how long the clients of an edge count after its last report
@@ -57,12 +66,12 @@ class ClientMap(Component):
         self._plans = plans
         self._publisher = publisher
         self._leaders = leaders
-        self._own: dict[int, int] = {}  # the result of `gather` for this edge
+        self._own: dict[int, int] = {}  # the result of `group_by_location` for this edge
         # By edge: the time of its last report, and its locations.
         self._others: dict[str, tuple[float, dict[int, int]]] = {}
         self._past = deque[tuple[float, Status]](maxlen=CHANGES_MAX)
         # By `_cache_key`: the inputs of a map, and the map.
-        self._cache: dict[Hashable, tuple[object, list[Place]]] = {}
+        self._cache: dict[Hashable, tuple[object, list[ClientGroup]]] = {}
         self._lock = asyncio.Lock()  # a map may take half a second of CPU time
 
     async def run(self) -> None:
@@ -83,7 +92,7 @@ class ClientMap(Component):
             await asyncio.sleep(TICK_S)
 
     # ------------------------------------------------------------ reports
-    def report(self) -> Mapping[str, Any]:
+    def report(self) -> Mapping[str, Sequence[tuple[int, int]]]:
         return {CLIENTS.name: list(self._own.items())} if self._own else {}
 
     def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
@@ -113,7 +122,7 @@ class ClientMap(Component):
             networks.update(reported)
         return networks
 
-    async def find(self, service: str = "", after: Status | None = None) -> list[Place]:
+    async def find(self, service: str = "", after: Status | None = None) -> list[ClientGroup]:
         """Find the regions that clients get now, and those that they got an hour ago.
 
         Args:
@@ -134,13 +143,13 @@ class ClientMap(Component):
             before = with_known_regions(self._past[0][1], now)
         networks = self._networks()
 
-        def compute() -> list[Place]:
+        def compute() -> list[ClientGroup]:
             locator = locator_of(plan)
             if networks.total() >= NETWORKS_MIN:
-                locations = gather(networks, locator)
+                locations = group_by_location(networks, locator)
             else:
                 locations = evenly_spread(locator)
-            return places(plan, locator, locations, before, after or now, service)
+            return client_groups(plan, locator, locations, before, after or now, service)
 
         if after is not None:
             async with self._lock:
@@ -155,27 +164,25 @@ class ClientMap(Component):
             return self._cache[key][1]
 
     def add_routes(self, api: Operations) -> None:
-        api.get("/clients", "Where the clients are, and which regions they get", self._answer)
+        api.get("/clients", "The locations of the clients, and their regions", self._clients)
         api.get("/services", "The services with their regions and policies", self._services)
 
-    async def _answer(self, query: ClientsQuery) -> dict[str, Any]:
-        """Handle `GET /clients`. `asked` is false if the map shows an even sample of clients."""
+    async def _clients(self, query: ClientsQuery) -> ClientMapResponse:
         # Read this first: more clients may become known while `find` waits.
-        has_clients = self._networks().total() >= NETWORKS_MIN
-        return {"asked": has_clients, "places": to_json(await self.find(query.service))}
+        is_measured = self._networks().total() >= NETWORKS_MIN
+        return ClientMapResponse(is_measured, rounded(await self.find(query.service)))
 
-    def _services(self) -> Mapping[str, Any]:
-        return {
-            "services": [
-                {
-                    "name": service.name,
-                    "regions": [region.name for region in service.regions],
-                    "policies": [policy.name for policy in service.chain],
-                }
-                for service in self._plans.plan.services.values()
-                if not service.home
-            ]
-        }
+    def _services(self) -> ConfiguredServices:
+        services = [
+            ConfiguredService(
+                name=service.name,
+                regions=[region.name for region in service.regions],
+                policies=[policy.name for policy in service.chain],
+            )
+            for service in self._plans.plan.services.values()
+            if not service.home
+        ]
+        return ConfiguredServices(services)
 
 
 def _cache_key(service: Service, *statuses: Status) -> Hashable:
@@ -186,7 +193,7 @@ def _cache_key(service: Service, *statuses: Status) -> Hashable:
     keys = [service.name, *(group_key(service.name, group) for group in fenced_groups(service))]
     for status in statuses:
         has_states = any(
-            f"{service.name}@{region.name}" in status.services for region in service.regions
+            service_key(service.name, region.name) in status.services for region in service.regions
         )
         if has_states or not status.last_resort.keys().isdisjoint(keys):
             return service.name
@@ -194,4 +201,4 @@ def _cache_key(service: Service, *statuses: Status) -> Hashable:
 
 
 def _gathered(plan: Plan, networks: Mapping[int, int]) -> dict[int, int]:
-    return gather(networks, locator_of(plan)) if networks else {}
+    return group_by_location(networks, locator_of(plan)) if networks else {}

@@ -162,7 +162,7 @@ class ClusterMonitor(Component):
         for (kind, node), (received_at, report) in self._reports.items():
             age_s = now - received_at
             region = renamed.get(name_of(node), name_of(node)) if kind == "region" else ""
-            if self._regions.health.judged.get(region) is State.DOWN:
+            if self._regions.health.evaluated.get(region) is State.DOWN:
                 timeout_s = HEARD_IF_DOWN_S
             else:
                 timeout_s = HEARD_S
@@ -193,7 +193,7 @@ class ClusterMonitor(Component):
             default = State.UP if name == self._context.region else State.UNKNOWN
             override = self._overrides.of_region(name, self._context.now_ms())
             if override is None:
-                state = self._regions.health.judged.get(name, default)
+                state = self._regions.health.evaluated.get(name, default)
             elif override.action == "up":
                 state, _ = self._by_health(name) or (default, "")
             else:

@@ -9,14 +9,22 @@ from __future__ import annotations
 import ipaddress
 import math
 from collections.abc import Hashable, Mapping
-from dataclasses import asdict, dataclass, field
-from typing import Any
+from dataclasses import dataclass, field, replace
 
+from gslb.admin.explanation import (
+    FRONT_DOOR,
+    ExplainedAnswer,
+    ExplainedRegion,
+    Explanation,
+    NamedLocation,
+    SteeringNote,
+)
 from gslb.edge.dns.answers import resolve
 from gslb.edge.dns.wire import AAAA, CLASS_IN, A
 from gslb.edge.dns.zone_builder import wire_name
 from gslb.edge.dns.zones import Zones
 from gslb.errors import GslbError
+from gslb.health.evidence import RegionEvidence
 from gslb.model import (
     Client,
     Decision,
@@ -36,8 +44,7 @@ from gslb.steering.hashing import UNIT_BITS, client_unit
 from gslb.steering.restrictions import follows_leader
 
 # The answers to explain, with their address families.
-KINDS: tuple[tuple[str, int | None], ...] = (("A", 4), ("AAAA", 6), ("front door", None))
-MODES = {"auto": "redirect for pages, else forward", "redirect": "redirect", "proxy": "forward"}
+KINDS: tuple[tuple[str, int | None], ...] = (("A", 4), ("AAAA", 6), (FRONT_DOOR, None))
 
 
 class ExplainError(GslbError):
@@ -61,13 +68,13 @@ class ExplainInput:
     """The inputs of an explanation.
 
     Attributes:
-        evidence: By region, the evidence for its state, with ages in seconds.
+        evidence: By region, the evidence for its state.
         offline: Whether there is only a configuration, and no running node.
     """
 
     world: World
     locator: Locator
-    evidence: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
+    evidence: Mapping[str, RegionEvidence] = field(default_factory=dict)
     offline: bool = False
     zones: CompiledZones = field(default_factory=CompiledZones)
 
@@ -87,7 +94,7 @@ def parse_client(text: str) -> tuple[ipaddress.IPv4Network | ipaddress.IPv6Netwo
     return network, int(network.network_address)
 
 
-def explain(inputs: ExplainInput, name: str, client_text: str, now: float) -> dict[str, Any]:
+def explain(inputs: ExplainInput, name: str, client_text: str, now: float) -> Explanation:
     """Return a client's location, the reasons for and against each region, and the answers.
 
     Args:
@@ -111,7 +118,7 @@ def explain(inputs: ExplainInput, name: str, client_text: str, now: float) -> di
     class_id, views, scope = inputs.locator.find(service.name, address, family, length)
     client = Client(client_unit(address, family), location, family=family)
 
-    answers: dict[str, Any] = {}
+    answers: dict[str, ExplainedAnswer] = {}
     decisions: list[Decision] = []
     # The front door knows only the names of services and their `aliases`.
     has_front_door = plan.listeners and not is_followed
@@ -122,32 +129,36 @@ def explain(inputs: ExplainInput, name: str, client_text: str, now: float) -> di
         answers[kind] = _answer(
             service, decision, answer_family, scope_used, plan.below(query_name)
         )
-    if "front door" in answers and plan.balancer is None:
+    if FRONT_DOOR in answers and plan.balancer is None:
         mode = plan.forwarding.mode_of(service.name)
-        answers["front door"] |= {"mode": mode, "does": MODES[mode]}
+        answers[FRONT_DOOR] = replace(answers[FRONT_DOOR], mode=mode)
 
     named_location = None
     if location:
-        named_location = {**asdict(location), "name": inputs.locator.place_name(address, family)}
+        named_location = NamedLocation.from_location(
+            location, inputs.locator.place_name(address, family)
+        )
     by_leader = {}
     if inputs.offline and follows_leader(service.chain):
         by_leader = _by_leader(service, views, client)
-    return {
-        "offline": inputs.offline,
-        "name": service.name,
-        "via": query_name if is_followed else None,
-        "client": str(prefix) if length != prefix.max_prefixlen else str(prefix.network_address),
-        "location": named_location,
-        "networks": list(network.cidrs),
-        "asn": network.asn or None,
-        "asn_holder": inputs.locator.holder(address, family),
-        "class": class_id,
-        "status": {"generation": status.generation, "stale": status.stale, "plan": plan.generation},
-        "regions": _regions(service, location, status, inputs.evidence, decisions),
-        "answers": answers,
-        "families": _families(service),
-        "by_leader": by_leader,
-    }
+    return Explanation(
+        offline=inputs.offline,
+        name=service.name,
+        via=query_name if is_followed else None,
+        client=str(prefix) if length != prefix.max_prefixlen else str(prefix.network_address),
+        location=named_location,
+        networks=network.cidrs,
+        asn=network.asn or None,
+        asn_organization=inputs.locator.holder(address, family),
+        class_id=class_id,
+        plan_generation=plan.generation,
+        status_generation=status.generation,
+        stale=status.stale,
+        regions=_regions(service, location, status, inputs.evidence, decisions),
+        answers=answers,
+        family_notes=_family_notes(service),
+        addresses_by_leader=by_leader,
+    )
 
 
 def _find_service(name: str, plan: Plan, zones: CompiledZones) -> tuple[Service, bool]:
@@ -165,7 +176,7 @@ def _find_service(name: str, plan: Plan, zones: CompiledZones) -> tuple[Service,
         return followed, True
     if service is not None:
         raise ExplainError(
-            f"{name} is no name of {service.name}: it has records, or names below it that have some"
+            f"{name} is not covered by {service.name}: it has records, or names below it do"
         )
     service_names = ", ".join(sorted(plan.services)) or "none"
     raise ExplainError(f"{name!r} is not a service; known: {service_names}")
@@ -215,7 +226,7 @@ def _is_covered(name: str, wildcard: Service, zones: Zones) -> bool:
     return zone is None or (node is not None and node.service is wildcard)
 
 
-def _families(service: Service) -> list[str]:
+def _family_notes(service: Service) -> list[str]:
     """Return notes on where IPv4 and IPv6 may lead to different regions, or why they can't."""
     if service.is_ipv4:
         return ["no client gets IPv6 addresses (`families: ipv4`)"]
@@ -238,8 +249,8 @@ def _families(service: Service) -> list[str]:
 
 def _answer(
     service: Service, decision: Decision, family: int | None, scope: int, below: str
-) -> dict[str, Any]:
-    """Describe one answer. `in_turn` lists all answers that this client may get.
+) -> ExplainedAnswer:
+    """Describe one answer.
 
     Args:
         service: The queried service.
@@ -250,7 +261,7 @@ def _answer(
     """
     rankings = decision.alternatives or (decision.regions,)
     if family is None:
-        in_turn = [
+        rotation = [
             [service.url_of(region).replace("*", below, 1) for region in ranking[:1]]
             for ranking in rankings
         ]
@@ -258,60 +269,56 @@ def _answer(
         shared = (
             engine.shared_addresses(ranking, family, decision.address_limit) for ranking in rankings
         )
-        in_turn = [list(decision.addresses or addresses) for addresses in shared]
-    first = in_turn[0]
-    destination: dict[str, Any]
-    if family:
-        destination = {"addresses": first}
-    else:
-        destination = {"url": first[0] if first else None}
-    return {
-        "outcome": decision.outcome,
-        "regions": [region.name for region in decision.regions],
-        **destination,
-        "ttl_s": decision.ttl_s,
-        "scope": scope if first and family else 0,
-        "hashed": decision.hashed,
-        "alternatives": len(decision.alternatives),
-        "in_turn": in_turn,
-        "valid_until": decision.valid_until if math.isfinite(decision.valid_until) else None,
-    }
+        rotation = [list(decision.addresses or addresses) for addresses in shared]
+    first = rotation[0]
+    return ExplainedAnswer(
+        outcome=decision.outcome,
+        regions=[region.name for region in decision.regions],
+        addresses=first if family else [],
+        url=first[0] if first and not family else None,
+        ttl_s=decision.ttl_s,
+        scope=scope if first and family else 0,
+        hashed=decision.hashed,
+        alternatives=len(decision.alternatives),
+        rotation=rotation,
+        valid_until=decision.valid_until if math.isfinite(decision.valid_until) else None,
+    )
 
 
 def _regions(
     service: Service,
     location: Location | None,
     status: Status,
-    evidence: Mapping[str, Mapping[str, Any]],
+    evidence: Mapping[str, RegionEvidence],
     decisions: list[Decision],
-) -> list[dict[str, Any]]:
+) -> list[ExplainedRegion]:
     """Describe each region of the service, with the trace of the decision for A, or else AAAA."""
     with_address = (candidate for candidate in decisions if candidate.outcome != "no_address")
     decision = next(with_address, decisions[0])
-    chosen = {region.name for region in decision.regions}
-    never_seen = RegionStatus(State.UNKNOWN, "never seen")
+    selected = {region.name for region in decision.regions}
+    unknown = RegionStatus(State.UNKNOWN, "no evidence yet")
     rows = []
     for region in service.regions:
-        service_status = status.of(service.name, region.name) or never_seen
+        service_status = status.of(service.name, region.name) or unknown
         region_status = status.regions.get(region.name, service_status)
         if service.name in status.leaders:  # only the leader check counts
             service_status = status.leaders[service.name].checks.get(region.name, service_status)
+        notes = [
+            SteeringNote(note.stage, note.kept, note.reason)
+            for note in decision.trace
+            if note.region == region.name
+        ]
         rows.append(
-            {
-                "name": region.name,
-                "distance_km": round(distance_km(location, region.location)) if location else None,
-                "state": service_status.state.value,
-                "reason": service_status.reason,
-                "forced": service_status.forced,
-                # This ignores the service's own health checks and overrides in the region.
-                "region_state": region_status.state.value,
-                "evidence": dict(evidence.get(region.name, {})),
-                "in": region.name in chosen,
-                "notes": [
-                    {"stage": note.stage, "kept": note.kept, "reason": note.reason}
-                    for note in decision.trace
-                    if note.region == region.name
-                ],
-            }
+            ExplainedRegion(
+                name=region.name,
+                distance_km=round(distance_km(location, region.location)) if location else None,
+                state=service_status.state,
+                reason=service_status.reason,
+                forced=service_status.forced,
+                region_state=region_status.state,
+                evidence=evidence.get(region.name, {}),
+                selected=region.name in selected,
+                notes=notes,
+            )
         )
     return rows

@@ -17,7 +17,7 @@ from gslb.common.report_fields import (
     Row,
     declare_field,
 )
-from gslb.control.status.client_map import PLACES_MAX
+from gslb.control.status.client_map import LOCATIONS_MAX
 from gslb.control.status.server_table import PACKED_MAX_BYTES
 from gslb.health.overrides import OVERRIDES_MAX, TARGET_MAX
 from gslb.model.regions import REGIONS_MAX
@@ -43,7 +43,7 @@ class ReportedLocation(NamedTuple):
 QUERY_RATE: ReportField[float | None] = declare_field("queries_per_s", Quantity, default=None)
 
 CLIENTS: ReportField[tuple[ReportedLocation, ...] | None] = declare_field(
-    "clients", Annotated[tuple[Row[ReportedLocation], ...], Entries(PLACES_MAX)], default=None
+    "clients", Annotated[tuple[Row[ReportedLocation], ...], Entries(LOCATIONS_MAX)], default=None
 )
 
 # By the target of an override in the sender's region: the result of its health check.

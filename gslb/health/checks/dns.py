@@ -40,11 +40,11 @@ class DnsCheck:
         wire = encode_query(self.query, self.record, _QUERY_ID)
         return Exchange(len(wire).to_bytes(2, "big") + wire)
 
-    def whole(self, data: bytes) -> bool:
+    def is_complete(self, data: bytes) -> bool:
         """Whether the answer is complete: its first two bytes are its length."""
         return len(data) >= 2 and len(data) >= 2 + int.from_bytes(data[:2], "big")
 
-    def judge(self, reply: ProbeReply) -> Result:
+    def evaluate(self, reply: ProbeReply) -> Result:
         try:
             message = reply.body[2 : 2 + int.from_bytes(reply.body[:2], "big")]
             answer = parse_reply(message, self.query, self.record, _QUERY_ID)

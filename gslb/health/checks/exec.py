@@ -40,7 +40,7 @@ class ExecCheck:
     def request(self) -> ProbeAction:
         return Command(self.command)
 
-    def judge(self, reply: ProbeReply) -> Result:
+    def evaluate(self, reply: ProbeReply) -> Result:
         """Evaluate the exit status. The reason includes the first line of the output."""
         lines = reply.body.decode("utf-8", "replace").split("\n")
         output = "".join(

@@ -71,11 +71,11 @@ class GrpcCheck:
     def request(self) -> ProbeAction:
         return Exchange(_call(self).data_to_send(), alpn="h2")
 
-    def whole(self, data: bytes) -> bool:
+    def is_complete(self, data: bytes) -> bool:
         """Whether the answer is complete, or invalid."""
         return _end(data) is not None
 
-    def judge(self, reply: ProbeReply) -> Result:
+    def evaluate(self, reply: ProbeReply) -> Result:
         answer = _read(self, reply.body[: _end(reply.body)])
         if answer.reason or not answer.done:
             return Result(False, answer.reason or "the connection ended before the answer did")

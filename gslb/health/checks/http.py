@@ -35,7 +35,7 @@ _METHODS = ("GET", "HEAD", "OPTIONS")
 @CHECKS.register("http")
 @dataclass(frozen=True, slots=True)
 class HttpCheck:
-    """One request, judged by its status and body.
+    """One request, evaluated by its status and body.
 
     Attributes:
         path: the target, which may have a query.
@@ -102,7 +102,10 @@ class HttpCheck:
             fields[name] = value.strip()
         return ProbeRequest(self.method, self.path, fields)
 
-    def judge(self, reply: ProbeReply) -> Result:
+    def judge(self, reply: ProbeReply) -> Result:  # TRANSITION: for tools/drill/clients.py
+        return self.evaluate(reply)
+
+    def evaluate(self, reply: ProbeReply) -> Result:
         if not any(low <= reply.status <= high for low, high in self.ranges()):
             location = reply.headers.get("location", "")[:LOCATION_MAX]
             if 300 <= reply.status <= 399 and location:

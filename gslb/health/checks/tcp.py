@@ -33,12 +33,12 @@ class TcpCheck:
     def request(self) -> ProbeAction:
         return Exchange(unescaped(self.send)) if self.send or self.expect else None
 
-    def whole(self, data: bytes) -> bool:
+    def is_complete(self, data: bytes) -> bool:
         return unescaped(self.expect) in data
 
-    def judge(self, reply: ProbeReply) -> Result:
+    def evaluate(self, reply: ProbeReply) -> Result:
         if not self.expect:
             return Result(True, "connected")
-        if self.whole(reply.body[:BODY_MAX_BYTES]):
+        if self.is_complete(reply.body[:BODY_MAX_BYTES]):
             return Result(True, f"received {self.expect[:40]!r}")
         return Result(False, f"expected {self.expect[:40]!r}, received {reply.body[:40]!r}")

@@ -33,7 +33,7 @@ class TlsCheck:
     def request(self) -> ProbeAction:
         return Handshake(self.server_name)
 
-    def judge(self, reply: ProbeReply) -> Result:
+    def evaluate(self, reply: ProbeReply) -> Result:
         """Check the expiry. With an untrusted certificate, the handshake has already failed."""
         if reply.expires_in_s is None:
             return Result(False, "it presents no certificate")

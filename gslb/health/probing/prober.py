@@ -28,10 +28,10 @@ from gslb.health.probing.probes import (
     ProbeNotes,
     ProbeResult,
     ProbeTarget,
-    ask,
     connect,
     exchange,
     handshake,
+    send_request,
 )
 from gslb.http.tls.contexts import HTTP, client_contexts, tls_reason
 from gslb.http.tls.material import TlsSecrets
@@ -39,7 +39,7 @@ from gslb.model import ServerTls
 
 CONTEXTS_MAX = 1000
 EXCERPT_MAX_BYTES = 1024
-NOT_EVALUATED = Result(False, "its reply can't be evaluated: this node's log says why")
+NOT_EVALUATED = Result(False, "its reply can't be evaluated: see this node's log")
 
 log = logging.getLogger("gslb.control")
 
@@ -101,11 +101,11 @@ class Prober:
         except HttpError as error:
             return Result(False, f"a malformed reply: {error}"), None
         except OSError as error:
-            what = "can't be run" if isinstance(request, Command) else "no connection"
-            return Result(False, f"{what}: {_reason(error)}"), None
+            failure = "can't be run" if isinstance(request, Command) else "no connection"
+            return Result(False, f"{failure}: {_reason(error)}"), None
         except ValueError as error:  # an invalid URL that the validation has missed
             return Result(False, f"the probe can't be sent: {type(error).__name__}"), None
-        return target.check.judge(reply), reply
+        return target.check.evaluate(reply), reply
 
     def _context_for(self, target: ProbeTarget, action: ProbeAction) -> ssl.SSLContext | None:
         """Return the TLS context for a probe, or None if it doesn't use TLS."""
@@ -121,7 +121,7 @@ class Prober:
         self, target: ProbeTarget, action: ProbeAction, context: ssl.SSLContext | None
     ) -> ProbeReply:
         if isinstance(action, ProbeRequest):
-            return await ask(target, action, context)
+            return await send_request(target, action, context)
         if isinstance(action, Exchange):
             return await exchange(target, action, context)
         if isinstance(action, Handshake) and context is not None:
@@ -165,7 +165,7 @@ _LOCAL_RESOURCES = {
 def _reason(error: OSError) -> str:
     """Return the message for an error, such as `Connection refused`. Some blame this host."""
     if error.errno in _LOCAL_RESOURCES:
-        return f"the host that checks has no {_LOCAL_RESOURCES[error.errno]} left"
+        return f"the probing host has no {_LOCAL_RESOURCES[error.errno]} left"
     if error.errno and error.errno > 0:
         return os.strerror(error.errno)
     return error.strerror or type(error).__name__

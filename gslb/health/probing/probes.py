@@ -15,7 +15,6 @@ import ssl
 import struct
 import time
 from dataclasses import dataclass, field, replace
-from typing import Any
 from urllib.parse import urlsplit
 
 from gslb.common.subprocesses import kill_process_group
@@ -118,7 +117,7 @@ class ProbeResult:
     certificate: str = ""
 
 
-async def ask(
+async def send_request(
     target: ProbeTarget, request: ProbeRequest, context: ssl.SSLContext | None
 ) -> ProbeReply:
     """Send an HTTP request, over TLS if there is a `context`, and read the response.
@@ -210,7 +209,7 @@ async def exchange(
     if action.udp:
         return await _exchange_datagram(target, action.send)
     reader, writer = await _open(target, context)
-    is_complete = target.check.whole  # type: ignore[attr-defined]  # see Check.request
+    is_complete = target.check.is_complete  # type: ignore[attr-defined]  # see Check.request
     try:
         certificate = peer_certificate(writer.transport)
         writer.write(action.send)
@@ -260,7 +259,7 @@ def peer_certificate(transport: asyncio.BaseTransport | None) -> _Certificate:
     """
     if transport is None:
         return None, ""
-    certificate: dict[str, Any] | None = transport.get_extra_info("peercert")
+    certificate = transport.get_extra_info("peercert")
     if not certificate:
         return None, ""
     # The same order as in http/tls/certificates.py.

@@ -60,8 +60,8 @@ class _ProbeGroup:
 
 
 _GroupKey = tuple[Check, str, float, ServerTls | None, str, str, tuple[str, ...], bool]
-# Called with the key, ok, why, the round-trip time in seconds, the excerpt (see Result; None if no
-# reply arrived), and the current time.
+# Called with the key, ok, reason, the round-trip time in seconds, the excerpt (see Result; None if
+# no reply arrived), and the current time.
 OnResult = Callable[[Hashable, bool, str, float, bytes | None, float], None]
 
 
@@ -225,7 +225,7 @@ class ProbeRunner:
             return
         with Contained(f"the result of a probe of {name_of(key)}"):
             self._on_result(
-                key, False, "its reply can't be used: this node's log says why", took_s, None, now
+                key, False, "its reply can't be used: see this node's log", took_s, None, now
             )
 
     def _interval_s(self, shared: _ProbeGroup) -> float:

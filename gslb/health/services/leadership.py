@@ -19,7 +19,7 @@ def find_leader(
     """Return the leadership of one service.
 
     Args:
-        last: The last single leader; "" if none is leadership.
+        last: The last single leader; "" if none is known.
         checks: For each region of the service, whether its check passes (UP), fails (DOWN) or has
             no result yet.
         forced_down: The regions that an override forces down. This only decides between several

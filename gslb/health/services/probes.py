@@ -39,10 +39,10 @@ class ServiceHttpCheck(HttpCheck):
         mark = {region_hop.FIELD.decode(): region_hop.CHECK.decode()}
         return replace(request, headers={**request.headers, **mark})
 
-    def judge(self, reply: ProbeReply) -> Result:
+    def evaluate(self, reply: ProbeReply) -> Result:
         if reply.status == region_hop.MISDIRECTED:
             return Result(False, f"status {reply.status}: the region has no server for it")
-        return HttpCheck.judge(self, reply)
+        return HttpCheck.evaluate(self, reply)
 
 
 @dataclass(frozen=True, slots=True)

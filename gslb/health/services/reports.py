@@ -10,11 +10,12 @@ from base64 import urlsafe_b64encode
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from hashlib import blake2b
-from typing import Annotated, Any, NamedTuple
+from typing import Annotated, NamedTuple
 
 from annotated_types import MaxLen
 from pydantic import Strict
 
+from gslb.common.json_documents import JsonObject, json_fields
 from gslb.common.report_fields import (
     Displayed,
     Entries,
@@ -53,14 +54,14 @@ class ServiceReport:
         regions: The regions, in the order of the letters. One invalid name makes the whole report
             invalid, because dropping it would assign letters to the wrong regions.
         states: By the short name of a service, a letter for each region: "u" for up, "d" for down.
-        reason: The reasons of some failures.
+        failures: The reasons of some failures.
     """
 
     regions: Annotated[tuple[Name, ...], MaxLen(REGIONS_MAX)] = ()
     states: OrDefault[Annotated[Mapping[Name, Letters], Entries(SERVICES_MAX)]] = field(
         default_factory=dict
     )
-    reason: OrDefault[Annotated[tuple[Row[CheckFailure], ...], Entries(REASONS_MAX)]] = ()
+    failures: OrDefault[Annotated[tuple[Row[CheckFailure], ...], Entries(REASONS_MAX)]] = ()
 
 
 SERVICE_CHECKS: ReportField[ServiceReport | None] = declare_field(
@@ -89,19 +90,19 @@ def states_bytes(services: int, regions: Collection[str]) -> int:
     return names + services * (len(short_name("")) + len('"":"",') + len(regions))
 
 
-def write_report(seen: Iterable[tuple[Pair, State, str]], regions: Iterable[str]) -> dict[str, Any]:
-    """Return the JSON of a ServiceReport. `seen` has each state with its last check error."""
+def write_report(results: Iterable[tuple[Pair, State, str]], regions: Iterable[str]) -> JsonObject:
+    """Return the JSON of a ServiceReport. `results` has each state with its last check error."""
     positions = {region: position for position, region in enumerate(sorted(regions))}
     letters: dict[str, list[str]] = {}
-    reasons: list[list[str]] = []
-    for (service, region), state, reason in seen:
+    failures: list[CheckFailure] = []
+    for (service, region), state, reason in results:
         row = letters.setdefault(service, ["-"] * len(positions))
         if state is not State.UNKNOWN:
             row[positions[region]] = state.value[0]
-        if state is State.DOWN and len(reasons) < REASONS_MAX:
-            reasons.append([short_name(service), region, reason[:REASON_MAX]])
+        if state is State.DOWN and len(failures) < REASONS_MAX:
+            failures.append(CheckFailure(short_name(service), region, reason[:REASON_MAX]))
     states = {short_name(service): "".join(row) for service, row in letters.items()}
-    return {"regions": [*positions], "states": states, "reason": reasons}
+    return json_fields(ServiceReport(tuple(positions), states, tuple(failures)))
 
 
 def read_report(vantage: str, report: ServiceReport, names: Mapping[str, str]) -> ServiceView:
@@ -117,7 +118,7 @@ def read_report(vantage: str, report: ServiceReport, names: Mapping[str, str]) -
                 up.add((service, region))
             elif letter == "d":
                 down[service, region] = ""
-    for failure in report.reason:
+    for failure in report.failures:
         pair = names.get(failure.service, ""), failure.region
         if pair in down:
             down[pair] = failure.reason

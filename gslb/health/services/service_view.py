@@ -1,7 +1,7 @@
 """The evidence that one observer has about services in regions. Pure.
 
 The evidence consists of its own checks and the views of other observers. Control passes it in, and
-calls `judge`; quorum.py defines the precedence.
+calls `evaluate`; quorum.py defines the precedence.
 
 A service's check can only remove a region from the answers for this service. If the region itself
 is down, so are all its services, and if a service is down everywhere, `when_all_down` applies.
@@ -15,10 +15,10 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from hashlib import blake2b
-from typing import Any
 
+from gslb.common.json_documents import JsonObject
 from gslb.health.probe_options import ProbeOptions
-from gslb.health.quorum import judge
+from gslb.health.quorum import decide_status
 from gslb.health.region_view import FRESH_S, PEERS_MAX
 from gslb.health.services.probes import Pair
 from gslb.health.services.reports import (
@@ -30,6 +30,7 @@ from gslb.health.services.reports import (
 )
 from gslb.health.tracker import Tracker
 from gslb.model import RegionStatus, Service, State
+from gslb.model.identifiers import service_key
 
 OBSERVERS = 5  # of each check in each region
 _BEST_FIRST = tuple(State).index
@@ -76,7 +77,7 @@ class ServiceHealth:
     _names: Mapping[str, str] = field(default_factory=dict)  # of services, by short name
     # The observers among which `observations` were chosen.
     _observers: Mapping[str, str] = field(default_factory=dict)
-    _report: Mapping[str, Any] | None = None  # None if it is out of date
+    _report: JsonObject | None = None  # None if it is out of date
     # The result of the last evaluation, the pairs with newer evidence, and the inputs that applied
     # to all pairs.
     _statuses: dict[Pair, RegionStatus] = field(default_factory=dict)
@@ -95,9 +96,9 @@ class ServiceHealth:
         }
         self._choose()
 
-    # ------------------------------------------------------------ who checks what
+    # ------------------------------------------------------------ assignment of checks
     def choose(self, now: float) -> bool:
-        """Choose this node's checks again if observers have come or gone; return True if so."""
+        """Choose this node's checks again if observers have joined or left; return True if so."""
         for node in [node for node in self.views if now - self._received_at[node] > FRESH_S]:
             del self.views[node]
             del self._received_at[node]
@@ -135,8 +136,8 @@ class ServiceHealth:
         self._scope = None
 
     # ------------------------------------------------------------ evidence
-    def take_probe(self, pair: Pair, ok: bool, reason: str, now: float) -> bool:
-        """Take the result of a check, and return whether it changes the state seen from here."""
+    def record_probe(self, pair: Pair, ok: bool, reason: str, now: float) -> bool:
+        """Record the result of a check, and return whether it changes this observer's view."""
         observation = self.observations.get(pair)
         if observation is None:
             return False
@@ -151,8 +152,10 @@ class ServiceHealth:
             self._changed.add(pair)
         return changed
 
-    def take_report(self, node: str, vantage: str, report: ServiceReport, now: float) -> set[Pair]:
-        """Take another observer's report.
+    def record_report(
+        self, node: str, vantage: str, report: ServiceReport, now: float
+    ) -> set[Pair]:
+        """Record another observer's report.
 
         Returns:
             The pairs that it newly sees down, and that this node should check at once.
@@ -173,7 +176,7 @@ class ServiceHealth:
         self._changed.update(pair for pair, _ in old.down.items() ^ new.down.items())
         return (new.down.keys() - old.down.keys()) & self.observations.keys()
 
-    def report(self) -> Mapping[str, Any]:
+    def report(self) -> JsonObject:
         """Return the results of this node's checks, for other observers."""
         if self._report is None:
             results = (
@@ -184,7 +187,7 @@ class ServiceHealth:
         return self._report
 
     # ------------------------------------------------------------ evaluation
-    def judge(
+    def evaluate(
         self,
         regions: Mapping[str, RegionStatus],
         suspects: Collection[str] = (),
@@ -221,7 +224,7 @@ class ServiceHealth:
         for pair in candidates:
             if pair not in self.options or pair[1] not in open_regions:
                 continue
-            status = self._evaluate(pair, views, own=own, isolated=isolated)
+            status = self._evaluate_pair(pair, views, own=own, isolated=isolated)
             if status.state is State.DOWN:
                 down.add(pair)
             else:
@@ -234,7 +237,7 @@ class ServiceHealth:
         self._changed = set()
         return statuses
 
-    def _evaluate(
+    def _evaluate_pair(
         self, pair: Pair, views: Mapping[str, ServiceView], *, own: bool, isolated: bool
     ) -> RegionStatus:
         states, reason = self._votes(pair, views, own=own)
@@ -243,7 +246,7 @@ class ServiceHealth:
         is_changing = (
             observation is not None and observation.ok is not None and observation.tracker.changing
         )
-        status = judge(
+        status = decide_status(
             override=None,
             self_report=None,
             views=states,
@@ -258,7 +261,7 @@ class ServiceHealth:
     def result(self, pair: Pair, suspects: Collection[str], before: State | None) -> RegionStatus:
         """Return whether a check passes (UP) or fails (DOWN) by vote; UNKNOWN without any votes.
 
-        This is for the `leader` policy. Unlike `judge`, it assumes neither that an unchecked
+        This is for the `leader` policy. Unlike `evaluate`, it assumes neither that an unchecked
         service is up, nor that the state of the region counts.
 
         Args:
@@ -274,7 +277,7 @@ class ServiceHealth:
             # All checks so far have failed. A start must not wait for `fall` of them.
             states[vantage] = State.DOWN
         observation = self.observations.get(pair)
-        status = judge(
+        status = decide_status(
             override=None,
             self_report=None,
             views=states,
@@ -303,7 +306,7 @@ class ServiceHealth:
             states[self.vantage or self.node] = observation.tracker.state
             reason = f"; from here: {observation.reason}"
             if observation.ok and observation.tracker.state is State.DOWN:
-                reason += f"; it needs more good checks after {observation.failure}"
+                reason += f"; recovering after {observation.failure}"
         return states, reason
 
     def agreed(self, service: str, region: str) -> bool:
@@ -319,16 +322,16 @@ class ServiceHealth:
         self,
         services: Iterable[Service],
         regions: Mapping[str, RegionStatus],
-        found: Mapping[Pair, RegionStatus],
+        evaluated: Mapping[Pair, RegionStatus],
     ) -> dict[str, RegionStatus]:
-        """Return `Status.services` by checks alone. `found` is the result of `judge`.
+        """Return `Status.services` by checks alone. `evaluated` is the result of `evaluate`.
 
         A region name follows the services behind it, if they agree.
         """
         statuses: dict[str, RegionStatus] = {}
-        if not found:
+        if not evaluated:
             return statuses
-        affected = {pair[0] for pair, checked in self.shared.items() if checked in found}
+        affected = {pair[0] for pair, checked in self.shared.items() if checked in evaluated}
         for service in services:
             names = service.users or (service.name,)
             if not affected.issuperset(names):
@@ -336,14 +339,14 @@ class ServiceHealth:
             for region in service.regions:
                 pairs = [(name, region.name) for name in names]
                 checked_pairs = [self.shared.get(pair, pair) for pair in pairs]
-                if not all(pair in found for pair in checked_pairs):
+                if not all(pair in evaluated for pair in checked_pairs):
                     continue
-                results = [found[pair] for pair in checked_pairs]
+                results = [evaluated[pair] for pair in checked_pairs]
                 is_down = all(result.state is State.DOWN for result in results)
                 status = results[0] if is_down else regions[region.name]
                 if any(result.changes_in_s is not None for result in results):
                     status = replace(status, changes_in_s=0.0)
-                statuses[f"{service.name}@{region.name}"] = status
+                statuses[service_key(service.name, region.name)] = status
         return statuses
 
 

@@ -126,7 +126,7 @@ class Rehearsal:
             if expected != actual:
                 status = get(f"{self._admin}/v1/status").json()["regions"][expected]
                 views = [
-                    f"{source}: {evidence['says']}, {evidence['age_s']} s ago"
+                    f"{source}: {evidence['message']}, {evidence['age_s']} s ago"
                     for source, evidence in status["evidence"].items()
                 ]
                 state = f"{status['state']}, {status['reason']} ({'; '.join(views)})"

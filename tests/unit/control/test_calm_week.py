@@ -405,21 +405,21 @@ class Shop:
             changing = said == "down" or health.observations[name].tracker.state is State.DOWN
             for second in range(9 if changing else 0, -1, -1):
                 body = b'{"state": "up"}' if said == "up" else None
-                health.take_probe(name, said == "up", "no connection", body, now - second)
+                health.record_probe(name, said == "up", "no connection", body, now - second)
         for edge in ("edge-2", "edge-3"):
             if edge == "edge-2" and restarts:  # it says that it stops
                 self.lost.compare("view", {"edge-1", "edge-3"}, now - STEP)
             else:
-                health.take_view(edge, region_report({"regions": view(edge)}), now)
+                health.record_view(edge, region_report({"regions": view(edge)}), now)
                 self.lost.hear("view", edge, now)
         for name in REGIONS.keys() - {dead}:
-            health.take_self_report(
+            health.record_self_report(
                 f"{name}/a",
                 region_report({"region": name, "state": "up", "regions": view(name)}),
                 now,
             )
             self.lost.hear("region", f"{name}/a", now)
-        self.publisher.status = Status(regions=health.judge(now, self.out))
+        self.publisher.status = Status(regions=health.evaluate(now, self.out))
 
 
 def test_a_calm_week_pages_nobody(monkeypatch):

@@ -8,9 +8,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gslb.health.capacity_share import (
-    BACK_S,
-    LEAST,
-    RETURN_S,
+    RECOVERY_S,
+    SERVER_RECOVERY_S,
+    SHARE_MIN,
     STEP_S,
     CapacitySample,
     ShareController,
@@ -41,10 +41,10 @@ def test_what_is_not_healthy_is_not_used_at_once(healthy, share):
 def test_capacity_that_comes_back_is_used_step_by_step():
     one = ShareController()
     one.update(CapacitySample(0.1, 0.0, 0, 0), 0.0)
-    shares = run(one, WHOLE, 4 * RETURN_S, 1.0)
+    shares = run(one, WHOLE, 4 * SERVER_RECOVERY_S, 1.0)
     assert sorted(set(shares)) == [0.25, 0.5, 0.75, 1.0]
     assert shares == sorted(shares)
-    assert shares.index(1.0) >= 3 * RETURN_S - 2
+    assert shares.index(1.0) >= 3 * SERVER_RECOVERY_S - 2
 
 
 def test_too_much_load_lowers_it_while_it_lasts():
@@ -52,9 +52,9 @@ def test_too_much_load_lowers_it_while_it_lasts():
     shares = run(one, CapacitySample(1.0, 1.2, 100, 0), 30)
     assert shares[0] == 0.75, "the first step at once"
     assert shares[int(STEP_S)] == 0.5
-    assert shares[-1] == LEAST
+    assert shares[-1] == SHARE_MIN
     assert "120% of its capacity" in one.reason
-    assert set(run(one, CapacitySample(1.0, 0.9, 100, 0), 60, 30)) == {LEAST}, (
+    assert set(run(one, CapacitySample(1.0, 0.9, 100, 0), 60, 30)) == {SHARE_MIN}, (
         "between the bounds nothing moves"
     )
     assert run(one, WHOLE, 120, 90)[-1] == 1.0
@@ -62,7 +62,7 @@ def test_too_much_load_lowers_it_while_it_lasts():
 
 def test_real_failures_lower_it_and_a_quarter_always_stays():
     one = ShareController()
-    assert run(one, CapacitySample(1.0, 0.0, 100, 100), 300)[-1] == LEAST
+    assert run(one, CapacitySample(1.0, 0.0, 100, 100), 300)[-1] == SHARE_MIN
     assert "fail" in one.reason
 
 
@@ -73,7 +73,7 @@ def test_failures_in_turns_are_seen():
         one.update(CapacitySample(1.0, 0.0, 100, 100 * (second % 2)), float(second))
         for second in range(60)
     ]
-    assert shares[-1] == LEAST
+    assert shares[-1] == SHARE_MIN
 
 
 def test_a_few_requests_say_nothing():
@@ -111,18 +111,18 @@ OVERLOADED, FAILING = CapacitySample(1.0, 1.5, 100, 0), CapacitySample(1.0, 0.5,
 
 @given(st.lists(st.sampled_from([WHOLE, OVERLOADED, FAILING]), min_size=60, max_size=60))
 def test_nothing_swings(looks):
-    """In a minute at most one step down each STEP_S and one up each BACK_S, of either kind."""
+    """In a minute at most one step down each STEP_S and one up each RECOVERY_S, of either kind."""
     one = ShareController()
     shares = [one.update(seen, float(second)) for second, seen in enumerate(looks)]
     ups = sum(later > before for before, later in itertools.pairwise(shares))
-    assert ups <= 60 / BACK_S * 2
+    assert ups <= 60 / RECOVERY_S * 2
 
 
 def test_servers_that_come_back_after_none_was_left_are_not_held_to_what_failed_before():
     one = ShareController()
     run(one, CapacitySample(1.0, 0.0, 100, 100), 3)
     run(one, CapacitySample(0.0, 0.0, 100, 100), 10, 3)
-    assert run(one, WHOLE, 4 * RETURN_S, 13)[-1] == 1.0
+    assert run(one, WHOLE, 4 * SERVER_RECOVERY_S, 13)[-1] == 1.0
 
 
 @pytest.mark.parametrize("requests", [24, 40, 100])
@@ -131,4 +131,4 @@ def test_the_share_settles_although_fewer_clients_send_fewer_requests(requests):
     for second in range(300):
         some = int(requests * one.share)
         shares.append(one.update(CapacitySample(1.0, 0.0, some, some), float(second)))
-    assert set(shares[60:]) == {LEAST}
+    assert set(shares[60:]) == {SHARE_MIN}

@@ -60,7 +60,7 @@ def test_whatever_an_agent_says_it_stays_within_its_bounds(lines):
 def test_how_it_is_asked():
     ask = AgentQuery(b"state\n")
     assert ask.request().send == b"state\n"
-    assert ask.whole(b"75%\n")
-    assert not ask.whole(b"75%")
-    assert ask.judge(ProbeReply(body=b"75%")).ok
-    assert not ask.judge(ProbeReply(body=b"")).ok
+    assert ask.is_complete(b"75%\n")
+    assert not ask.is_complete(b"75%")
+    assert ask.evaluate(ProbeReply(body=b"75%")).ok
+    assert not ask.evaluate(ProbeReply(body=b"")).ok

@@ -36,15 +36,15 @@ def health():
 
 def test_regions_that_still_answer_are_better_than_those_that_were_up_last(health):
     assert found(health, 110.0) == NAMES
-    health.take_probe("us", True, "", None, 110.0)
-    health.take_probe("ap", True, "", None, 110.0)
-    health.take_probe("us", False, "", None, 111.0)
+    health.record_probe("us", True, "", None, 110.0)
+    health.record_probe("ap", True, "", None, 110.0)
+    health.record_probe("us", False, "", None, 111.0)
     assert found(health, 112.0) == found(health, 112.0, WhenAllDown.ALL) == ("us", "ap")
     assert found(health, 112.0, WhenAllDown.PRIMARY) == ("us",)
     assert found(health, 112.0, WhenAllDown.FALLBACK) == ()
-    health.take_probe("ap", True, "", b'{"state": "no_servers"}', 112.0)
+    health.record_probe("ap", True, "", b'{"state": "no_servers"}', 112.0)
     assert found(health, 112.0) == ("us",)
-    health.take_probe("eu", True, "", None, 110.1 + BEHIND_S)
+    health.record_probe("eu", True, "", None, 110.1 + BEHIND_S)
     assert found(health, 114.0) == ("eu",), "us is dead"
     assert found(health, 114.0 + SILENT_S) == NAMES
     assert found(health, 114.0 + SILENT_S, WhenAllDown.ALL) == (), "the steering engine uses all"
@@ -73,7 +73,7 @@ def test_the_last_known_states_of_an_isolated_node_count_for_the_hold(health):
 
 # ---------------------------------------------------------------- several edges
 class Fall(Simulation):
-    """All edges judge, each at its own moments."""
+    """All edges evaluate, each at its own moments."""
 
     def __post_init__(self) -> None:
         super().__post_init__()
@@ -81,8 +81,8 @@ class Fall(Simulation):
         self.found = dict.fromkeys(self.edges, ())
         self.saved = {node: {"clock_s": -GOOD_S} for node in self.edges}
 
-    def judge(self) -> None:
-        self.at(self.now + TICK_S, self.judge)
+    def evaluate(self) -> None:
+        self.at(self.now + TICK_S, self.evaluate)
         for node in self.edges:
             self.at(self.now + self.rng.random() * TICK_S, lambda node=node: self.judge_at(node))
 
@@ -92,9 +92,9 @@ class Fall(Simulation):
         health, before = self.health[node], self.found[node]
         self.found[node] = self.answer_of(node, WhenAllDown.LAST_GOOD)
         if not health.stale and (
-            before != self.found[node] or self.now - self.saved[node]["clock_s"] >= GOOD_S
+            before != self.found[node] or self.now - self.saved[node].clock_s >= GOOD_S
         ):
-            self.saved[node] = health.uptimes.keep(self.now, self.now)
+            self.saved[node] = health.uptimes.saved_state(self.now, self.now)
 
     def restart(self, node: str) -> None:
         """The edge loses its memory, but for what it saved after the last change, or a minute ago."""

@@ -20,9 +20,9 @@ def answer(zone="example.com", *, node=b"edge-1", tcp=False, **header):
 def test_it_tells_which_node_answers(tcp):
     check = NameServerCheck("example.com", tcp)
     assert (check.request().udp, check.request().send[0:2] == b"\0\0") == (not tcp, not tcp)
-    found = check.judge(answer(tcp=tcp))
+    found = check.evaluate(answer(tcp=tcp))
     assert (found.ok, found.excerpt) == (True, b"edge-1")
-    assert check.judge(answer(node=b"", tcp=tcp)).excerpt == b""
+    assert check.evaluate(answer(node=b"", tcp=tcp)).excerpt == b""
 
 
 @pytest.mark.parametrize(
@@ -35,17 +35,17 @@ def test_it_tells_which_node_answers(tcp):
     ],
 )
 def test_other_answers_are_failures(reply, reason):
-    found = NameServerCheck("example.com").judge(reply)
+    found = NameServerCheck("example.com").evaluate(reply)
     assert (found.ok, found.reason) == (False, reason)
 
 
 def test_a_node_s_name_is_text_without_surprises():
-    assert NameServerCheck("example.com").judge(answer(node=b"\x1b[31mred")).excerpt == b""
+    assert NameServerCheck("example.com").evaluate(answer(node=b"\x1b[31mred")).excerpt == b""
 
 
 def test_an_answer_over_tcp_is_whole_when_its_length_has_come():
     whole = answer(tcp=True).body
     check = NameServerCheck("example.com", tcp=True)
-    assert [check.whole(whole[:cut]) for cut in (0, 1, 2, len(whole) - 1, len(whole))] == [
+    assert [check.is_complete(whole[:cut]) for cut in (0, 1, 2, len(whole) - 1, len(whole))] == [
         False
     ] * 4 + [True]

@@ -28,7 +28,7 @@ def transitions(observers: int, seed: int, loss: float = 0.5) -> list[int]:
     for picture in pictures.values():
         picture.configure(NAMES, ProbeOptions())
         for name in NAMES:
-            picture.take_probe(name, True, "", None, 0.0)
+            picture.record_probe(name, True, "", None, 0.0)
     due = {(node, name): rng.random() for node in pictures for name in NAMES}
     last, count = dict.fromkeys(due, State.UP), dict.fromkeys(due, 0)
     for step in range(1, int(SECONDS / STEP_S)):
@@ -36,7 +36,7 @@ def transitions(observers: int, seed: int, loss: float = 0.5) -> list[int]:
         for (node, name), at in due.items():
             if at <= now:
                 picture = pictures[node]
-                picture.take_probe(name, rng.random() >= loss, "", None, now)
+                picture.record_probe(name, rng.random() >= loss, "", None, now)
                 options = picture.options
                 pause_s = (
                     options.fast_interval_s
@@ -49,12 +49,12 @@ def transitions(observers: int, seed: int, loss: float = 0.5) -> list[int]:
         views = {node: {"regions": picture.own_view()} for node, picture in pictures.items()}
         for node, picture in pictures.items():
             for peer, view in views.items():
-                picture.take_view(peer, region_report(view), now)
+                picture.record_view(peer, region_report(view), now)
             for name in NAMES:
-                picture.take_self_report(
+                picture.record_self_report(
                     f"{name}/a", region_report({"region": name, "state": "up"}), now
                 )
-            for name, status in picture.judge(now).items():
+            for name, status in picture.evaluate(now).items():
                 if status.state is not last[node, name]:
                     last[node, name], count[node, name] = status.state, count[node, name] + 1
     return list(count.values())

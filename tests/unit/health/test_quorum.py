@@ -4,7 +4,7 @@ from itertools import product
 
 import pytest
 
-from gslb.health.quorum import SelfReportState, judge
+from gslb.health.quorum import SelfReportState, decide_status
 from gslb.model import State
 
 UP, DOWN, DRAINING, UNKNOWN = State.UP, State.DOWN, State.DRAINING, State.UNKNOWN
@@ -50,7 +50,7 @@ def every_combination():
 
 def test_every_combination_against_the_oracle():
     for case in every_combination():
-        status = judge(**case)
+        status = decide_status(**case)
         assert status.state is oracle(**case), case
         assert status.reason
         assert status.forced is (case["override"] is not None)
@@ -59,7 +59,7 @@ def test_every_combination_against_the_oracle():
 def test_2_a_blind_node_keeps_the_last_good():
     """All my probes fail, nobody else is there: whatever was last known stays, for every region."""
     for last_good in LAST:
-        status = judge(
+        status = decide_status(
             override=None, self_report=None, views={"me": DOWN}, isolated=True, last_good=last_good
         )
         assert status.state is (last_good or UNKNOWN)
@@ -71,7 +71,7 @@ def test_3_silence_is_not_down():
     for views in ({}, {"me": UNKNOWN}):
         for isolated in (False, True):
             for last_good, state in ((UP, UP), (None, UNKNOWN)):
-                status = judge(
+                status = decide_status(
                     override=None,
                     self_report=None,
                     views=views,
@@ -91,21 +91,23 @@ def test_5_one_vantage_point_never_takes_a_region_down():
         ):
             others_up = len(seen) > 1 or case["self_report"] is SelfReportState.UP
             if others_up:
-                assert judge(**case).state is not DOWN, case
+                assert decide_status(**case).state is not DOWN, case
 
 
 def test_5_its_own_word_counts_at_once():
     views = {"me": UP, "edge-2": UP, "edge-3": UP}
     for word, state in ((SelfReportState.NO_SERVERS, DOWN), (SelfReportState.DRAINING, DRAINING)):
         assert (
-            judge(override=None, self_report=word, views=views, isolated=False, last_good=UP).state
+            decide_status(
+                override=None, self_report=word, views=views, isolated=False, last_good=UP
+            ).state
             is state
         )
 
 
 def test_6_two_witnesses_that_see_all_down_are_believed():
     """So that `when_all_down` is reached: isolation is for a node without another witness."""
-    status = judge(
+    status = decide_status(
         override=None, self_report=None, views={"me": DOWN, "b": DOWN}, isolated=True, last_good=UP
     )
     assert status.state is DOWN
@@ -135,7 +137,7 @@ def test_the_reason_names_the_evidence(case, reason):
         "isolated": False,
         "last_good": None,
     }
-    assert judge(**{**plain, **case}).reason == reason
+    assert decide_status(**{**plain, **case}).reason == reason
 
 
 def test_the_soonest_change_is_told_unless_forced():
@@ -146,5 +148,5 @@ def test_the_soonest_change_is_told_unless_forced():
         "last_good": None,
         "changes_in_s": 0.6,
     }
-    assert judge(override=None, **plain).changes_in_s == 0.6
-    assert judge(override=(UP, "x"), **plain).changes_in_s is None
+    assert decide_status(override=None, **plain).changes_in_s == 0.6
+    assert decide_status(override=(UP, "x"), **plain).changes_in_s is None

@@ -20,17 +20,17 @@ from gslb.health.region_view import parse_self_report
     ],
 )
 def test_only_the_region_itself_may_answer(status, body, ok):
-    assert RegionCheck(region="west").judge(ProbeReply(status, body=body)).ok is ok
+    assert RegionCheck(region="west").evaluate(ProbeReply(status, body=body)).ok is ok
 
 
 def test_the_reason_names_both_regions():
-    reason = RegionCheck(region="west").judge(ProbeReply(200, body=b'{"region": "east"}')).reason
+    reason = RegionCheck(region="west").evaluate(ProbeReply(200, body=b'{"region": "east"}')).reason
     assert reason == "the region east answers there: addresses or url of west lead to it"
 
 
 def test_a_reply_that_is_nested_too_deeply_is_a_failure():
     # too deep for each Python
-    result = RegionCheck(region="west").judge(ProbeReply(200, body=b"[" * 1_000_000))
+    result = RegionCheck(region="west").evaluate(ProbeReply(200, body=b"[" * 1_000_000))
     assert not result.ok
     assert "nested too deeply" in result.reason
 
@@ -40,16 +40,16 @@ def test_control_gets_only_what_was_checked_and_only_of_our_nodes():
         200,
         body=b'{"region": "west", "state": "draining", "share": 0.5, "more": "%b"}' % (b"x" * 999),
     )
-    assert parse_self_report(RegionCheck(region="west").judge(reply).excerpt) == (
+    assert parse_self_report(RegionCheck(region="west").evaluate(reply).excerpt) == (
         SelfReportState.DRAINING,
         0.5,
     )
-    assert len(RegionCheck(region="west").judge(reply).excerpt) < 100
-    assert HttpCheck().judge(reply).excerpt == b""
+    assert len(RegionCheck(region="west").evaluate(reply).excerpt) < 100
+    assert HttpCheck().evaluate(reply).excerpt == b""
 
 
 @pytest.mark.parametrize(("region", "was"), [("dublin", "west"), ("west", ""), ("cork", "dublin")])
 def test_a_renamed_region_is_known_to_nodes_with_the_old_files_and_the_new_ones(region, was):
     reply = ProbeReply(200, body=b'{"region": "dublin", "was": "west"}')
-    assert RegionCheck(region=region, was=was).judge(reply).ok
-    assert not RegionCheck(region="east", was="cork").judge(reply).ok
+    assert RegionCheck(region=region, was=was).evaluate(reply).ok
+    assert not RegionCheck(region="east", was="cork").evaluate(reply).ok

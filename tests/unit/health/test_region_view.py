@@ -6,12 +6,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from gslb.health.evidence import Evidence
 from gslb.health.quorum import SelfReportState
 from gslb.health.region_view import (
     FRESH_S,
     LAST_REPORT_S,
     PEERS_MAX,
-    SURE,
+    RISE_AFTER_ISOLATION,
     ProbeOptions,
     RegionHealth,
     parse_self_report,
@@ -30,11 +31,11 @@ def picture(rise=2, fall=3):
 
 def probe(regions, now, **ok):
     for name, good in ok.items():
-        regions.take_probe(name, good, "200" if good else "refused", None, now)
+        regions.record_probe(name, good, "200" if good else "refused", None, now)
 
 
 def states(regions, now):
-    return {name: status.state.value for name, status in regions.judge(now).items()}
+    return {name: status.state.value for name, status in regions.evaluate(now).items()}
 
 
 def healthy(now=0.0):
@@ -78,7 +79,7 @@ def test_a_wrong_response_shows_that_this_node_is_not_blind():
     regions = healthy()
     for turn in range(3, 50):
         probe(regions, turn, us=False, ap=False)
-        regions.take_probe("eu", False, "status 301", b"", turn)
+        regions.record_probe("eu", False, "status 301", b"", turn)
         now_states = states(regions, turn)
         assert not regions.isolated
     assert set(now_states.values()) == {"down"}  # after the time for which a mass failure is held
@@ -90,12 +91,12 @@ def test_what_an_operator_says_is_not_what_was_known_to_be_good(when):
     regions = healthy()
     forced = {"eu": (State.DOWN, "new disks")}
     if when == "before":
-        assert regions.judge(2.5, forced)["eu"].state is State.DOWN
+        assert regions.evaluate(2.5, forced)["eu"].state is State.DOWN
     for turn in range(3, 12):
         probe(regions, turn, eu=False, us=False, ap=False)
     states(regions, 12)
     assert regions.isolated
-    assert regions.judge(12.5, forced)["eu"].state is State.DOWN
+    assert regions.evaluate(12.5, forced)["eu"].state is State.DOWN
     assert set(states(regions, 13).values()) == {"up"}
 
 
@@ -114,7 +115,7 @@ def test_a_peer_that_sees_something_up_ends_the_doubt():
     regions = healthy()
     for turn in range(3, 10):
         probe(regions, turn, eu=False, us=False, ap=False)
-        regions.take_view(
+        regions.record_view(
             "edge-2", region_report({"regions": {"eu": "down", "us": "up", "ap": "up"}}), turn
         )
         states(regions, turn)
@@ -126,7 +127,7 @@ def test_a_single_witness_takes_nothing_down_while_a_peer_sees_it_up():
     regions = healthy()
     for turn in range(3, 8):
         probe(regions, turn, eu=False, us=True, ap=True)
-        regions.take_view(
+        regions.record_view(
             "edge-2", region_report({"regions": {"eu": "up", "us": "up", "ap": "up"}}), turn
         )
     assert states(regions, 7)["eu"] == "up"
@@ -135,15 +136,15 @@ def test_a_single_witness_takes_nothing_down_while_a_peer_sees_it_up():
 
 def test_one_node_of_a_region_that_can_serve_is_enough():
     regions = healthy()
-    regions.take_self_report("eu/a", region_report({"region": "eu", "state": "no_servers"}), 3.0)
-    regions.take_self_report("eu/b", region_report({"region": "eu", "state": "up"}), 3.0)
+    regions.record_self_report("eu/a", region_report({"region": "eu", "state": "no_servers"}), 3.0)
+    regions.record_self_report("eu/b", region_report({"region": "eu", "state": "up"}), 3.0)
     assert regions.self_report("eu", 3.0) is SelfReportState.UP
     assert states(regions, 3.0)["eu"] == "up"
 
 
 def test_a_probes_body_carries_the_regions_own_word():
     regions = healthy()
-    regions.take_probe("us", True, "200", json.dumps({"state": "draining"}).encode(), 3.0)
+    regions.record_probe("us", True, "200", json.dumps({"state": "draining"}).encode(), 3.0)
     assert states(regions, 3.0)["us"] == "draining"
 
 
@@ -169,9 +170,9 @@ anything = (
 )
 def test_broken_reports_change_nothing(payload):
     regions = healthy()
-    regions.take_self_report("x", region_report(payload), 3.0)
-    regions.take_view("x", region_report({"regions": payload}), 3.0)
-    regions.take_view("x", region_report(payload), 3.0)
+    regions.record_self_report("x", region_report(payload), 3.0)
+    regions.record_view("x", region_report({"regions": payload}), 3.0)
+    regions.record_view("x", region_report(payload), 3.0)
     assert set(states(regions, 3.0).values()) == {"up"}
 
 
@@ -183,10 +184,10 @@ def test_a_new_configuration_keeps_what_is_known_of_those_that_stay():
 
 def test_evidence_names_its_age_and_source():
     regions = healthy()
-    regions.take_view("edge-2", region_report({"regions": {"eu": "up"}}), 2.0)
+    regions.record_view("edge-2", region_report({"regions": {"eu": "up"}}), 2.0)
     found = regions.evidence(4.0)["eu"]
-    assert found["probe"] == {"says": "up: 200", "age_s": 2.0}
-    assert found["view of edge-2"]["says"] == "up"
+    assert found["probe"] == Evidence("up: 200", 2.0)
+    assert found["view of edge-2"].message == "up"
     assert regions.own_view() == dict.fromkeys(NAMES, State.UP)
 
 
@@ -210,7 +211,7 @@ def test_a_first_failure_after_a_start_does_not_bring_a_dead_region_back():
 # ---------------------------------------------------------------- regions as observers
 def region_says(regions, node, region, now, view=None, state="up"):
     payload = {"region": region, "state": state, "regions": view or {}}
-    regions.take_self_report(node, region_report(payload), now)
+    regions.record_self_report(node, region_report(payload), now)
 
 
 def test_a_regions_node_is_an_observer_of_the_others_and_not_of_its_own():
@@ -219,7 +220,7 @@ def test_a_regions_node_is_an_observer_of_the_others_and_not_of_its_own():
         probe(regions, turn, eu=False, us=True, ap=True)
     region_says(regions, "us/a", "us", 6, {"eu": "down", "ap": "up", "us": "up"})
     region_says(regions, "ap/a", "ap", 6, {"eu": "down", "us": "up"})
-    found = regions.judge(6)
+    found = regions.evaluate(6)
     assert (found["eu"].state, found["eu"].reason) == (
         State.DOWN,
         "3 of 3 see it down; from here: refused",
@@ -236,19 +237,19 @@ def test_several_nodes_of_a_region_have_one_vote_and_the_best_view_counts():
     assert states(regions, 3)["eu"] == "up", "one vantage of two"
     region_says(regions, "us/a", "us", 4, {"eu": "up", "ap": "up"})
     region_says(regions, "us/b", "us", 4, {"eu": "down", "ap": "up"})
-    assert regions.judge(4)["eu"].reason == "2 of 2 see it up"
+    assert regions.evaluate(4)["eu"].reason == "2 of 2 see it up"
 
 
 def test_an_observer_that_sees_nothing_up_has_no_vote_while_another_sees_something_up():
     """Never 2 and 5: two edges behind a broken link are a majority of three, and must not take the regions down."""
     regions = healthy()
     for edge in ("edge-2", "edge-3"):
-        regions.take_view(
+        regions.record_view(
             edge, region_report({"regions": {"eu": "down", "us": "down", "ap": "down"}}), 2.5
         )
     assert states(regions, 3) == {"eu": "up", "us": "up", "ap": "up"}
     assert regions.suspects == ("edge-2", "edge-3")
-    assert "not counted" in regions.evidence(3)["eu"]["view of edge-2"]["says"]
+    assert "not counted" in regions.evidence(3)["eu"]["view of edge-2"].message
 
 
 @pytest.mark.parametrize(
@@ -266,12 +267,12 @@ def test_one_that_knows_little_does_not_call_most_others_blind(known, accuses):
     for turn in range(3, 8):
         probe(regions, turn, eu=False, us=False, ap=False)
     for edge in ("edge-2", "edge-3"):
-        regions.take_view(edge, region_report({"regions": dict.fromkeys(NAMES, "down")}), 8)
-    regions.take_view("edge-4", region_report({"regions": known}), 8)
-    regions.judge(8)
+        regions.record_view(edge, region_report({"regions": dict.fromkeys(NAMES, "down")}), 8)
+    regions.record_view("edge-4", region_report({"regions": known}), 8)
+    regions.evaluate(8)
     assert regions.suspects == (("edge-1", "edge-2", "edge-3") if accuses else ())
     region_says(regions, "eu/a", "eu", 8, {"us": "up", "ap": "up"})
-    regions.judge(8)
+    regions.evaluate(8)
     assert regions.suspects == ("edge-1", "edge-2", "edge-3"), (
         "a region's node does not watch its own"
     )
@@ -281,7 +282,7 @@ def test_an_observer_that_is_itself_the_suspect_believes_the_others():
     regions = healthy()
     for turn in range(3, 8):
         probe(regions, turn, eu=False, us=False, ap=False)
-    regions.take_view(
+    regions.record_view(
         "edge-2", region_report({"regions": {"eu": "down", "us": "up", "ap": "up"}}), 8
     )
     assert set(states(regions, 8).values()) == {"up"}, (
@@ -297,10 +298,10 @@ def test_if_nobody_sees_anything_up_everybodys_view_counts():
     for turn in range(3, 8):
         probe(regions, turn, eu=False, us=False, ap=False)
     assert set(states(regions, 8).values()) == {"up"}, "alone: isolated"
-    regions.take_view("edge-2", region_report({"regions": dict.fromkeys(NAMES, "down")}), 8)
+    regions.record_view("edge-2", region_report({"regions": dict.fromkeys(NAMES, "down")}), 8)
     assert set(states(regions, 8).values()) == {"up"}, "two observers, but all at once: held"
     later = 8 + regions.options.hold_s
-    regions.take_view("edge-2", region_report({"regions": dict.fromkeys(NAMES, "down")}), later)
+    regions.record_view("edge-2", region_report({"regions": dict.fromkeys(NAMES, "down")}), later)
     assert set(states(regions, later).values()) == {"down"}
     assert regions.suspects == ()
 
@@ -320,7 +321,7 @@ def test_a_regions_own_node_counts_its_siblings_views_with_its_own_and_not_its_o
 def test_there_is_room_for_a_new_observer_and_the_longest_silent_makes_it():
     regions = healthy()
     for number in range(PEERS_MAX + 5):
-        regions.take_view(
+        regions.record_view(
             f"edge-{number + 2}", region_report({"regions": {"eu": "up"}}), 3 + number * 0.001
         )
     assert len(regions.views) == PEERS_MAX
@@ -341,27 +342,27 @@ def test_a_region_whose_nodes_get_new_names_is_still_heard():
 
 # ---------------------------------------------------------------- the share of its clients
 def shares(regions, now):
-    return {name: status.share for name, status in regions.judge(now).items()}
+    return {name: status.share for name, status in regions.evaluate(now).items()}
 
 
 def test_a_region_that_can_have_half_of_its_clients_says_so_and_is_believed_while_that_is_fresh():
     regions = healthy()
-    regions.take_self_report(
+    regions.record_self_report(
         "eu/a", region_report({"region": "eu", "state": "up", "share": 0.5}), 3
     )
     assert shares(regions, 3) == {"eu": 0.5, "us": 1.0, "ap": 1.0}
-    assert "can have 50% of its clients" in regions.judge(3)["eu"].reason
+    assert "can serve 50% of its clients" in regions.evaluate(3)["eu"].reason
     assert shares(regions, 3 + FRESH_S + 0.1)["eu"] == 1.0
 
 
 def test_several_nodes_shares_are_averaged_and_a_probes_word_is_only_one_of_theirs():
     regions = healthy()
-    regions.take_probe("eu", True, "200", json.dumps({"state": "up", "share": 0.25}).encode(), 3)
+    regions.record_probe("eu", True, "200", json.dumps({"state": "up", "share": 0.25}).encode(), 3)
     assert shares(regions, 3)["eu"] == 0.25
-    regions.take_self_report(
+    regions.record_self_report(
         "eu/a", region_report({"region": "eu", "state": "up", "share": 0.5}), 3
     )
-    regions.take_self_report(
+    regions.record_self_report(
         "eu/b", region_report({"region": "eu", "state": "up", "share": 1.0}), 3
     )
     assert shares(regions, 3)["eu"] == 0.75
@@ -370,7 +371,7 @@ def test_several_nodes_shares_are_averaged_and_a_probes_word_is_only_one_of_thei
 @pytest.mark.parametrize("share", [0, -1, 2, float("nan"), "0.5", None, True, [], 1e999])
 def test_a_share_that_can_be_none_is_all_of_them(share):
     regions = healthy()
-    regions.take_self_report(
+    regions.record_self_report(
         "eu/a", region_report({"region": "eu", "state": "up", "share": share}), 3
     )
     assert shares(regions, 3)["eu"] == 1.0
@@ -380,29 +381,29 @@ def test_spill_bounds_what_a_region_may_send_elsewhere_and_an_operators_word_is_
     regions = picture()
     regions.configure(NAMES, ProbeOptions(rise=2, fall=3, spill=0.25))
     probe(regions, 0, eu=True, us=True, ap=True)
-    regions.take_self_report(
+    regions.record_self_report(
         "eu/a", region_report({"region": "eu", "state": "up", "share": 0.25}), 1
     )
     assert shares(regions, 1)["eu"] == 0.75
-    assert regions.judge(1, {"eu": (State.UP, "told")})["eu"].share == 1.0
+    assert regions.evaluate(1, {"eu": (State.UP, "told")})["eu"].share == 1.0
 
 
 # ---------------------------------------------------------------- too much at once
 def two_of_three_fail(regions):
     for turn in range(5):
         probe(regions, 3 + turn * 0.1, eu=False, us=False, ap=True)
-    return [name for name, one in regions.judge(3.4).items() if one.state is State.DOWN]
+    return [name for name, one in regions.evaluate(3.4).items() if one.state is State.DOWN]
 
 
 def test_two_of_three_that_fail_together_are_suspect_until_another_observer_agrees():
     regions = healthy()
     assert two_of_three_fail(regions) == ["eu"]
-    assert "held" in regions.judge(3.4)["us"].reason
+    assert "held" in regions.evaluate(3.4)["us"].reason
     assert regions.last_good["us"] is State.UP, "what is kept on disk is what was let through"
-    regions.take_view(
+    regions.record_view(
         "edge-2", region_report({"regions": {"eu": "down", "us": "down", "ap": "up"}}), 3.5
     )
-    assert regions.judge(3.5)["us"].state is State.DOWN
+    assert regions.evaluate(3.5)["us"].state is State.DOWN
 
 
 def test_the_last_of_three_regions_confirms_that_the_others_are_down():
@@ -420,7 +421,7 @@ def test_silence_confirms_nothing():
         )
     assert two_of_three_fail(regions) == ["eu"]
     probe(regions, 3 + FRESH_S, ap=True)
-    assert regions.judge(3.4 + FRESH_S)["us"].state is State.UP
+    assert regions.evaluate(3.4 + FRESH_S)["us"].state is State.UP
 
 
 def test_the_last_report_of_a_region_that_died_counts_for_two_seconds():
@@ -437,7 +438,7 @@ def test_a_region_that_says_itself_that_it_has_no_servers_is_not_held():
     regions = healthy()
     for name in ("eu", "us"):
         region_says(regions, f"{name}/a", name, 3, state="no_servers")
-    assert [name for name, one in regions.judge(3).items() if one.state is State.DOWN] == [
+    assert [name for name, one in regions.evaluate(3).items() if one.state is State.DOWN] == [
         "eu",
         "us",
     ]
@@ -470,7 +471,7 @@ def test_one_that_was_blind_gives_others_no_view_until_it_is_sure():
         states(regions, turn)
     probe(regions, 12, eu=True)
     assert states(regions, 12) == {"eu": "up", "us": "up", "ap": "up"}, "as last known"
-    for turn in range(13, 13 + SURE):
+    for turn in range(13, 13 + RISE_AFTER_ISOLATION):
         assert regions.own_view()["eu"] == "unknown"
         probe(regions, turn, eu=True)
         states(regions, turn)
@@ -499,10 +500,10 @@ def test_an_observer_that_is_suddenly_alone_takes_nothing_down_for_having_flappe
             now += 0.3
             probe(regions, now, eu=ok, us=True, ap=True)
     for _ in range(2):
-        regions.take_view(
+        regions.record_view(
             "edge-2", region_report({"regions": {"eu": "up", "us": "up", "ap": "up"}}), now
         )
-        regions.take_view(
+        regions.record_view(
             "edge-3", region_report({"regions": {"eu": "up", "us": "up", "ap": "up"}}), now
         )
         assert states(regions, now)["eu"] == "up"
@@ -521,19 +522,19 @@ def test_an_observer_that_was_cut_off_from_a_region_and_then_loses_its_peers_doe
     for turn in range(4):
         probe(regions, 3 + turn * 0.3, eu=False, us=True, ap=True)
         for edge in ("edge-2", "edge-3"):
-            regions.take_view(
+            regions.record_view(
                 edge, region_report({"regions": dict.fromkeys(NAMES, "up")}), 3 + turn * 0.3
             )
         assert states(regions, 3 + turn * 0.3)["eu"] == "up"
     probe(regions, 5, eu=True, us=True, ap=True)
     assert regions.observations["eu"].tracker.state is State.DOWN
-    alone = regions.judge(4 + FRESH_S + 1)["eu"]
+    alone = regions.evaluate(4 + FRESH_S + 1)["eu"]
     assert (alone.state, "other evidence" in alone.reason) == (State.UP, True)
 
 
 def test_observers_that_differ_say_what_they_have_met_and_forced_regions_what_health_says():
     regions = healthy()
-    regions.take_view(
+    regions.record_view(
         "edge-2",
         region_report(
             {
@@ -543,7 +544,7 @@ def test_observers_that_differ_say_what_they_have_met_and_forced_regions_what_he
         ),
         3.0,
     )
-    found = regions.judge(3.0, {"us": (State.UP, "canary")})
+    found = regions.evaluate(3.0, {"us": (State.UP, "canary")})
     assert found["eu"].state is State.UP
     assert regions.split == {"eu": {"edge-1": State.UP, "edge-2": State.DOWN}}
     assert regions.reasons("eu") == {"edge-2": "refused"}
@@ -552,5 +553,5 @@ def test_observers_that_differ_say_what_they_have_met_and_forced_regions_what_he
     assert regions.unforced["us"].state is State.UP
     for turn in range(4, 8):
         probe(regions, turn, eu=True, us=False, ap=True)
-    assert regions.judge(7.5, {"us": (State.UP, "canary")})["us"].state is State.UP
+    assert regions.evaluate(7.5, {"us": (State.UP, "canary")})["us"].state is State.UP
     assert (regions.unforced["us"].state, regions.own_failures()) == (State.DOWN, {"us": "refused"})

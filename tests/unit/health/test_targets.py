@@ -18,19 +18,19 @@ def targets(*addresses, fall=3):
 
 def test_one_address_is_the_region():
     only = targets(A)
-    assert only.take_probe(A, True, "status 200", 1.0, 0.1).ok
-    result = only.take_probe(A, False, "refused", 2.0, 0.5)
+    assert only.record_probe(A, True, "status 200", 1.0, 0.1).ok
+    result = only.record_probe(A, False, "refused", 2.0, 0.5)
     assert (result.ok, result.reason, result.took_s) == (False, "refused", 0.5)
 
 
 def test_a_round_is_one_result_and_one_answer_is_enough():
     both = targets(A, B)
-    assert both.take_probe(A, False, "refused", 1.0, 0.1) is None
+    assert both.record_probe(A, False, "refused", 1.0, 0.1) is None
     # again before the other one: still the same round
-    assert both.take_probe(A, False, "refused", 1.5, 0.1) is None
-    assert both.take_probe(B, True, "status 200", 2.0, 0.1).ok
-    assert both.take_probe(B, False, "late", 3.0, 0.1) is None
-    result = both.take_probe(A, False, "refused", 4.0, 0.1)
+    assert both.record_probe(A, False, "refused", 1.5, 0.1) is None
+    assert both.record_probe(B, True, "status 200", 2.0, 0.1).ok
+    assert both.record_probe(B, False, "late", 3.0, 0.1) is None
+    result = both.record_probe(A, False, "refused", 4.0, 0.1)
     assert (result.ok, result.reason) == (False, f"{A}: refused")
     assert round(result.took_s, 3) == 1.1  # since the first probe of the round was sent
 
@@ -38,22 +38,22 @@ def test_a_round_is_one_result_and_one_answer_is_enough():
 def test_a_dead_address_delays_nothing_and_saves_nobody():
     both = targets(A, B)
     for turn in range(3):
-        both.take_probe(A, False, "refused", turn, 0.1)
-        both.take_probe(B, True, "status 200", turn, 0.1)
+        both.record_probe(A, False, "refused", turn, 0.1)
+        both.record_probe(B, True, "status 200", turn, 0.1)
     assert both.trackers[A].state is State.DOWN
     # without waiting for the other
-    assert both.take_probe(B, False, "refused", 4.0, 0.1).ok is False
+    assert both.record_probe(B, False, "refused", 4.0, 0.1).ok is False
     # one success doesn't hide the failures of B
-    assert both.take_probe(A, True, "status 200", 4.5, 0.1) is None
-    assert both.take_probe(B, False, "refused", 5.0, 0.1).ok is False
+    assert both.record_probe(A, True, "status 200", 4.5, 0.1) is None
+    assert both.record_probe(B, False, "refused", 5.0, 0.1).ok is False
 
 
 def test_addresses_that_stay_are_still_known():
     both = targets(A, B, fall=1)
-    both.take_probe(A, False, "refused", 1.0, 0.1)
+    both.record_probe(A, False, "refused", 1.0, 0.1)
     both.configure(RegionAddresses((A,)), ProbeOptions(rise=2, fall=1))
     assert both.trackers[A].state is State.DOWN
-    assert both.take_probe(B, True, "status 200", 2.0, 0.1) is None
+    assert both.record_probe(B, True, "status 200", 2.0, 0.1) is None
 
 
 def test_what_a_check_does_not_say_is_as_for_all_regions():
@@ -65,14 +65,14 @@ def test_what_a_check_does_not_say_is_as_for_all_regions():
 
 def test_a_dead_address_is_left_out_while_another_one_lives():
     both = targets(A, B, fall=1)
-    both.take_probe(A, False, "refused", 1.0, 0.1)
+    both.record_probe(A, False, "refused", 1.0, 0.1)
     assert both.usable().ipv4 == (B,)
-    assert both.left_out() == {A: "refused"}
-    both.take_probe(A, True, "status 200", 1.0, 0.1)
-    assert both.left_out() == {A: "status 200; it needs more good checks"}
-    both.take_probe(B, False, "refused", 1.0, 0.1)
+    assert both.excluded() == {A: "refused"}
+    both.record_probe(A, True, "status 200", 1.0, 0.1)
+    assert both.excluded() == {A: "status 200; recovering: 1 of 2 checks passed"}
+    both.record_probe(B, False, "refused", 1.0, 0.1)
     assert both.usable().ipv4 == (A, B)
-    assert both.left_out() == {}
+    assert both.excluded() == {}
 
 
 SIX = "2001:db8::1"
@@ -83,32 +83,32 @@ def test_a_region_is_lost_for_the_family_of_which_no_address_answers(dead):
     both, alive = Targets(), SIX if dead == A else A
     both.configure(RegionAddresses((A,), (SIX,)), ProbeOptions(rise=2, fall=1))
     assert both.usable() == RegionAddresses((A,), (SIX,))
-    both.take_probe(alive, True, "status 200", 1.0, 0.1)
-    both.take_probe(dead, False, "refused", 1.0, 0.1)
+    both.record_probe(alive, True, "status 200", 1.0, 0.1)
+    both.record_probe(dead, False, "refused", 1.0, 0.1)
     assert both.usable() == RegionAddresses((A,), (SIX,), lost=4 if dead == A else 6), (
         "no answer gets empty"
     )
-    assert both.left_out() == {dead: "refused"}
-    both.take_probe(alive, False, "refused", 2.0, 0.1)
+    assert both.excluded() == {dead: "refused"}
+    both.record_probe(alive, False, "refused", 2.0, 0.1)
     assert both.usable().lost == 0, "the whole region is down"
 
 
 def test_a_host_without_ipv6_knows_nothing_about_it():
     both = Targets()
     both.configure(RegionAddresses((A,), (SIX,)), ProbeOptions(rise=2, fall=1))
-    both.take_probe(A, True, "status 200", 1.0, 0.1)
-    both.take_probe(SIX, False, "no connection: Network is unreachable", 1.0, 0.1)
+    both.record_probe(A, True, "status 200", 1.0, 0.1)
+    both.record_probe(SIX, False, "no connection: Network is unreachable", 1.0, 0.1)
     assert both.usable().lost == 0
 
 
 def test_a_node_that_drains_leaves_the_answers_while_another_one_serves():
     both = targets(A, B)
     leaving, serving = b'{"state": "draining"}', b'{"state": "up"}'
-    both.take_probe(A, True, "status 200", 1.0, 0.1, leaving)
+    both.record_probe(A, True, "status 200", 1.0, 0.1, leaving)
     # the region's best counts
-    assert both.take_probe(B, True, "status 200", 1.0, 0.1, serving).body == serving
+    assert both.record_probe(B, True, "status 200", 1.0, 0.1, serving).body == serving
     assert both.usable().ipv4 == (B,)
-    assert both.left_out() == {A: "its node drains"}
-    both.take_probe(B, True, "status 200", 2.0, 0.1, leaving)
-    assert both.take_probe(A, True, "status 200", 2.0, 0.1, leaving).body == leaving
+    assert both.excluded() == {A: "its node is draining"}
+    both.record_probe(B, True, "status 200", 2.0, 0.1, leaving)
+    assert both.record_probe(A, True, "status 200", 2.0, 0.1, leaving).body == leaving
     assert both.usable().ipv4 == (A, B)

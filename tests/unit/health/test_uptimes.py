@@ -1,8 +1,10 @@
 """Which regions were up last, as one node saw it."""
 
 import pytest
+from pydantic import ValidationError
 
-from gslb.health.uptimes import AWAY_MAX_S, GOOD_S, WINDOW_S, LostRegions, Uptimes
+from gslb.common.json_documents import from_json, to_json
+from gslb.health.uptimes import AWAY_MAX_S, GOOD_S, WINDOW_S, LostRegions, SavedUptimes, Uptimes
 from gslb.model import State
 
 NAMES = ("eu", "us", "ap")
@@ -54,7 +56,7 @@ def test_a_region_that_an_operator_took_out_is_out_until_it_was_up_for_a_minute_
 def test_a_restart_forgets_nothing():
     """Another boot has another monotonic clock."""
     uptimes = seen((61, "eu us"), (59, "us ap"))
-    kept, later = uptimes.keep(1120.0, 5000.0), Uptimes()
+    kept, later = uptimes.saved_state(1120.0, 5000.0), Uptimes()
     later.restore(kept, 7.0, 5030.0)
     assert later.good_before_fall(NAMES) == ("eu", "us")
     later.observe({"ap": True}, (), 8.0)
@@ -76,11 +78,11 @@ def test_a_restart_forgets_nothing():
     ],
 )
 def test_what_is_broken_on_disk_is_refused(broken):
-    whole = Uptimes().keep(0.0, 0.0) if broken else {}
+    whole = to_json(Uptimes().saved_state(0.0, 0.0)) if broken else {}
     if broken == {"clock_s": 1.0}:
         whole = {}
-    with pytest.raises((LookupError, TypeError, ValueError, AttributeError)):
-        Uptimes().restore({**whole, **broken}, 0.0, 0.0)
+    with pytest.raises(ValidationError):
+        from_json(SavedUptimes, {**whole, **broken})
 
 
 def test_a_region_is_back_once_after_each_loss_that_observers_agree_on():

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from gslb.health.quorum import some_names
+from gslb.model.identifiers import OverrideTarget
 from gslb.model.problems import Problem
 
 REASONS_MAX = 3  # reasons that one text names
@@ -15,9 +16,9 @@ def servers_down(
     pool: str,
     count: int,
     down: Mapping[str, tuple[str, float]],
-    enough: float,
+    threshold: float,
     *,
-    sends_on: bool = False,
+    fails_over: bool = False,
     fenced: bool = False,
 ) -> Problem:
     """Returns one problem for all servers of a pool that are down.
@@ -31,8 +32,8 @@ def servers_down(
         count: The number of its servers.
         down: By server, the error of its check, and since when it is down on the monotonic clock (0
             if unknown).
-        enough: The share of the servers below which the problem pages.
-        sends_on: Whether another region gets the requests while no server is left.
+        threshold: The share of the servers below which the problem pages.
+        fails_over: Whether another region gets the requests while no server is left.
         fenced: Whether a fence excludes some requests from that.
     """
     servers_by_reason: dict[str, list[str]] = {}
@@ -50,13 +51,13 @@ def servers_down(
     effect = f"requests to {pool} reach {region}, which sends them on to other regions"
     if fenced:
         effect += ", except those of clients in a fence"
-    if not sends_on:
+    if not fails_over:
         effect = f"{region} can't answer requests to {pool}"
     return Problem(
         "servers_down",
-        f"{region}/{pool}",
+        str(OverrideTarget(region, pool)),
         text,
-        "" if remaining >= enough * count else "page",
+        "" if remaining >= threshold * count else "page",
         "" if remaining else effect,
         f"gslb servers --region {region}",
         since=min(since for _, since in down.values()),

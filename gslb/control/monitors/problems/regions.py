@@ -135,12 +135,12 @@ def cluster_capacity_short(
 def addresses_down(targets_by_region: Mapping[str, Targets]) -> Iterator[Problem]:
     """Reports addresses that are down while other addresses of their region serve."""
     for region, targets in targets_by_region.items():
-        for address, reason in targets.left_out().items():
+        for address, reason in targets.excluded().items():
             if targets.trackers[address].state is State.DOWN:  # not if its node drains
                 yield Problem(
                     "address_down",
                     f"{region} {address}",
-                    f"{address} of region {region} is down, and left out of answers: {reason}",
+                    f"{address} of region {region} is down, and excluded from answers: {reason}",
                     command=f"gslb history --of {region}",
                 )
 
@@ -155,5 +155,5 @@ def missing_evidence(
         clients = "clients get the last known good answers, which may be wrong by now"
         yield Problem("isolated", "regions", text, clients=clients, command="gslb status")
     elif status.stale and not is_starting:
-        text = "the last known state of a region is in use at {nodes}: nothing new is known"
+        text = "the last known state of a region is in use at {nodes}: there is no fresh evidence"
         yield Problem("stale_state", "regions", text, command="gslb status")

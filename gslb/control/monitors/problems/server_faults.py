@@ -10,9 +10,10 @@ from gslb.balancer.failed_requests import FailedRequest, common_path
 from gslb.control.monitors.problems.servers import Outlier, PoolWindow
 from gslb.http.client_address import NOBODY, parse_address
 from gslb.model import Pool
+from gslb.model.identifiers import OverrideTarget, ServerKey
 from gslb.model.problems import Problem
 
-ALONE_MAX = 3  # if more servers of a pool have the same fault, they are one problem
+SEPARATE_MAX = 3  # if more servers of a pool have the same fault, they are one problem
 NAMED_MAX = 3
 PATHS_MAX = 10  # paths of a pool that are compared
 # If a client stays on one server, requests that no server can serve would make that server look
@@ -29,8 +30,8 @@ RESETS = "resets"
 _RULES = {SLOW: "server_slow", FAILING: "server_failing", RESETS: "server_failing"}
 _LOSS_VERBS = {
     "upstream_closed": "resets",
-    "truncated": "cuts off",
-    "bad_response": "breaks the rules of HTTP in",
+    "truncated": "truncates the response to",
+    "bad_response": "sends an invalid response to",
     "connect_failed": "refuses",
     "connect_timeout": "does not accept",
     "tls_failed": "fails the TLS handshake of",
@@ -50,22 +51,22 @@ class ServerFault:
     Attributes:
         pool: Its pool.
         kind: One of SLOW, FAILING and RESETS.
-        found: The comparison with its peers.
-        does: The predicate of the problem's text, such as "takes 1.2 s".
+        outlier: The comparison with its peers.
+        behavior: The predicate of the problem's text, such as "takes 1.2 s".
         notes: Further details for that text.
         share: The share of the pool's requests that are affected; 0.0 if retries hide the fault.
     """
 
     pool: str
     kind: str
-    found: Outlier
-    does: str
+    outlier: Outlier
+    behavior: str
     notes: tuple[str, ...] = field(default=())
     share: float = 0.0
 
     @property
     def server(self) -> str:
-        return f"{self.pool}/{self.found.server}"
+        return str(ServerKey(self.pool, self.outlier.server))
 
 
 def figure(value: float) -> str:
@@ -99,8 +100,10 @@ def failing_servers(pool: Pool, window: PoolWindow, failures: Failures) -> Itera
     if not _has_affinity(pool):
         for outlier in window.failing("client_errors"):
             percent = figure(100 * outlier.value)
-            does = f"answers {percent} % of its requests with a 4xx status, such as 404"
-            yield ServerFault(pool.name, FAILING, outlier, does, share=outlier.bad / window.total)
+            behavior = f"answers {percent} % of its requests with a 4xx status, such as 404"
+            yield ServerFault(
+                pool.name, FAILING, outlier, behavior, share=outlier.bad / window.total
+            )
 
     unserved = sum(count for _, request, count in failures if not request.server)
     by_path: dict[str, dict[str, list[int]]] = {}  # the failures of each server in each third
@@ -167,10 +170,15 @@ def _failure_fault(
         notes.append(f"all are from one client, {next(iter(clients))}")
     if is_hidden:
         notes.append("retries hide it")
-    does = f"{_LOSS_VERBS.get(kind, 'fails')} {figure(100 * outlier.value)} % of its requests"
+    behavior = f"{_LOSS_VERBS.get(kind, 'fails')} {figure(100 * outlier.value)} % of its requests"
     share = outlier.bad / total if visible and not is_hidden else 0.0
     return ServerFault(
-        pool.name, RESETS if kind in _LOSS_VERBS else FAILING, outlier, does, tuple(notes), share
+        pool.name,
+        RESETS if kind in _LOSS_VERBS else FAILING,
+        outlier,
+        behavior,
+        tuple(notes),
+        share,
     )
 
 
@@ -202,16 +210,16 @@ def problems_of(region: str, faults: Iterable[ServerFault]) -> Iterator[Problem]
     for fault in faults:
         groups.setdefault((_RULES[fault.kind], fault.pool), []).append(fault)
     for (rule, pool), group in groups.items():
-        if len(group) > ALONE_MAX:
-            yield _pool_problem(rule, f"{region}/{pool}", group)
+        if len(group) > SEPARATE_MAX:
+            yield _pool_problem(rule, region, pool, group)
             continue
         for fault in group:
             if fault.kind == SLOW:
-                usual = figure(fault.found.usual) + " s"
+                usual = figure(fault.outlier.usual) + " s"
             else:
-                usual = _format_share(fault.found.usual)
-            comparison = f"{fault.found.server} in {region} {fault.does}, its peers {usual}"
-            component = f"{region}/{fault.server}"
+                usual = _format_share(fault.outlier.usual)
+            comparison = f"{fault.outlier.server} in {region} {fault.behavior}, its peers {usual}"
+            component = str(OverrideTarget(region, pool, fault.outlier.server))
             yield Problem(
                 rule,
                 component,
@@ -221,15 +229,15 @@ def problems_of(region: str, faults: Iterable[ServerFault]) -> Iterator[Problem]
             )
 
 
-def _pool_problem(rule: str, component: str, group: Sequence[ServerFault]) -> Problem:
-    worst = max(group, key=lambda fault: fault.found.value)
-    names = ", ".join(fault.found.server for fault in group[:NAMED_MAX])
+def _pool_problem(rule: str, region: str, pool: str, group: Sequence[ServerFault]) -> Problem:
+    component = str(OverrideTarget(region, pool))
+    worst = max(group, key=lambda fault: fault.outlier.value)
+    names = ", ".join(fault.outlier.server for fault in group[:NAMED_MAX])
     text = (
-        f"{len(group)} servers of {component} do worse than the others: {names} …; "
-        f"{worst.found.server} {worst.does}"
+        f"{len(group)} servers of {component} perform worse than their peers: {names} …; "
+        f"{worst.outlier.server} {worst.behavior}"
     )
     share = sum(fault.share for fault in group)
-    region = component.partition("/")[0]
     return Problem(rule, component, text, clients=_client_effect(worst, share, region))
 
 

@@ -161,7 +161,9 @@ class PoolWindow:
             if count and bucket_s >= limit_s
         ]
         bad = [
-            min(count, fewest(took - count * usual, slow_buckets)) if average >= limit_s else 0.0
+            min(count, requests_min(took - count * usual, slow_buckets))
+            if average >= limit_s
+            else 0.0
             for count, took, average in zip(answers, took_s, averages, strict=True)
         ]
 
@@ -179,8 +181,8 @@ class PoolWindow:
         ]
 
 
-def fewest(total_s: float, times: Sequence[tuple[float, int]]) -> float:
-    """Returns the least number of requests that can have taken `total_s` together.
+def requests_min(total_s: float, times: Sequence[tuple[float, int]]) -> float:
+    """Returns the minimum number of requests that can have taken `total_s` together.
 
     For a server, only the sum of the response times is counted, and a single download can make that
     large.
@@ -202,7 +204,7 @@ def fewest(total_s: float, times: Sequence[tuple[float, int]]) -> float:
 def outliers(
     requests: Sequence[float],
     bad: Sequence[float],
-    least: float,
+    share_min: float,
     thirds: Callable[[int], Iterable[tuple[float, float]]],
 ) -> dict[int, float]:
     """Finds the servers with more bad requests than their peers.
@@ -210,7 +212,7 @@ def outliers(
     Args:
         requests: The number of requests of each server.
         bad: The number of bad requests of each server.
-        least: The lowest share of bad requests that makes a server an outlier.
+        share_min: The lowest share of bad requests that makes a server an outlier.
         thirds: Given a server's index, returns its requests and its bad requests in each third of
             the window.
 
@@ -226,7 +228,9 @@ def outliers(
     for rank, (share, index) in enumerate(ranked):
         usual = peers_bad / peers_requests if peers_requests else 0.0
         is_worse = (
-            2 * rank >= len(ranked) and bad[index] >= BAD_MIN and share >= max(least, WORSE * usual)
+            2 * rank >= len(ranked)
+            and bad[index] >= BAD_MIN
+            and share >= max(share_min, WORSE * usual)
         )
         if (
             not is_worse

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from gslb.model import Service, State, Status
+from gslb.model.identifiers import service_key
 from gslb.model.problems import Problem
 from gslb.steering.restrictions import is_fenced_in
 
@@ -20,7 +21,7 @@ def services_down(services: Iterable[Service], status: Status) -> Iterator[Probl
         if service.home:
             continue
         for region in service.regions:
-            result = status.services.get(f"{service.name}@{region.name}")
+            result = status.services.get(service_key(service.name, region.name))
             if result is not None and result.state is State.DOWN and not result.forced:
                 yield _service_down(service, region.name, result.reason, status)
 
@@ -39,7 +40,7 @@ def _service_down(service: Service, region: str, reason: str, status: Status) ->
             clients += ", except those in a fence"
     return Problem(
         "service_down",
-        f"{service.name}@{region}",
+        service_key(service.name, region),
         f"{text}: {reason}",
         level="page" if len(remaining) <= 1 else "",
         clients=clients,

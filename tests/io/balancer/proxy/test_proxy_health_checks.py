@@ -4,7 +4,7 @@ import asyncio
 
 from gslb.common.metrics import CLASSES, TIMES
 from gslb.health.checks.http import HttpCheck
-from gslb.health.probing.probes import ProbeTarget, ask
+from gslb.health.probing.probes import ProbeTarget, send_request
 from gslb.health.services.probes import ServiceHttpCheck
 from gslb.model import State, Status
 from tests.support.proxy_harness import one_response, plan_of, pool_of
@@ -18,7 +18,7 @@ async def send_check(port, check=None):
     target = ProbeTarget(
         check or ServiceHttpCheck(path="/healthz"), f"http://127.0.0.1:{port}", 1.0, 1.0, 5.0
     )
-    return (await ask(target, target.check.request(), None)).status
+    return (await send_request(target, target.check.request(), None)).status
 
 
 def counted(proxy):

@@ -131,10 +131,10 @@ async def test_one_probe(reply, check, ok, reason):
 class Odd(HttpCheck):
     """A check with a mistake that one reply brings to light."""
 
-    def judge(self, reply):
+    def evaluate(self, reply):
         if reply.body == b"[[[[[":
             raise RecursionError("too deep")
-        return HttpCheck.judge(self, reply)
+        return HttpCheck.evaluate(self, reply)
 
 
 async def test_a_reply_that_a_check_cannot_judge_is_a_failure_and_the_next_one_counts():
@@ -143,7 +143,7 @@ async def test_a_reply_that_a_check_cannot_judge_is_a_failure_and_the_next_one_c
         await until(lambda: len(results) > 1)
         server.reply = OK
         await until(lambda: results[-1][1])
-    assert results[0][1:3] == (False, "its reply can't be evaluated: this node's log says why")
+    assert results[0][1:3] == (False, "its reply can't be evaluated: see this node's log")
 
 
 async def test_a_result_that_its_receiver_cannot_use_is_a_failure_of_this_target_alone():
@@ -160,7 +160,7 @@ async def test_a_result_that_its_receiver_cannot_use_is_a_failure_of_this_target
         await runner.start()
         await until(lambda: len(taken) >= 4)
         await runner.stop()
-    failed = "a", False, "its reply can't be used: this node's log says why"
+    failed = "a", False, "its reply can't be used: see this node's log"
     assert taken[:4] == [failed, ("b", True, "status 200")] * 2
 
 

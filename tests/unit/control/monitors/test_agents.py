@@ -4,6 +4,7 @@ from dataclasses import replace
 
 from gslb.balancer.selection.algorithm import ALGORITHMS
 from gslb.control.monitors.agents import AGENT, SHARES_APART_S, AgentMonitor
+from gslb.control.monitors.responses import AgentStatus
 from gslb.model import Agent, Balancer, Pool, Route, Server, State
 
 SERVERS = (Server("a", "10.0.0.1", 80), Server("b", "2001:db8::1", 80))
@@ -37,11 +38,11 @@ def test_every_server_of_a_pool_with_agents_is_asked():
 
 def test_a_reply_sets_state_and_share():
     agents = monitor()
-    agents.take_reply(A, True, "", b"drain 52%\n", 5.0)
-    agents.take_reply(B, True, "", b"up 100%\n", 5.0)
+    agents.record_reply(A, True, "", b"drain 52%\n", 5.0)
+    agents.record_reply(B, True, "", b"up 100%\n", 5.0)
     assert agents.states() == {"web/a": State.DRAINING}
     assert agents.shares(5.0) == {("web", "a"): 0.5}
-    agents.take_reply(A, True, "", b"ready 100%\n", 6.0)
+    agents.record_reply(A, True, "", b"ready 100%\n", 6.0)
     assert agents.states() == {}
     assert agents.shares(6.0) == {("web", "a"): 0.5}, "not so soon after the last change"
     assert agents.shares(5.0 + SHARES_APART_S) == {}
@@ -49,18 +50,16 @@ def test_a_reply_sets_state_and_share():
 
 def test_without_a_reply_the_last_one_holds():
     agents = monitor()
-    agents.take_reply(A, True, "", b"down#no disk\n", 5.0)
-    agents.take_reply(A, False, "connection refused", None, 7.0)
+    agents.record_reply(A, True, "", b"down#no disk\n", 5.0)
+    agents.record_reply(A, False, "connection refused", None, 7.0)
     assert agents.states() == {"web/a": State.DOWN}
-    assert agents.rows(8.0)["web/a"] == {
-        "says": "down: no disk, 100%",
-        "problem": "connection refused",
-        "age_s": 3.0,
-    }
+    assert agents.rows(8.0)["web/a"] == AgentStatus(
+        "down: no disk, 100%", "connection refused", 3.0
+    )
 
 
 def test_of_servers_that_leave_nothing_is_kept():
     agents = monitor()
-    agents.take_reply(A, True, "", b"drain\n", 5.0)
+    agents.record_reply(A, True, "", b"drain\n", 5.0)
     agents.targets(balancer(replace(POOL, servers=SERVERS[1:])))
     assert agents.rows(5.0) == {}

@@ -8,6 +8,7 @@ import dns.message
 import dns.rcode
 import pytest
 
+from gslb.common.json_documents import to_json
 from gslb.config.compile.plan import compile_plan
 from gslb.control.monitors.leader_monitor import LeaderMonitor
 from gslb.control.monitors.problems.restrictions import unclear_leaders
@@ -78,7 +79,7 @@ class Edge:
     def sees(self, times=3, **passes):
         for _ in range(times):
             for region, ok in passes.items():
-                self.checks.health.take_probe(
+                self.checks.health.record_probe(
                     (DB, region), ok, "status 200" if ok else "status 503", 1.0
                 )
         status = Status(1, self.regions, services=self.checks.evaluate(self.regions, 1.0))
@@ -134,7 +135,7 @@ def test_the_first_answer_is_never_the_replica_and_a_failing_standby_is_normal(s
     assert (
         edge.alerts,
         edge.world.status.services,
-        edge.checks.describe()["service_checks"]["down"],
+        edge.checks.describe().service_checks.down,
     ) == (
         [],
         {},
@@ -207,8 +208,14 @@ def test_a_renamed_region_stays_the_leader(start):
 
 def test_explain_shows_the_checks_and_the_reason(start):
     edge = start().sees(west=True, east=False).sees(west=False)
-    west, east = explain(ExplainInput(edge.world, edge.locator), DB, "10.0.0.1", 0.0)["regions"]
-    assert (west["in"], west["state"], west["region_state"], "status 503" in west["reason"]) == (
+    explanation = explain(ExplainInput(edge.world, edge.locator), DB, "10.0.0.1", 0.0)
+    west, east = to_json(explanation.regions)
+    assert (
+        west["selected"],
+        west["state"],
+        west["region_state"],
+        "status 503" in west["reason"],
+    ) == (
         True,
         "down",
         "up",

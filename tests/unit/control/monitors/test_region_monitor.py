@@ -12,14 +12,14 @@ DIRECTORY = SimpleNamespace(restore=lambda *_: None)
 CONTEXT = SimpleNamespace(role="edge", name="edge-1", region="", node="edge-1", directory=DIRECTORY)
 
 
-def test_a_changed_view_is_judged_at_once_and_only_a_changed_one():
+def test_a_changed_view_is_evaluated_at_once_and_only_a_changed_one():
     changes = []
     monitor = RegionMonitor(CONTEXT, None, None, changes.append)
     monitor.health.configure(("eu", "us"), ProbeOptions(fall=3))
 
     def probe(ok):
         monitor.probes.took_s = 0.01
-        monitor.take_probe("eu", ok, "", None, 1.0)
+        monitor.record_probe("eu", ok, "", None, 1.0)
         found = changes.copy()
         changes.clear()
         return found
@@ -48,10 +48,10 @@ def test_an_address_that_is_left_out_is_named_with_the_reason():
     monitor.health.configure(("eu", "us"), ProbeOptions())
     targets = monitor.targets["eu"] = Targets()
     targets.configure(RegionAddresses(("192.0.2.1", "192.0.2.2")), ProbeOptions(fall=1))
-    targets.take_probe("192.0.2.1", False, "refused", 1.0, 0.1)
-    eu, us = monitor.describe()["regions"].values()
-    assert (eu["reason"], us["reason"]) == (
-        "2 of 2 see it up; 192.0.2.1 is left out: refused",
+    targets.record_probe("192.0.2.1", False, "refused", 1.0, 0.1)
+    eu, us = monitor.describe().regions.values()
+    assert (eu.reason, us.reason) == (
+        "2 of 2 see it up; 192.0.2.1 is excluded: refused",
         "2 of 2 see it up",
     )
-    assert monitor.evidence()["eu"]["probe"]["says"].endswith("; 192.0.2.1 is left out: refused")
+    assert monitor.evidence()["eu"]["probe"].message.endswith("; 192.0.2.1 is excluded: refused")

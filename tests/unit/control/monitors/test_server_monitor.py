@@ -42,7 +42,7 @@ def test_until_its_checks_decide_a_new_server_is_what_the_pool_says(initial, sta
 def test_the_servers_of_the_start_are_up_until_checks_fail():
     monitor = monitor_of(HEALTH, WEB_1, WEB_2)
     assert monitor.evaluate({}) == {}
-    assert monitor.rows()["web/web-1"]["state"] == "unknown"
+    assert monitor.rows()["web/web-1"].state == "unknown"
     for now in (1.0, 2.0):
         result(monitor, False, now)
     assert monitor.evaluate({}) == {"web/web-1": State.DOWN}
@@ -87,9 +87,9 @@ def test_an_override_is_shown_with_its_reason_and_holds_against_the_checks():
     assert monitor.evaluate({"web/web-1": (State.DOWN, "it leaks (ada)")}) == {
         "web/web-1": State.DOWN
     }
-    assert monitor.rows()["web/web-1"]["reason"] == "an override forces it: it leaks (ada)"
+    assert monitor.rows()["web/web-1"].reason == "an override forces it: it leaks (ada)"
     assert monitor.evaluate({}) == {}
-    assert monitor.rows()["web/web-1"]["state"] == "up"
+    assert monitor.rows()["web/web-1"].state == "up"
 
 
 def test_pools_that_ask_the_same_have_equal_targets_so_that_one_check_serves_both():

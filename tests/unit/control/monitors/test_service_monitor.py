@@ -5,8 +5,10 @@ from types import SimpleNamespace
 
 import pytest
 
+from gslb.common.json_documents import from_json, to_json
 from gslb.config.compile.plan import compile_plan
 from gslb.control.monitors import service_monitor
+from gslb.control.monitors.models import SavedServices
 from gslb.control.monitors.region_monitor import RegionMonitor
 from gslb.control.monitors.service_monitor import ServiceMonitor
 from gslb.model import RegionStatus, Service, State
@@ -72,7 +74,7 @@ def test_checks_go_where_the_regions_probes_go_and_name_the_service(monitor):
     assert east.addresses == ("198.51.100.10", "198.51.100.11")
     assert east.tls is not None
     for _ in range(3):
-        monitor.regions.targets["east"].take_probe("198.51.100.10", False, "refused", 1.0, 0.1)
+        monitor.regions.targets["east"].record_probe("198.51.100.10", False, "refused", 1.0, 0.1)
     monitor.evaluate(UP, 1.0)
     assert targets(monitor)["www.example.com", "east"].addresses == ("198.51.100.11",)
 
@@ -111,9 +113,9 @@ def test_other_nodes_hear_of_changes_at_once_but_once_for_all(monitor):
     monitor.evaluate(UP, 1.0)
     assert monitor.hurried == [1]
 
-    kept = monitor.keep()
+    kept = to_json(monitor.saved_state())
     monitor.health.down = frozenset()
-    monitor.remember(kept)
+    monitor.restore(from_json(SavedServices, kept))
     assert monitor.health.down == {("www.example.com", region) for region in UP}
     assert monitor._lost.names == {f"www.example.com@{region}" for region in UP}
 

@@ -81,7 +81,7 @@ def test_a_region_without_names_needs_no_addresses_in_the_status(monkeypatch):
     up = {"eu": RegionStatus(State.UP)}
     assert made.addresses(up) == {}
     for _ in range(3):
-        made.targets["eu"].take_probe("192.0.2.1", False, "refused", 1.0, 0.1)
+        made.targets["eu"].record_probe("192.0.2.1", False, "refused", 1.0, 0.1)
     assert made.addresses(up)["eu"].ipv4 == ("192.0.2.2",)
 
 

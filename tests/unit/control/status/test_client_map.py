@@ -3,12 +3,12 @@ import ipaddress
 import pytest
 
 from gslb.control.status.client_map import (
+    client_groups,
     evenly_spread,
-    gather,
+    group_by_location,
     moved,
-    places,
+    rounded,
     shares_by_region,
-    to_json,
 )
 from gslb.model import Location, Plan, Region, RegionStatus, Service, State, Status
 from gslb.steering.geo.database import Database
@@ -38,26 +38,38 @@ def locator():
     return Locator(Database(small_geo()), PLAN.services)
 
 
-def test_networks_near_each_other_are_one_place(locator):
-    assert gather({NEW_YORK: 1, BERLIN: 2, BERLIN_TOO: 3}, locator) == {BERLIN: 5, NEW_YORK: 1}
+def test_networks_near_each_other_are_one_location(locator):
+    assert group_by_location({NEW_YORK: 1, BERLIN: 2, BERLIN_TOO: 3}, locator) == {
+        BERLIN: 5,
+        NEW_YORK: 1,
+    }
 
 
-def test_a_cluster_that_nobody_has_asked_has_clients_all_over_the_internet(locator):
+def test_a_cluster_without_queries_has_clients_all_over_the_internet(locator):
     assert sum(evenly_spread(locator).values()) > 0
 
 
 def test_the_clients_of_a_lost_region_move(locator):
-    found = places(PLAN, locator, {BERLIN: 3, NEW_YORK: 1}, UP, LOST)
-    assert [(one.network, one.country, one.share, one.before, one.now) for one in found] == [
+    found = client_groups(PLAN, locator, {BERLIN: 3, NEW_YORK: 1}, UP, LOST)
+    assert [(one.network, one.country, one.share, one.previous, one.current) for one in found] == [
         ("141.20.0.0/24", "DE", 0.75, {"eu-west": 1.0}, {"us-east": 1.0}),
         ("128.112.0.0/24", "US", 0.25, {"us-east": 1.0}, {"us-east": 1.0}),
     ]
     assert moved(found) == 0.75
     assert shares_by_region(found) == {"us-east": 1.0}
     assert shares_by_region(found, before=True) == {"eu-west": 0.75, "us-east": 0.25}
-    assert [row[-1] for row in to_json(found)] == [{"eu-west": 1.0}, None]
 
 
-def test_a_service_alone_can_be_asked_for(locator):
-    assert places(PLAN, locator, {BERLIN: 1}, UP, UP, WWW.name)[0].now == {"eu-west": 1.0}
-    assert places(PLAN, locator, {}, UP, UP) == []
+def test_the_shares_in_a_response_are_rounded(locator):
+    groups = client_groups(PLAN, locator, {BERLIN: 2, NEW_YORK: 1}, UP, LOST)
+    assert [(group.share, group.previous, group.current) for group in rounded(groups)] == [
+        (0.66667, {"eu-west": 1.0}, {"us-east": 1.0}),
+        (0.33333, {"us-east": 1.0}, {"us-east": 1.0}),
+    ]
+
+
+def test_a_single_service_can_be_selected(locator):
+    assert client_groups(PLAN, locator, {BERLIN: 1}, UP, UP, WWW.name)[0].current == {
+        "eu-west": 1.0
+    }
+    assert client_groups(PLAN, locator, {}, UP, UP) == []

@@ -4,7 +4,7 @@ from dataclasses import replace
 from types import SimpleNamespace
 
 from gslb.control.status import client_map_api as client_map
-from gslb.control.status.client_map import Place
+from gslb.control.status.client_map import ClientGroup
 from gslb.model import Leadership, Location, Plan, Region, RegionStatus, Service, State, Status
 from gslb.steering.policies.failover import Failover
 from gslb.steering.policies.fence import Fence
@@ -16,11 +16,11 @@ REGIONS = {name: Region(name, Location(0, 0), ("192.0.2.1",), (), "") for name i
 async def test_services_that_are_steered_alike_share_one_result(monkeypatch):
     computed_for = []
 
-    def places(*arguments) -> list[Place]:
+    def client_groups(*arguments) -> list[ClientGroup]:
         computed_for.append(arguments[-1])
         return []
 
-    monkeypatch.setattr(client_map, "places", places)
+    monkeypatch.setattr(client_map, "client_groups", client_groups)
     usual = Service("", tuple(REGIONS.values()), (Failover(("eu", "us")),))
     services = {f"s{number}": replace(usual, name=f"s{number}") for number in range(30)}
     services["reversed"] = replace(usual, name="reversed", chain=(Failover(("us", "eu")),))

@@ -30,7 +30,7 @@ def test_a_node_is_silent_sooner_if_health_checks_see_its_region_down(state, age
     monitor = ClusterMonitor(
         context=SimpleNamespace(node="edge-1", region="", unix_s=lambda: 1e9),
         plans=SimpleNamespace(plan=SimpleNamespace(former={})),
-        regions=SimpleNamespace(health=SimpleNamespace(judged={"eu-west": state})),
+        regions=SimpleNamespace(health=SimpleNamespace(evaluated={"eu-west": state})),
         sync=SimpleNamespace(lost=lost, last_payload={}),
         presence=SimpleNamespace(has_left=lambda _: False),
         publisher=None,
@@ -55,9 +55,9 @@ def test_a_region_that_answers_probes_is_healthy_only_if_it_has_servers(
     report = {"region": "eu-west", "state": state}
     health = RegionHealth("here", ProbeOptions(), own_region)
     health.configure([] if own_region else ["eu-west"], ProbeOptions())
-    health.take_view("edge-2", region_report({"regions": {"eu-west": "up"}}), 100.0)
+    health.record_view("edge-2", region_report({"regions": {"eu-west": "up"}}), 100.0)
     for at in range(90, 101):
-        health.take_probe("eu-west", True, "status 200", json.dumps(report).encode(), at)
+        health.record_probe("eu-west", True, "status 200", json.dumps(report).encode(), at)
     monitor = ClusterMonitor(
         context=SimpleNamespace(region=own_region),
         regions=SimpleNamespace(health=health),
@@ -93,7 +93,7 @@ def test_the_nodes_of_a_region_that_is_forced_down_say_whether_it_has_servers(
     health = RegionHealth("edge-1", ProbeOptions())
     health.configure(["eu-west"], ProbeOptions())
     for at in range(90, 101):
-        health.take_probe(
+        health.record_probe(
             "eu-west", True, "status 200", b'{"region": "eu-west", "state": "draining"}', at
         )
 

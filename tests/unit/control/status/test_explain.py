@@ -4,8 +4,11 @@ from dataclasses import replace
 
 import pytest
 
+from gslb.admin.explanation import Explanation
 from gslb.cli.render import evidence
+from gslb.common.json_documents import from_json, to_json
 from gslb.control.status.explain import CompiledZones, ExplainError, ExplainInput, explain
+from gslb.health.evidence import Evidence
 from gslb.model import (
     Listener,
     Location,
@@ -41,33 +44,48 @@ def knowledge(*chain, **states):
     }
     world = World(plan, Status(7, known))
     return ExplainInput(
-        world, Locator(None, plan.services), {"eu": {"probe": {"says": "up: 200", "age_s": 0.5}}}
+        world, Locator(None, plan.services), {"eu": {"probe": Evidence("up: 200", 0.5)}}
     )
 
 
+def explain_as_json(*arguments):
+    """Returns an explanation as the API sends it, after checking that the CLI accepts it."""
+    document = to_json(explain(*arguments))
+    assert to_json(from_json(Explanation, document)) == document
+    return document
+
+
 def test_every_region_has_its_state_evidence_and_notes():
-    told = explain(knowledge(eu="down", us="up"), "WWW.Example.com.", "203.0.113.9", 0.0)
-    assert told["name"] == "www.example.com"
-    assert told["client"] == "203.0.113.9"
-    assert told["location"] is None
-    eu, us = told["regions"]
-    assert (eu["name"], eu["state"], eu["reason"], eu["in"]) == ("eu", "down", "says eu", False)
+    explanation = explain_as_json(
+        knowledge(eu="down", us="up"), "WWW.Example.com.", "203.0.113.9", 0.0
+    )
+    assert explanation["name"] == "www.example.com"
+    assert explanation["client"] == "203.0.113.9"
+    assert explanation["location"] is None
+    eu, us = explanation["regions"]
+    assert (eu["name"], eu["state"], eu["reason"], eu["selected"]) == (
+        "eu",
+        "down",
+        "says eu",
+        False,
+    )
     assert eu["evidence"]["probe"]["age_s"] == 0.5
-    assert (us["name"], us["state"], us["in"]) == ("us", "up", True)
+    assert (us["name"], us["state"], us["selected"]) == ("us", "up", True)
     assert eu["notes"]
     assert us["notes"]
-    assert told["status"] == {"generation": 7, "stale": False, "plan": 3}
+    assert (explanation["status_generation"], explanation["plan_generation"]) == (7, 3)
+    assert explanation["stale"] is False
 
 
 def test_an_alias_is_explained_as_its_service():
-    told = [
-        explain(knowledge(eu="up", us="up"), name, "203.0.113.9", 0.0)
+    explanation = [
+        explain_as_json(knowledge(eu="up", us="up"), name, "203.0.113.9", 0.0)
         for name in ("Shop.test", "www.example.com")
     ]
-    assert told[0] == told[1]
+    assert explanation[0] == explanation[1]
 
 
-def test_what_is_said_of_the_service_is_told_from_the_region_itself():
+def test_the_state_of_the_service_is_distinguished_from_that_of_the_region():
     given = knowledge(eu="up", us="up")
     alone = {
         "www.example.com@eu": RegionStatus(State.DOWN, "2 of 2 see it down; from here: status 500")
@@ -75,8 +93,8 @@ def test_what_is_said_of_the_service_is_told_from_the_region_itself():
     given = replace(
         given, world=replace(given.world, status=replace(given.world.status, services=alone))
     )
-    eu, us = explain(given, "www.example.com", "203.0.113.9", 0.0)["regions"]
-    assert [(one["state"], one["region_state"]) for one in (eu, us)] == [
+    eu, us = explain(given, "www.example.com", "203.0.113.9", 0.0).regions
+    assert [(region.state, region.region_state) for region in (eu, us)] == [
         ("down", "up"),
         ("up", "up"),
     ]
@@ -88,9 +106,9 @@ def test_what_is_said_of_the_service_is_told_from_the_region_itself():
 
 
 def test_the_answers_are_the_engines():
-    answers = explain(knowledge(eu="up", us="up"), "www.example.com", "203.0.113.0/24", 0.0)[
-        "answers"
-    ]
+    answers = explain_as_json(
+        knowledge(eu="up", us="up"), "www.example.com", "203.0.113.0/24", 0.0
+    )["answers"]
     assert answers["A"]["addresses"] == ["192.0.2.1"]
     assert answers["AAAA"]["addresses"] == ["2001:db8::1"]
     assert answers["front door"]["url"] == "http://eu.example:80"
@@ -99,8 +117,8 @@ def test_the_answers_are_the_engines():
 
 def test_every_answer_of_a_rotation_is_shown():
     given = knowledge(Weighted(by="answer"), Limit(), eu="up", us="up")
-    answer = explain(given, "www.example.com", "203.0.113.9", 0.0)["answers"]["A"]
-    assert answer["in_turn"] == [["192.0.2.1"], ["192.0.2.2"]]
+    answer = explain_as_json(given, "www.example.com", "203.0.113.9", 0.0)["answers"]["A"]
+    assert answer["rotation"] == [["192.0.2.1"], ["192.0.2.2"]]
     assert answer["addresses"] == ["192.0.2.1"]
 
 
@@ -108,32 +126,37 @@ def test_a_rule_for_the_clients_network_is_shown_with_its_scope():
     given = knowledge(Cidr({"203.0.113.0/28": ("us",)}), eu="up", us="up")
     corrected = Locator(None, given.world.plan.services, {"203.0.0.0/16": EU.location})
     given = replace(given, locator=corrected)
-    told = explain(given, "www.example.com", "203.0.113.9", 0.0)
-    assert told["networks"] == ["203.0.113.0/28", "203.0.0.0/16"]
-    assert (told["location"]["latitude"], told["location"]["name"]) == (
+    explanation = explain_as_json(given, "www.example.com", "203.0.113.9", 0.0)
+    assert explanation["networks"] == ["203.0.113.0/28", "203.0.0.0/16"]
+    assert (explanation["location"]["latitude"], explanation["location"]["name"]) == (
         53.3,
         "as geo.corrections says",
     )
-    assert (told["answers"]["A"]["regions"], told["answers"]["A"]["scope"]) == (["us"], 28)
-    assert {"stage": "cidr", "kept": True, "reason": "network 203.0.113.0/28 names it"} in told[
-        "regions"
-    ][1]["notes"]
+    assert (explanation["answers"]["A"]["regions"], explanation["answers"]["A"]["scope"]) == (
+        ["us"],
+        28,
+    )
+    assert {
+        "stage": "cidr",
+        "kept": True,
+        "reason": "network 203.0.113.0/28 names it",
+    } in explanation["regions"][1]["notes"]
 
 
 def test_a_client_hash_makes_the_scope_its_unit():
-    answers = explain(
+    answers = explain_as_json(
         knowledge(Weighted(), eu="up", us="up"), "www.example.com", "203.0.113.9", 0.0
     )["answers"]
     assert answers["A"]["hashed"]
     assert answers["A"]["scope"] == 24
-    wide = explain(knowledge(Weighted(), eu="up", us="up"), "www.example.com", "2001:db8::9", 0.0)[
-        "answers"
-    ]
+    wide = explain_as_json(
+        knowledge(Weighted(), eu="up", us="up"), "www.example.com", "2001:db8::9", 0.0
+    )["answers"]
     assert wide["A"]["scope"] == 48
 
 
 def test_a_region_without_an_address_of_the_family_is_no_candidate_for_it():
-    answers = explain(knowledge(eu="down", us="up"), "www.example.com", "203.0.113.9", 0.0)[
+    answers = explain_as_json(knowledge(eu="down", us="up"), "www.example.com", "203.0.113.9", 0.0)[
         "answers"
     ]
     assert answers["A"]["regions"] == ["us"]
@@ -149,24 +172,26 @@ def test_a_region_without_an_address_of_the_family_is_no_candidate_for_it():
         ("www.example.com", "203.0.113.9/99", "not an IP address"),
     ],
 )
-def test_a_wrong_question_says_what_is_right(name, client, word):
+def test_an_invalid_query_gets_a_helpful_error(name, client, word):
     with pytest.raises(ExplainError, match=word):
-        explain(knowledge(), name, client, 0.0)
+        explain_as_json(knowledge(), name, client, 0.0)
 
 
 def test_a_region_without_a_family_is_named():
-    assert explain(knowledge(), "www.example.com", "203.0.113.9", 0.0)["families"] == [
+    assert explain_as_json(knowledge(), "www.example.com", "203.0.113.9", 0.0)["family_notes"] == [
         "us: no IPv6 address, so clients get those of another region, and may go there"
     ]
     given = knowledge(eu="up", us="up")
     together = replace(given.world.plan.services["www.example.com"], ipv4_only=("us",))
     plan = replace(given.world.plan, services={together.name: together})
-    told = explain(
+    explanation = explain_as_json(
         replace(given, world=replace(given.world, plan=plan)), together.name, "203.0.113.9", 0.0
     )
-    assert told["answers"]["AAAA"]["addresses"] == []
-    assert told["answers"]["A"]["addresses"] == ["192.0.2.1"]
-    assert [one.partition(",")[0] for one in told["families"]] == ["no client gets IPv6 addresses"]
+    assert explanation["answers"]["AAAA"]["addresses"] == []
+    assert explanation["answers"]["A"]["addresses"] == ["192.0.2.1"]
+    assert [one.partition(",")[0] for one in explanation["family_notes"]] == [
+        "no client gets IPv6 addresses"
+    ]
 
 
 def test_a_wildcard_explains_only_the_names_that_dns_answers_by_it():
@@ -179,12 +204,12 @@ def test_a_wildcard_explains_only_the_names_that_dns_answers_by_it():
     plan = Plan("c", 1, {"eu": EU, "us": US}, {name: service}, {zone.origin: zone}, {name: name})
     given = ExplainInput(World(plan, Status()), Locator(None, plan.services))
     for name in ("a.apps.example.com", "b.a.apps.example.com", service.name):
-        assert explain(given, name, "203.0.113.9", 0.0)["answers"]["A"]["addresses"] == [
+        assert explain_as_json(given, name, "203.0.113.9", 0.0)["answers"]["A"]["addresses"] == [
             "192.0.2.1"
         ]
     for name in ("api.apps.example.com", "x.api.apps.example.com", "a..apps.example.com"):
-        with pytest.raises(ExplainError, match="no name of"):
-            explain(given, name, "203.0.113.9", 0.0)
+        with pytest.raises(ExplainError, match="is not covered by"):
+            explain_as_json(given, name, "203.0.113.9", 0.0)
 
 
 def test_a_cname_or_an_alias_record_is_followed_to_its_service():
@@ -205,16 +230,20 @@ def test_a_cname_or_an_alias_record_is_followed_to_its_service():
     plan = replace(given.world.plan, services=services, zones={zone.origin: zone}, aliases=aliases)
     given = ExplainInput(World(plan, given.world.status), Locator(None, services))
     for name in ("old.example.com", "example.com", "own.apps.example.com"):
-        told = explain(given, name, "203.0.113.9", 0.0)
-        assert (told["name"], told["via"], told["answers"]["A"]["regions"]) == (
+        explanation = explain_as_json(given, name, "203.0.113.9", 0.0)
+        assert (
+            explanation["name"],
+            explanation["via"],
+            explanation["answers"]["A"]["regions"],
+        ) == (
             "www.example.com",
             name,
             ["eu"],
         )
-        assert "front door" not in told["answers"], "it knows only `aliases`"
+        assert "front door" not in explanation["answers"], "it knows only `aliases`"
     for name in ("loop.example.com", "away.example.com", "ns1.example.com", "a..example.com"):
         with pytest.raises(ExplainError, match="is not a service"):
-            explain(given, name, "203.0.113.9", 0.0)
+            explain_as_json(given, name, "203.0.113.9", 0.0)
 
 
 def test_zones_are_compiled_once_for_each_plan():

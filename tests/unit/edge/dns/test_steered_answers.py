@@ -167,11 +167,11 @@ def test_explain_shows_the_addresses_that_are_sent_of_each_region(tools, kind, s
     answer = tools.ask(made.responder, "www.example.com", kind, source="4.4.4.4")
     assert not answer.flags & dns.flags.TC
     given = ExplainInput(made.world, Locator(None, made.plan.services))
-    told = explain(given, "www.example.com", "4.4.4.4", NOW)["answers"][kind]
-    assert tools.addresses(answer) == sorted(told["addresses"])
-    assert len(told["addresses"]) == min(8, sum(sizes))
+    explained = explain(given, "www.example.com", "4.4.4.4", NOW).answers[kind]
+    assert tools.addresses(answer) == sorted(explained.addresses)
+    assert len(explained.addresses) == min(8, sum(sizes))
     for region in regions:
-        assert set(region.addresses(4 if kind == "A" else 6)) & set(told["addresses"]), (
+        assert set(region.addresses(4 if kind == "A" else 6)) & set(explained.addresses), (
             f"no address of {region.name}"
         )
 

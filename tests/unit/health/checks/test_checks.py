@@ -28,15 +28,15 @@ from gslb.health.checks.tls import TlsCheck
     ],
 )
 def test_status(expect, status, ok):
-    result = HttpCheck(expect=expect).judge(ProbeReply(status))
+    result = HttpCheck(expect=expect).evaluate(ProbeReply(status))
     assert result.ok is ok
     assert str(status) in result.reason
 
 
 def test_body_must_hold_the_text():
     check = HttpCheck(body="ready")
-    assert check.judge(ProbeReply(200, body=b"state: ready")).ok
-    failed = check.judge(ProbeReply(200, body=b"state: starting"))
+    assert check.evaluate(ProbeReply(200, body=b"state: ready")).ok
+    failed = check.evaluate(ProbeReply(200, body=b"state: starting"))
     assert (failed.ok, failed.reason) == (False, "status 200, but the body lacks 'ready'")
 
 
@@ -49,7 +49,7 @@ def test_request():
     )
     assert HttpCheck().request().headers == {}
     assert TcpCheck().request() is None
-    assert TcpCheck().judge(ProbeReply()).ok
+    assert TcpCheck().evaluate(ProbeReply()).ok
 
 
 @pytest.mark.parametrize(
@@ -78,14 +78,15 @@ def test_options_that_cannot_be_meant(options):
 
 # ---------------------------------------------------------------- no HTTP; real servers:
 # tests/io/health/checks/test_checks.py
-def test_tcp_is_judged_by_what_it_says():
+def test_tcp_is_evaluated_by_what_it_says():
     check = TcpCheck(send=r"PING\r\n", expect=r"+PONG\r\n")
     assert check.request().send == b"PING\r\n"
-    assert not check.whole(b"+PONG")
-    assert check.whole(b"x+PONG\r\n")
-    assert check.judge(ProbeReply(body=b"+PONG\r\n")).ok
+    assert not check.is_complete(b"+PONG")
+    assert check.is_complete(b"x+PONG\r\n")
+    assert check.evaluate(ProbeReply(body=b"+PONG\r\n")).ok
     assert (
-        check.judge(ProbeReply(body=b"-ERR")).reason == r"expected '+PONG\\r\\n', received b'-ERR'"
+        check.evaluate(ProbeReply(body=b"-ERR")).reason
+        == r"expected '+PONG\\r\\n', received b'-ERR'"
     )
 
 
@@ -93,16 +94,16 @@ def test_an_answer_of_the_dns_is_whole_when_its_length_says_so():
     check = DnsCheck("www.example.com")
     sent = check.request().send
     assert int.from_bytes(sent[:2], "big") == len(sent) - 2
-    assert not check.whole(b"")
-    assert not check.whole(b"\0\5abcd")
-    assert check.whole(b"\0\5abcde")
-    assert not check.judge(ProbeReply(body=sent)).ok  # a question is no answer
+    assert not check.is_complete(b"")
+    assert not check.is_complete(b"\0\5abcd")
+    assert check.is_complete(b"\0\5abcde")
+    assert not check.evaluate(ProbeReply(body=sent)).ok  # a question is no answer
 
 
 @pytest.mark.parametrize(("days", "ok"), [(30.0, True), (29.9, False), (-1.0, False)])
 def test_a_certificate_must_hold_for_long_enough(days, ok):
-    assert TlsCheck(min_days=30).judge(ProbeReply(expires_in_s=days * DAY_S)).ok is ok
-    assert not TlsCheck().judge(ProbeReply()).ok
+    assert TlsCheck(min_days=30).evaluate(ProbeReply(expires_in_s=days * DAY_S)).ok is ok
+    assert not TlsCheck().evaluate(ProbeReply()).ok
 
 
 # ---------------------------------------------------------------- http: headers and the certificate
@@ -132,10 +133,10 @@ def test_headers_that_can_not_be_sent_are_refused(line):
 
 def test_a_certificate_that_ends_soon_takes_it_down_only_if_asked_to():
     soon = ProbeReply(200, expires_in_s=3 * DAY_S + 60)
-    assert HttpCheck().judge(soon) == Result(
+    assert HttpCheck().evaluate(soon) == Result(
         True, "status 200, its certificate is valid for 3 days"
     )
-    assert HttpCheck(min_days=7).judge(soon) == Result(
+    assert HttpCheck(min_days=7).evaluate(soon) == Result(
         False, "its certificate expires in 3.0 days, min_days is 7"
     )
 
@@ -151,7 +152,7 @@ def test_a_command_that_can_not_be_run_is_refused(command):
 
 
 def test_a_programs_first_line_is_told_without_what_could_harm_a_terminal():
-    said = ExecCheck(("/bin/true",)).judge(ProbeReply(2, body=b"\x1b[31mred\x07\nmore\n"))
+    said = ExecCheck(("/bin/true",)).evaluate(ProbeReply(2, body=b"\x1b[31mred\x07\nmore\n"))
     assert said == Result(False, "exit status 2: ?[31mred?")
 
 
@@ -167,8 +168,8 @@ def test_grpc_options_that_can_not_be_meant_are_refused(options):
 @given(st.binary(max_size=300))
 def test_whatever_a_server_says_is_read_without_harm(data):
     check = GrpcCheck("shop.Cart")
-    assert not check.judge(ProbeReply(body=data)).ok
-    assert check.whole(data) in {True, False}
+    assert not check.evaluate(ProbeReply(body=data)).ok
+    assert check.is_complete(data) in {True, False}
 
 
 def serving(status, *, trailers=(("grpc-status", "0"),), body=None):
@@ -197,22 +198,22 @@ def serving(status, *, trailers=(("grpc-status", "0"),), body=None):
     ],
 )
 def test_what_a_grpc_server_says_decides(said, ok, reason):
-    assert GrpcCheck().judge(ProbeReply(body=said)) == Result(ok, reason)
-    assert GrpcCheck().whole(said) is (reason != "the connection ended before the answer did")
+    assert GrpcCheck().evaluate(ProbeReply(body=said)) == Result(ok, reason)
+    assert GrpcCheck().is_complete(said) is (reason != "the connection ended before the answer did")
 
 
 def test_a_grpc_answer_of_many_frames_or_large_ones_is_not_read_on():
     settings = bytes((0, 0, 0, 4, 0, 0, 0, 0, 0))
-    assert not GrpcCheck().whole(settings * (FRAMES_MAX - 1))
-    assert GrpcCheck().whole(settings * FRAMES_MAX)
-    assert not GrpcCheck().judge(ProbeReply(body=settings * FRAMES_MAX + serving(1))).ok
-    assert GrpcCheck().whole(b"HTTP/1.1 400 Bad Request")
+    assert not GrpcCheck().is_complete(settings * (FRAMES_MAX - 1))
+    assert GrpcCheck().is_complete(settings * FRAMES_MAX)
+    assert not GrpcCheck().evaluate(ProbeReply(body=settings * FRAMES_MAX + serving(1))).ok
+    assert GrpcCheck().is_complete(b"HTTP/1.1 400 Bad Request")
 
 
 def test_a_redirect_that_is_no_success_names_its_target():
     """Most often the check uses http:// where the balancer wants https://."""
     reply = ProbeReply(301, {"location": "https://www.example.com/healthz"})
-    result = HttpCheck(expect="200-299").judge(reply)
+    result = HttpCheck(expect="200-299").evaluate(reply)
     assert result == Result(
         False,
         "the check got a redirect (301) to https://www.example.com/healthz: set its `path` or `expect`",

@@ -86,7 +86,7 @@ def test_the_region_must_serve_the_check_itself():
         "X-Probe": "gslb",
         "x-gslb-hop": "check",
     }
-    assert check.judge(ProbeReply(421)) == Result(
+    assert check.evaluate(ProbeReply(421)) == Result(
         False, "status 421: the region has no server for it"
     )
-    assert check.judge(ProbeReply(204)).ok
+    assert check.evaluate(ProbeReply(204)).ok

@@ -55,9 +55,9 @@ def test_300_services_in_24_regions_have_room_whatever_their_names_are():
         {
             "regions": ["eu"],
             "states": {API: "x"},
-            "reason": [[API, "eu"], 1, [API, "eu", 5], [API, "eu", "x"]],
+            "failures": [[API, "eu"], 1, [API, "eu", 5], [API, "eu", "x"]],
         },
-        {"regions": ["eu"], "states": {"other": "d"}, "reason": "x"},
+        {"regions": ["eu"], "states": {"other": "d"}, "failures": "x"},
     ],
 )
 def test_what_is_invalid_in_a_report_is_left_out(report):

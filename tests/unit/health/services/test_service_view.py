@@ -25,20 +25,20 @@ def observer(node="edge-1", pairs=(EU, US), vantage=""):
 
 def probe(health, pair, *results):
     for ok in results:
-        health.take_probe(pair, ok, "status 200" if ok else "status 503", 1.0)
+        health.record_probe(pair, ok, "status 200" if ok else "status 503", 1.0)
 
 
 def tell(health, *others, number=1, now=1.0):
     """`health` gets the reports of the others, as they come from the store."""
     for other in others:
         report = json.loads(json.dumps(other.report()))
-        health.take_report(
+        health.record_report(
             other.node, other.vantage or other.node, SERVICE_CHECKS.parse(report), now
         )
 
 
 def down(health, regions=UP, services=(API,), **evidence):
-    found = health.statuses(services, regions, health.judge(regions, **evidence))
+    found = health.statuses(services, regions, health.evaluate(regions, **evidence))
     return {key: one.reason for key, one in found.items() if one.state is State.DOWN}
 
 
@@ -48,17 +48,15 @@ def test_a_service_fails_alone():
     probe(health, EU, True, False, False)
     assert down(health) == {}
     # short TTLs
-    assert health.statuses([API], UP, health.judge(UP))["api@eu"].changes_in_s is not None
+    assert health.statuses([API], UP, health.evaluate(UP))["api@eu"].changes_in_s is not None
     probe(health, EU, False)
     assert down(health) == {
         "api@eu": "edge-1 sees it down, the only fresh view; from here: status 503"
     }
     probe(health, EU, True)
-    assert down(health)["api@eu"].endswith(
-        "from here: status 200; it needs more good checks after status 503"
-    )
+    assert down(health)["api@eu"].endswith("from here: status 200; recovering after status 503")
     probe(health, EU, *[True] * 12)
-    assert health.statuses([API], UP, health.judge(UP)) == {}
+    assert health.statuses([API], UP, health.evaluate(UP)) == {}
 
 
 def test_one_observer_never_takes_a_service_down_that_others_see_up():
@@ -94,10 +92,10 @@ def test_what_one_observer_sees_down_the_others_look_at_once():
     probe(second, EU, False, False, False)
     probe(second, US, False, False, False)
     report = second.report()
-    assert health.take_report("edge-2", "edge-2", SERVICE_CHECKS.parse(report), 1.0) == {EU}, (
+    assert health.record_report("edge-2", "edge-2", SERVICE_CHECKS.parse(report), 1.0) == {EU}, (
         "it doesn't check the other one"
     )
-    assert health.take_report("edge-2", "edge-2", SERVICE_CHECKS.parse(report), 2.0) == set()
+    assert health.record_report("edge-2", "edge-2", SERVICE_CHECKS.parse(report), 2.0) == set()
 
 
 def test_a_node_that_is_cut_off_changes_nothing():
@@ -146,7 +144,7 @@ def test_300_services_in_24_regions(observers):
     nodes = [observer(f"edge-{number}", pairs) for number in range(min(observers, 2))]
     for other in range(observers):
         for node in nodes:
-            node.take_report(f"edge-{other}", f"edge-{other}", SERVICE_CHECKS.parse({}), 1.0)
+            node.record_report(f"edge-{other}", f"edge-{other}", SERVICE_CHECKS.parse({}), 1.0)
     for node in nodes:
         assert node.choose(1.0) is (observers > 1)
         expected = 7200 * min(1, 5 / observers)

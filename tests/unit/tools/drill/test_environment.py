@@ -3,6 +3,7 @@
 import pytest
 
 from gslb.admin import client
+from gslb.common.json_documents import to_json
 from gslb.config.compile.plan import compile_plan, geo_source
 from gslb.control.plans.plan_comparison import locator_of
 from gslb.control.status.explain import ExplainInput, explain
@@ -32,13 +33,15 @@ def located(folder, monkeypatch, fence):
     edge = ExplainInput(World(plan, Status()), locator_of(plan))
 
     def region_for(self, place):
-        return explain(edge, self.service, place.subnet or "127.0.0.1", 0.0)["answers"]["A"][
-            "regions"
-        ][0], 10
+        return to_json(explain(edge, self.service, place.subnet or "127.0.0.1", 0.0))["answers"][
+            "A"
+        ]["regions"][0], 10
 
     monkeypatch.setattr(ClientEnvironment, "region_for", region_for)
     monkeypatch.setattr(
-        client, "request_json", lambda _node, _path, name, client: explain(edge, name, client, 0.0)
+        client,
+        "request_json",
+        lambda _node, _path, name, client: to_json(explain(edge, name, client, 0.0)),
     )
     environment = make_environment(config, plan, SPEC, {})
     environment.locate("west", "http://edge")

@@ -33,13 +33,13 @@ def test_the_most_frequent_reason_comes_first_and_too_few_servers_page():
 
 
 def test_requests_that_another_region_gets_are_answered():
-    problem = servers_down("eu-west", "web", 1, {"web-1": ("refused", 1.0)}, 0.5, sends_on=True)
+    problem = servers_down("eu-west", "web", 1, {"web-1": ("refused", 1.0)}, 0.5, fails_over=True)
     assert problem.clients == "requests to web reach eu-west, which sends them on to other regions"
     assert (
-        servers_down("eu-west", "web", 2, {"web-1": ("refused", 1.0)}, 0.5, sends_on=True).clients
+        servers_down("eu-west", "web", 2, {"web-1": ("refused", 1.0)}, 0.5, fails_over=True).clients
         == ""
     )
     problem = servers_down(
-        "eu-west", "web", 1, {"web-1": ("refused", 1.0)}, 0.5, sends_on=True, fenced=True
+        "eu-west", "web", 1, {"web-1": ("refused", 1.0)}, 0.5, fails_over=True, fenced=True
     )
     assert problem.clients.endswith("to other regions, except those of clients in a fence")

@@ -126,18 +126,18 @@ def test_a_dead_address_is_reported_while_another_one_serves_and_none_that_drain
     targets.configure(
         RegionAddresses(("192.0.2.1", "192.0.2.2", "192.0.2.3")), ProbeOptions(fall=1)
     )
-    targets.take_probe("192.0.2.1", False, "refused", 1.0, 0.1)
-    targets.take_probe("192.0.2.2", True, "status 200", 1.0, 0.1, b'{"state": "draining"}')
+    targets.record_probe("192.0.2.1", False, "refused", 1.0, 0.1)
+    targets.record_probe("192.0.2.2", True, "status 200", 1.0, 0.1, b'{"state": "draining"}')
     assert [(fact.rule, fact.place, fact.text) for fact in addresses_down({"eu": targets})] == [
         (
             "address_down",
             "eu 192.0.2.1",
-            "192.0.2.1 of region eu is down, and left out of answers: refused",
+            "192.0.2.1 of region eu is down, and excluded from answers: refused",
         )
     ]
-    targets.take_probe("192.0.2.2", True, "status 200", 1.5, 0.1, b'{"state": "up"}')
+    targets.record_probe("192.0.2.2", True, "status 200", 1.5, 0.1, b'{"state": "up"}')
     for address in targets.trackers:
-        targets.take_probe(address, False, "refused", 2.0, 0.1)
+        targets.record_probe(address, False, "refused", 2.0, 0.1)
     assert [*addresses_down({"eu": targets})] == []  # the region itself is lost
 
 

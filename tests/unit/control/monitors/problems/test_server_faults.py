@@ -77,7 +77,10 @@ def test_a_server_whose_failures_are_hidden_by_retries():
     assert texts(WEB, lost) == [(f"{text}; retries hide it", "")]
     assert texts(WEB, [*lost, *failures("", kind="upstream_closed")]) == [(text, NOTICED)]
     (cut,) = texts(WEB, failures(kind="truncated", path=""))
-    assert cut == ("b in eu-west cuts off 30 % of its requests, its peers none", NOTICED)
+    assert cut == (
+        "b in eu-west truncates the response to 30 % of its requests, its peers none",
+        NOTICED,
+    )
 
 
 def test_one_path_that_fails_among_many_requests():
@@ -110,5 +113,5 @@ def test_many_servers_with_the_same_fault_are_one_problem():
     (problem,) = problems_of("eu-west", failing_servers(WEB, servers, []))
     assert problem.place == "eu-west/web"
     assert problem.text.startswith(
-        "6 servers of eu-west/web do worse than the others: web-0, web-1, web-2 …; web-0 "
+        "6 servers of eu-west/web perform worse than their peers: web-0, web-1, web-2 …; web-0 "
     )

@@ -1,0 +1,170 @@
+"""The monitors' sections of `GET /status`."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Annotated
+
+from gslb.health.evidence import RegionEvidence
+from gslb.model import BreakerPhase, State
+from gslb.model.keys import doc
+
+
+# ---------------------------------------------------------------- regions
+@dataclass(frozen=True, slots=True)
+class MonitoredRegion:
+    """The state of a region, as this node sees it."""
+
+    state: State
+    reason: str
+    evidence: RegionEvidence
+    targets: Annotated[
+        Mapping[str, State], doc("the state of each address, if they are probed separately")
+    ]
+
+
+@dataclass(frozen=True, slots=True)
+class RegionHealthSection:
+    """The health of the regions. A region node doesn't list its own region."""
+
+    isolated: Annotated[
+        bool, doc("whether this node reaches no region, and uses the last known states")
+    ] = False
+    held: Annotated[
+        Mapping[str, str], doc("the regions that keep their state in a mass failure, with reasons")
+    ] = field(default_factory=dict)
+    suspect_observers: Annotated[
+        Sequence[str], doc("the observers that see no region up while others do; they are ignored")
+    ] = ()
+    regions: Mapping[str, MonitoredRegion] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True)
+class ResolvedTarget:
+    """The last known addresses of a host name."""
+
+    addresses: Sequence[str]
+    ttl_s: int
+    age_s: Annotated[float | None, doc("the time since the last successful lookup, if any")]
+    error: Annotated[str, doc("why the addresses aren't current; empty after a successful lookup")]
+
+
+@dataclass(frozen=True, slots=True)
+class TargetNamesSection:
+    """The host names that this node resolves."""
+
+    targets: Annotated[
+        Mapping[str, ResolvedTarget], doc("the host names in regions' targets and ALIAS records")
+    ] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True)
+class OwnCapacityShare:
+    """The share of its clients that this node's region can serve."""
+
+    share: Annotated[float, doc("from 0.25 to 1; always 1 at an edge")] = 1.0
+    reason: Annotated[str, doc("why the share is below 1")] = ""
+
+
+@dataclass(frozen=True, slots=True)
+class CapacityShareSection:
+    """The capacity share of a region node."""
+
+    capacity_share: OwnCapacityShare = field(default_factory=OwnCapacityShare)
+
+
+# ---------------------------------------------------------------- services
+@dataclass(frozen=True, slots=True)
+class ServiceCheckSummary:
+    """The health checks of services. Each service has one for each of its regions."""
+
+    total: Annotated[int, doc("the number of distinct checks")]
+    local: Annotated[int, doc("the number of checks that this node runs")]
+    interval_min_s: Annotated[float, doc("the shortest interval that the rate limit allows")]
+    down: Annotated[Sequence[str], doc("the failing checks, as `service@region`")]
+
+
+@dataclass(frozen=True, slots=True)
+class ServiceChecksSection:
+    """The health checks of services."""
+
+    service_checks: Annotated[ServiceCheckSummary | None, doc("null if no service has a check")] = (
+        None
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class ServiceLeader:
+    """The leader of a service with the policy `leader`."""
+
+    region: Annotated[str | None, doc("the last single leader; null if none was ever known")]
+    passing: Annotated[Sequence[str], doc("the regions in which the service's check passes")]
+    reason: str
+
+
+@dataclass(frozen=True, slots=True)
+class LeadersSection:
+    """The leaders of services. Only edges track them."""
+
+    leaders: Annotated[Mapping[str, ServiceLeader], doc("by service")] = field(default_factory=dict)
+
+
+# ---------------------------------------------------------------- servers
+@dataclass(frozen=True, slots=True)
+class AgentStatus:
+    """The last reply of a server's agent."""
+
+    message: Annotated[str, doc("the settings that result from all replies so far")]
+    error: Annotated[str, doc("why the last query failed; empty if it succeeded")]
+    age_s: Annotated[float, doc("the time since the last reply, or else since the first query")]
+
+
+@dataclass(frozen=True, slots=True)
+class MonitoredServer:
+    """The state of a server, by its health check, its agent and overrides."""
+
+    state: State
+    reason: str
+    age_s: Annotated[float | None, doc("the time since the last check, if any")] = None
+    since_s: Annotated[
+        float | None, doc("the time since the checks last changed its state, if they have")
+    ] = None
+    agent: AgentStatus | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class ServerHealthSection:
+    """The health of a region node's servers."""
+
+    servers: Annotated[Mapping[str, MonitoredServer], doc("by `pool/server`")] = field(
+        default_factory=dict
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class TrippedBreaker:
+    """A circuit breaker that isn't closed, or an ejected server."""
+
+    state: BreakerPhase
+    reason: str
+    age_s: Annotated[float, doc("the time since it entered this state")]
+
+
+@dataclass(frozen=True, slots=True)
+class PoolPanic:
+    """A pool with a panic threshold."""
+
+    panic: Annotated[bool, doc("whether the available servers are below the threshold")]
+    available: Annotated[int, doc("the number of available servers")]
+    total: Annotated[int, doc("the number of all servers")]
+
+
+@dataclass(frozen=True, slots=True)
+class BreakersSection:
+    """The circuit breakers and panic thresholds of a region node."""
+
+    breakers: Annotated[Mapping[str, TrippedBreaker], doc("by `pool/server`")] = field(
+        default_factory=dict
+    )
+    panic: Annotated[Mapping[str, PoolPanic], doc("by pool")] = field(default_factory=dict)

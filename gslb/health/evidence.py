@@ -1,0 +1,25 @@
+"""The evidence behind a region's state, as the admin API shows it. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Annotated, TypeAlias
+
+from gslb.model.keys import doc
+
+OWN_PROBE = "probe"
+
+
+@dataclass(frozen=True, slots=True)
+class Evidence:
+    """What one source reports about a region."""
+
+    message: Annotated[str, doc("the reported state, followed by details")]
+    age_s: Annotated[float | None, doc("the time since the report; null before the first probe")]
+
+
+RegionEvidence: TypeAlias = Annotated[
+    Mapping[str, Evidence],
+    doc("by source: `probe` (of this node), `self-report (NODE)` or `view of NODE`"),
+]
