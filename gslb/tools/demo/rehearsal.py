@@ -11,7 +11,9 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from urllib.parse import urlsplit
 
+from gslb.common.json_documents import from_json
 from gslb.config.compile.plan import edge_settings
+from gslb.control.monitors.responses import RegionHealthSection
 from gslb.model import Location, Region
 from gslb.runtime.sockets import split
 from gslb.steering.distance import distance_km
@@ -125,12 +127,13 @@ class Rehearsal:
             expected = self._nearest(client, regions).name
             actual = self._dns_region(client)
             if expected != actual:
-                status = get(f"{self._admin}/v1/status").json()["regions"][expected]
+                document = get(f"{self._admin}/v1/status").json()
+                status = from_json(RegionHealthSection, document).regions[expected]
                 views = [
-                    f"{source}: {evidence['message']}, {evidence['age_s']} s ago"
-                    for source, evidence in status["evidence"].items()
+                    f"{source}: {evidence.message}, {evidence.age_s} s ago"
+                    for source, evidence in status.evidence.items()
                 ]
-                state = f"{status['state']}, {status['reason']} ({'; '.join(views)})"
+                state = f"{status.state}, {status.reason} ({'; '.join(views)})"
                 raise NoAnswer(
                     f"{client.country} gets {actual}; nearest is {expected}, "
                     f"which the edge sees as {state}"
