@@ -12,6 +12,7 @@ from pydantic import PlainValidator, Strict
 
 from gslb.model.autoscaling import ScalingRule
 from gslb.model.breakers import BreakerRule, OutlierRule, SlowStart
+from gslb.model.identifiers import ServerKey
 from gslb.model.keys import IN_FILES, FromText, Hint, Internal, NullIs, doc, refusal
 from gslb.model.limits import Limits
 from gslb.model.listeners import ServerTls
@@ -267,14 +268,13 @@ class Discovery:
         MaxLen(8),
         doc("DNS resolvers, tried in order: `10.0.0.2` or `10.0.0.2:5353`; default: the system's"),
     ] = ()
-    least_s: Annotated[
+    min_interval_s: Annotated[
         ShortTime,
         doc(
             "the next query follows after the records' TTL, but not earlier than this …",
-            name="min_interval",
         ),
     ] = 5.0
-    most_s: Annotated[LongTime, doc("… nor later than this", name="max_interval")] = 300.0
+    max_interval_s: Annotated[LongTime, doc("… nor later than this")] = 300.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -608,6 +608,6 @@ class Registration:
     zone: str | None = None
 
     @property
-    def key(self) -> tuple[str, str]:
+    def key(self) -> ServerKey:
         """The pool and the server's ID, which is unique within a pool."""
-        return self.pool, self.server_id
+        return ServerKey(self.pool, self.server_id)

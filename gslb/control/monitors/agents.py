@@ -13,8 +13,7 @@ from gslb.control.monitors.probes import Probes, SendProbe
 from gslb.control.monitors.responses import AgentStatus
 from gslb.health.haproxy_agent import AgentQuery, AgentReply, update_reply
 from gslb.health.probing.probes import ProbeTarget
-from gslb.model import Balancer, Plan, State
-from gslb.model.identifiers import ServerKey
+from gslb.model import Balancer, Plan, ServerKey, State
 from gslb.model.units import host_port
 from gslb.runtime.component import Component
 
@@ -45,7 +44,7 @@ class AgentMonitor(Component):
     def __init__(self, probe: SendProbe | None = None) -> None:
         self.probes = Probes(self.record_reply, is_changing=lambda _: False, probe=probe)
         self._agents: dict[ServerKey, _Agent] = {}
-        self._shares: dict[tuple[str, str], float] = {}
+        self._shares: dict[ServerKey, float] = {}
         self._shares_changed_at = -SHARES_APART_S
 
     def configure(self, plan: Plan) -> None:
@@ -92,16 +91,14 @@ class AgentMonitor(Component):
             if agent.reply.state is not None
         }
 
-    def shares(self, now: float) -> dict[tuple[str, str], float]:
+    def shares(self, now: float) -> dict[ServerKey, float]:
         """Returns the weight factors that agents request, by pool and server id.
 
         Each change makes a new Plan, so the factors are rounded, and change at most once in
         SHARES_APART_S.
         """
         if now - self._shares_changed_at >= SHARES_APART_S:
-            rounded: dict[tuple[str, str], float] = {
-                key: _round_share(agent.reply.share) for key, agent in self._agents.items()
-            }
+            rounded = {key: _round_share(agent.reply.share) for key, agent in self._agents.items()}
             shares = {key: share for key, share in rounded.items() if share != 1.0}
             if shares != self._shares:
                 self._shares = shares
