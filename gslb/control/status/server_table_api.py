@@ -44,7 +44,6 @@ from gslb.control.sync.store_sync import StoreSync
 from gslb.control.traffic.latency import percentile
 from gslb.errors import ChangeRefused
 from gslb.model import NodeId, OverrideTarget, Plan, ServerKey
-from gslb.model.identifiers import NodeId
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
 from gslb.store.store import Report
