@@ -8,20 +8,21 @@ from __future__ import annotations
 import asyncio
 import ipaddress
 import logging
+import math
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from dataclasses import asdict
 from functools import partial
-from typing import Any
 from urllib.parse import urlsplit
 
 from gslb.balancer.own_address import is_loopback, is_own_address
 from gslb.common.events import emit
+from gslb.common.json_documents import JsonObject, json_fields
 from gslb.common.resolver.client import NoReply, lookup, system_resolvers
 from gslb.common.resolver.dns_query import DnsReply
 from gslb.common.resolver.names import ADDRESSES_MAX, ResolvedName, renewed, restored
 from gslb.common.tasks import keep_running
 from gslb.config.schema.config import Config
+from gslb.control.monitors.responses import ResolvedTarget, TargetNamesSection
 from gslb.control.plans.component import Plans
 from gslb.edge.dns.aliases import alias_targets, host_names, unproven_aliases, unproven_services
 from gslb.errors import ConfigProblem
@@ -33,6 +34,9 @@ from gslb.runtime.context import NodeContext
 RETRY_S = 5.0  # the time until the next lookup after a failure
 PAUSE_MAX_S = 300.0  # the longest time between two lookups, even if the TTL is longer
 SAVE_S = 600.0  # how often the time of the last good reply is saved, for the next start
+# The shortest time between two saves of changed addresses. Some names resolve to other addresses
+# at every lookup, and a save writes all names and waits for the disk.
+CHANGE_SAVE_S = 60.0
 SPARE_MAX = 1000  # names of earlier Plans whose addresses are kept, for a rollback
 UNRESOLVED_S = 600.0  # a region's target without a good reply for this time is a problem
 
@@ -55,10 +59,12 @@ class TargetNames(Component):
         # The names of earlier Plans and of the next one, the newest last.
         self._spare: dict[str, ResolvedName] = {}
         self._saved_at = 0.0
+        self._change_saved_at = -math.inf
+        self._has_unsaved_changes = False
         self.known: dict[str, ResolvedName] = {}
         context.directory.restore("targets", self._restore)
 
-    def _restore(self, saved: Mapping[str, Any]) -> None:
+    def _restore(self, saved: JsonObject) -> None:
         self.known = {name: restored(entry) for name, entry in saved.items()}
 
     def configure(self, plan: Plan) -> None:
@@ -83,6 +89,8 @@ class TargetNames(Component):
     async def stop(self) -> None:
         for task in self._tasks.values():
             task.cancel()
+        if self._has_unsaved_changes:
+            self._save()
 
     async def resolve_new(self, config: Config) -> list[ConfigProblem]:
         """Resolves the new host names of a configuration before it is applied.
@@ -111,7 +119,7 @@ class TargetNames(Component):
                 text = f"the target {alias.target} of its new ALIAS can't be resolved: {reason}"
                 failures.append((alias.owner, text))
         for name, service in services.items():
-            if reason := self._why_no_address(service, resolved):
+            if reason := self._no_address_reason(service, resolved):
                 failures.append((name, f"it would have no address: {reason}"))
         folder = str(self._context.config_directory)
         remedy = "correct it, or reload when it can be resolved"
@@ -136,7 +144,7 @@ class TargetNames(Component):
             self._save()
         return results
 
-    def _why_no_address(self, service: Service, resolved: Mapping[str, ResolvedName]) -> str:
+    def _no_address_reason(self, service: Service, resolved: Mapping[str, ResolvedName]) -> str:
         """Returns why the host names of a service's regions yield no address; "" if they do."""
         for region in service.regions:
             addresses = self._addresses_of(region, (resolved[name] for name in region.names))
@@ -155,24 +163,38 @@ class TargetNames(Component):
             self.known[name] = current
             has_changed = (current.ipv4, current.ipv6) != (previous.ipv4, previous.ipv6)
             if current.problem and current.problem != previous.problem:
-                limit = "" if name in self._aliases else " for a day"
-                stay = f"; its last addresses stay{limit}" if current.ipv4 or current.ipv6 else ""
-                text = f"the target {name} can't be resolved{stay}"
+                text = f"the target {name} can't be resolved"
+                if current.ipv4 or current.ipv6:
+                    limit = "" if name in self._aliases else " for a day"
+                    text += f"; its last known addresses stay in use{limit}"
                 emit(log, "target", name, "unresolved", text, reason=current.problem)
             elif has_changed:
                 addresses = [*current.ipv4, *current.ipv6]
                 text = f"the target {name} has new addresses"
                 emit(log, "target", name, "resolved", text, level=logging.INFO, addresses=addresses)
-            if has_changed or time.monotonic() - self._saved_at >= SAVE_S:
+            if has_changed and not previous.at:  # a restart would have no address at all
                 self._save()
+            else:
+                self._has_unsaved_changes |= has_changed
+                self._save_if_due()
             self._on_lookup(name)
             await asyncio.sleep(RETRY_S if current.problem else min(current.ttl_s, PAUSE_MAX_S))
 
+    def _save_if_due(self) -> None:
+        now = time.monotonic()
+        if self._has_unsaved_changes and now - self._change_saved_at >= CHANGE_SAVE_S:
+            self._change_saved_at = now
+            self._save()
+        elif now - self._saved_at >= SAVE_S:
+            self._save()
+
     def _save(self) -> None:
         self._saved_at = time.monotonic()
+        self._has_unsaved_changes = False
         cached = self._spare | self.known
         self._context.directory.save(
-            "targets", {name: asdict(resolved) for name, resolved in cached.items() if resolved.at}
+            "targets",
+            {name: json_fields(resolved) for name, resolved in cached.items() if resolved.at},
         )
 
     # ------------------------------------------------------------ addresses
@@ -254,18 +276,18 @@ class TargetNames(Component):
                     clients = "its ALIAS records have no address"
                 yield Problem("alias_unresolved", name, text, level, clients, "gslb status")
 
-    def describe(self) -> Mapping[str, Any]:
+    def describe(self) -> TargetNamesSection:
         now = time.time()
-        rows = {
-            name: {
-                "addresses": [*resolved.ipv4, *resolved.ipv6],
-                "ttl_s": resolved.ttl_s,
-                "age_s": round(now - resolved.at, 1) if resolved.at else None,
-                "problem": resolved.problem,
-            }
+        targets = {
+            name: ResolvedTarget(
+                addresses=(*resolved.ipv4, *resolved.ipv6),
+                ttl_s=resolved.ttl_s,
+                age_s=round(now - resolved.at, 1) if resolved.at else None,
+                error=resolved.problem,
+            )
             for name, resolved in self.known.items()
         }
-        return {"targets": rows} if rows else {}
+        return TargetNamesSection(targets)
 
     def gauge(self, put: Callable[..., None]) -> None:
         for name, resolved in self.known.items():
