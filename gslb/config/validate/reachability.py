@@ -280,8 +280,8 @@ def _check_pools(document: Document, balancer: BalancerSection) -> None:
         path: KeyPath = ("balancer", "pools", name, "health")
         if pool.tls is None and name not in passed_through:
             message = (
-                "all servers would be down: the check requires a TLS handshake, but the pool speaks "
-                "HTTP without it"
+                "all servers would be down: the check requires a TLS handshake, but the "
+                "pool speaks HTTP without it"
             )
             document.add_at(
                 path, message, "write tls: {} in the pool, or choose the type http or tcp"

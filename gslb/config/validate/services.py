@@ -64,8 +64,8 @@ def _check_families(
     without_ipv4 = [name for name, (ipv4, _) in families.items() if not ipv4]
     if without_ipv4 and not all(ipv6 for _, ipv6 in families.values()):
         message = (
-            f"no client would get {', '.join(without_ipv4)}: only IPv4 addresses are left, and there are "
-            "none"
+            f"no client would get {', '.join(without_ipv4)}: only IPv4 addresses are left, and "
+            "there are none"
         )
         document.add_at(
             (*path, "families"),
