@@ -116,8 +116,8 @@ class ExplainQuery(QueryModel):
 class DrainCostQuery(QueryModel):
     """The parameters of `GET /drain-cost`."""
 
-    target: Annotated[str, MinLen(1), doc("what would be drained, as in an override")]
-    leave: Annotated[YesNo, doc("`yes`: the sessions have to leave, too")] = "no"
+    target: Annotated[str, MinLen(1), doc("the target of the drain")]
+    move_sessions: Annotated[YesNo, doc("`yes`: the sessions must move, too")] = "no"
 
 
 class ClientsQuery(QueryModel):

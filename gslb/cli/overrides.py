@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import contextlib
-import json
 import shlex
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -16,11 +15,21 @@ from rich.markup import escape
 from gslb.admin import client
 from gslb.admin.client import admin_urls
 from gslb.cli import render
-from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, load_usable
+from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, Responses, load_usable, show
 from gslb.cli.options import duration, node_options, together
 from gslb.cli.terminal import new_console
+from gslb.common.json_documents import json_fields
 from gslb.config.schema.config import Config
+from gslb.control.overrides.models import (
+    DrainCost,
+    DrainReport,
+    DrainStatus,
+    LostLogins,
+    OverrideList,
+)
+from gslb.errors import GslbError
 from gslb.health.overrides import PERCENT_MAX
+from gslb.model import NodeId, OverrideTarget
 
 NOT_FOUND = 404
 COST_TIMEOUT_S = 3.0  # estimating the cost of a drain must not delay the override for longer
@@ -145,7 +154,8 @@ def _override(
         The exit code: 0 if a node accepts the override and none refuses, 1 if no node is running
         or knows the target, or if the drain doesn't finish in time, 2 if a node refuses.
     """
-    if wait_s and set(target) & {"/", "@"}:
+    parsed_target = OverrideTarget.parse(target)
+    if wait_s and (parsed_target.pool or parsed_target.service):
         raise click.UsageError(
             "--wait is for a whole region; `gslb servers` shows the running requests of a server"
         )
@@ -159,133 +169,166 @@ def _override(
     ):
         return _wait_for_drain(urls, target, wait_s)
 
-    override = {
-        key: value for key, value in fields.items() if value is not None and value is not False
-    }
-    override |= {"target": target, "action": action}
-    cost_node, cost = _drain_cost(urls, override, required=dry_run)
-    if not as_json:
-        _print_cost(cost)
+    body = {key: value for key, value in fields.items() if value is not None and value is not False}
+    body |= {"target": target, "action": action}
+    cost_node = ""
+    cost = DrainCost(())
+    if action in {"drain", "down"}:
+        move_sessions = action == "down" or bool(body.get("sessions_until"))
+        cost_node, cost = _drain_cost(urls, target, move_sessions=move_sessions, required=dry_run)
     if dry_run:
-        if as_json:
-            click.echo(json.dumps({cost_node: {"lost_log_ins": cost}}, indent=2))
-        elif not cost:
-            click.echo("as far as this node knows, nobody will have to log in again")
+        show({cost_node: cost}, lambda _: _print_dry_run(cost.lost_logins), as_json=as_json)
         return EXIT_OK
+    if not as_json:
+        _print_cost(cost.lost_logins)
 
-    override["author"] = override.get("author") or client.operator()
-    answers: dict[str, Any] = {}
-    unaware: set[str] = set()  # nodes that don't know the target, such as another region's server
-    code = EXIT_FAILURE
-    refusing = ""
+    body["author"] = body.get("author") or client.operator()
+    responses, refusing = _send(urls, body, skip_unaware=not node)
+    if cost_node in responses.documents:
+        responses.documents[cost_node] |= json_fields(cost)
+    responses.show(lambda _: print_result(responses, action, target), as_json=as_json)
+
+    if refusing:
+        is_removal = action == "auto" or (action == "weight" and "percent" not in body)
+        undo = "" if is_removal else _undo_command(action, target)
+        if warning := _partial_warning(urls, responses, refusing, undo):
+            click.echo(warning, err=True)
+        return EXIT_ERROR
+    if not responses.received:
+        return EXIT_FAILURE
+    if config is not None and not as_json and not parsed_target.pool:
+        accepted = [urls[name] for name in responses.received]
+        if warning := _unreached_warning(config, accepted):
+            click.echo(warning)
+    return _wait_for_drain(urls, target, wait_s) if wait_s else EXIT_OK
+
+
+def _send(
+    urls: Mapping[str, str], body: Mapping[str, object], *, skip_unaware: bool
+) -> tuple[Responses[OverrideList], str]:
+    """Send an override to one node after another, until one refuses it.
+
+    Args:
+        urls: The admin URLs by node name.
+        body: The request.
+        skip_unaware: Whether to skip nodes that don't know the target, such as a server of another
+            region. They count as failures only if the override isn't set.
+
+    Returns:
+        The responses, and the name of the node that refused, or "".
+    """
+    responses = Responses[OverrideList]()
+    unaware = []
     for name, url in urls.items():
         try:
-            answers[name] = client.request_json(url, "/overrides", method="POST", body=override)
-            code = EXIT_OK
+            document = client.request_json(url, "/overrides", method="POST", body=body)
         except client.NodeUnreachable as error:
-            answers[name] = error.answer
+            responses.add_failure(name, error)
         except client.NodeRefused as error:
-            answers[name] = {"error": str(error)}
-            if error.status != NOT_FOUND or node:
-                code = EXIT_ERROR
-                refusing = name
-                break
-            unaware.add(name)
+            responses.add_failure(name, error)
+            if error.status != NOT_FOUND or not skip_unaware:
+                return responses, name
+            unaware.append(name)
+        else:
+            responses.add(name, document, OverrideList)
+    if responses.received:
+        for name in unaware:
+            del responses.failures[name]
+    return responses, ""
 
-    if as_json:
-        answers.get(cost_node, {})["lost_log_ins"] = cost
-        click.echo(json.dumps(answers, indent=2))
-    else:
-        relevant = {
-            name: answer
-            for name, answer in answers.items()
-            if code != EXIT_OK or name not in unaware
-        }
-        render.print_override(relevant, override)
-        accepted = [url for name, url in urls.items() if "overrides" in answers.get(name, ())]
-        if (
-            config is not None
-            and not refusing
-            and "/" not in target
-            and (warning := _unreached_warning(config, accepted))
-        ):
-            click.echo(warning)
-    if refusing and (warning := _partial_warning(urls, answers, refusing, override)):
-        click.echo(warning, err=True)
-    return _wait_for_drain(urls, target, wait_s) if wait_s and code == EXIT_OK else code
+
+def print_result(responses: Responses[OverrideList], action: str, target: str) -> None:
+    """Print which nodes have accepted an override, with their other overrides."""
+    label = f"{action} {target}"
+    result = f"{target} has no override any more" if action == "auto" else f"{label} is active"
+    texts = {}
+    for name, response in responses.received.items():
+        active = [f"{override.action} {override.target}" for override in response.overrides]
+        others = ", ".join(other for other in active if other != label)
+        texts[name] = f"[green]{escape(result)}[/]"
+        if others:
+            texts[name] += f"; other overrides: {escape(others)}"
+    render.print_failures(responses.failures)
+    render.print_grouped(texts)
 
 
 def _drain_cost(
-    urls: Mapping[str, str], override: Mapping[str, Any], *, required: bool
-) -> tuple[str, list[dict[str, Any]]]:
-    """Query which users would have to log in again after an override.
+    urls: Mapping[str, str], target: str, *, move_sessions: bool, required: bool
+) -> tuple[str, DrainCost]:
+    """Query which users would have to log in again after a drain.
 
     Returns:
-        The name of the first node that responds, and its estimate. Both are empty if the override
-        moves no clients or no node responds.
+        The name of the first node that responds, and its estimate. Both are empty if none does.
 
     Raises:
-        NodeUnreachable: If no node responds and the estimate is ``required``.
-        NodeRefused: Likewise, if a node refused the query.
+        GslbError: If no node provides an estimate, and it is ``required``.
     """
-    if override["action"] not in {"drain", "down"}:
-        return "", []
-    leave = "yes" if override["action"] == "down" or override.get("sessions_until") else "no"
-    timeout_s = DRY_RUN_TIMEOUT_S if required else COST_TIMEOUT_S
-    failure: client.NodeUnreachable | client.NodeRefused | None = None
+    failure: GslbError | None = None
     for name, url in urls.items():
         try:
-            answer = client.request_json(
-                url, "/drain-cost", timeout_s=timeout_s, target=override["target"], leave=leave
+            return name, client.request(
+                url,
+                "/drain-cost",
+                DrainCost,
+                timeout_s=DRY_RUN_TIMEOUT_S if required else COST_TIMEOUT_S,
+                target=target,
+                move_sessions="yes" if move_sessions else "no",
             )
-        except client.NodeRefused as error:
+        except (client.NodeRefused, client.InvalidResponse) as error:
             failure = error
         except client.NodeUnreachable as error:
             failure = failure or error
             if not error.silent:
                 break  # this node hangs, and so may the others
-        else:
-            return name, answer["lost_log_ins"]
     if required and failure is not None:
         raise failure
-    return "", []
+    return "", DrainCost(())
 
 
-def _print_cost(cost: Iterable[Mapping[str, Any]]) -> None:
+def _print_dry_run(losses: Sequence[LostLogins]) -> None:
+    if losses:
+        _print_cost(losses)
+    else:
+        click.echo("as far as this node knows, nobody will have to log in again")
+
+
+def _print_cost(losses: Sequence[LostLogins]) -> None:
     """Print who will have to log in again."""
-    for loss in cost:
-        count = loss["networks"]
+    for loss in losses:
         users = "its users"
-        if count:
-            users = f"users from about {count} {'networks' if count > 1 else 'network'}"
-        click.echo(f"{loss['region']}: {users} will have to log in again: {loss['reason']}")
-    if cost:
+        if loss.networks:
+            noun = "networks" if loss.networks > 1 else "network"
+            users = f"users from about {loss.networks} {noun}"
+        click.echo(f"{loss.region}: {users} will have to log in again: {loss.reason}")
+    if losses:
         click.echo(
             "Logins that all regions can read are not affected; see docs/sessions.md for the "
             "others."
         )
 
 
+def _undo_command(action: str, target: str) -> str:
+    quoted = shlex.quote(target)
+    return f"gslb weight {quoted} auto" if action == "weight" else f"gslb undrain {quoted}"
+
+
 def _partial_warning(
-    nodes: Iterable[str], answers: Mapping[str, Any], refusing: str, override: Mapping[str, Any]
+    nodes: Iterable[str], responses: Responses[OverrideList], refusing: str, undo: str
 ) -> str:
-    """Return advice for an override that some nodes accepted before one refused, or ""."""
-    accepted = [name for name, answer in answers.items() if "overrides" in answer]
-    if not accepted:
+    """Return advice for an override that some nodes accepted before one refused, or "".
+
+    ``undo`` is the command that reverts the override, if there is one.
+    """
+    if not responses.received:
         return ""
     text = (
-        f"gslb: the override is only partly applied: {', '.join(accepted)} accepted it, "
+        f"gslb: the override is only partly applied: {', '.join(responses.received)} accepted it, "
         f"{refusing} refused"
     )
-    if skipped := [name for name in nodes if name not in answers]:
+    if skipped := [name for name in nodes if name not in responses.documents]:
         text += f", and it was not sent to {', '.join(skipped)}"
     text += ". Nodes that share a Redis will all apply it anyway."
-    action = override["action"]
-    target = shlex.quote(override["target"])
-    if action == "auto" or (action == "weight" and "percent" not in override):
-        return text
-    undo = f"gslb weight {target} auto" if action == "weight" else f"gslb undrain {target}"
-    return f"{text} To undo it, run: {undo}"
+    return f"{text} To undo it, run: {undo}" if undo else text
 
 
 def _unreached_warning(config: Config, accepted: Iterable[str]) -> str:
@@ -299,12 +342,13 @@ def _unreached_warning(config: Config, accepted: Iterable[str]) -> str:
         statuses = [client.request_json(url, "/status") for url in accepted]
     except (client.NodeUnreachable, client.NodeRefused):
         return ""
+    # TRANSITION: parse NodeStatus and the section of the store.
     shared = [
         store for status in statuses for store in status["store"] if store["kind"] != "memory"
     ]
     # The node of a renamed region keeps its old name until it is stopped and started.
     renamed = {region.was: name for name, region in config.regions.items()}
-    names = [status["node"].partition("/")[0] for status in statuses]
+    names = [NodeId.parse(status["node"]).name for status in statuses]
     reached = {renamed.get(name, name) for name in names}
     others = sorted({*config.edges, *config.balancers} - reached)
     if not statuses or not others or any(store["up"] for store in shared):
@@ -323,7 +367,7 @@ def _parse_percent(text: str) -> float | None:
         percent = -1.0
     if not 0 <= percent <= PERCENT_MAX:
         raise click.UsageError(
-            f"{text!r} is not a share: write 50%, at most {PERCENT_MAX:.0f}%, or auto"
+            f"{text!r} is not a percentage: use 50%, at most {PERCENT_MAX:.0f}%, or auto"
         )
     return percent
 
@@ -348,15 +392,15 @@ def _wait_for_drain(urls: Mapping[str, str], target: str, timeout_s: float) -> i
                     drains[name] = progress
             if drains:
                 text = "\n".join(
-                    f"{escape(name)}: {render.drained(progress)}"
+                    f"{escape(name)}: {render.describe_drain(progress)}"
                     for name, progress in drains.items()
                 )
-                done = all(progress["done"] for progress in drains.values())
+                done = all(progress.done for progress in drains.values())
             else:
                 ends_in_s = _dns_ends_in_s(urls, target)
                 if ends_in_s is None:
                     _progress.print(
-                        f"no node here knows of a drain of {escape(target)}: there is nothing to "
+                        f"no node on this host has a drain of {escape(target)}: there is nothing to "
                         "wait for"
                     )
                     return EXIT_FAILURE
@@ -392,15 +436,15 @@ def _dns_ends_in_s(urls: Mapping[str, str], target: str) -> float | None:
     for url in urls.values():
         with contextlib.suppress(client.NodeUnreachable, client.NodeRefused):
             remaining_s += [
-                override["dns_ends_in_s"] or 0.0
-                for override in client.request_json(url, "/overrides")["overrides"]
-                if override["action"] == "drain" and override["target"] == target
+                override.dns_ends_in_s or 0.0
+                for override in client.request(url, "/overrides", OverrideList).overrides
+                if override.action == "drain" and override.target == target
             ]
     return max(remaining_s, default=None)
 
 
-def _drain_progress(url: str) -> Any:
+def _drain_progress(url: str) -> DrainReport | None:
     try:
-        return client.request_json(url, "/status").get("drain")
+        return client.request(url, "/status", DrainStatus).drain
     except (client.NodeUnreachable, client.NodeRefused):
         return None

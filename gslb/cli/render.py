@@ -11,8 +11,11 @@ from typing import Any
 from rich.markup import escape
 from rich.table import Table
 
+from gslb.admin import client
 from gslb.cli.answers import Failure
 from gslb.cli.terminal import new_console
+from gslb.control.overrides.models import DrainReport, DrainStatus, OverridesStatus
+from gslb.health.overrides import ActiveOverride
 
 COLOURS = {
     "up": "green",
@@ -270,16 +273,14 @@ def _alert_rows(answer: Mapping[str, Any]) -> _Rows:
             yield "nodes", "[yellow]problem[/]", text
 
 
-def _override_rows(answer: Mapping[str, Any]) -> _Rows:
+def _override_rows(document: Mapping[str, object]) -> _Rows:
     """Yield the progress of a drain, and the active overrides."""
-    if answer.get("drain"):
-        yield "drain", state("draining"), drained(answer["drain"])
-    for override in answer.get("overrides", []):
-        yield (
-            f"override {override['target']}",
-            escape(override["action"]),
-            _describe_override(override),
-        )
+    node = str(document["node"])
+    drain = client.parse(DrainStatus, dict(document), node).drain
+    if drain is not None:
+        yield "drain", state("draining"), describe_drain(drain)
+    for override in client.parse(OverridesStatus, dict(document), node).overrides:
+        yield f"override {override.target}", escape(override.action), _describe_override(override)
 
 
 def _health_rows(answer: Mapping[str, Any]) -> _Rows:
@@ -480,60 +481,41 @@ def _server_cells(server: Mapping[str, Any]) -> tuple[str, ...]:
     )
 
 
-def print_override(answers: Mapping[str, Any], override: Mapping[str, Any]) -> None:
-    """Print the result of ``gslb drain``, ``undrain``, ``force`` or ``weight``."""
-    label = f"{override['action']} {override['target']}"
-    result = f"{label} is active"
-    if override["action"] == "auto":
-        result = f"{override['target']} has no override any more"
-    texts = {}
-    for name, answer in _answered(answers):
-        active = [f"{entry['action']} {entry['target']}" for entry in answer["overrides"]]
-        others = ", ".join(other for other in active if other != label)
-        texts[name] = f"[green]{escape(result)}[/]"
-        if others:
-            texts[name] += f"; other overrides: {escape(others)}"
-    print_grouped(texts)
-
-
-def drained(drain: Mapping[str, Any]) -> str:
+def describe_drain(drain: DrainReport) -> str:
     """Describe the progress of a drain on one line."""
-    failed_over = drain["region_failover"]
-    parts = [f"{drain['clients_left']} clients left, {drain['requests_left']} requests under way"]
-    if sessions := drain.get("sessions_left"):
-        left_s = drain["sessions_end_in_s"]
+    parts = [f"{drain.clients_left} clients left, {drain.requests_left} active requests"]
+    if drain.sessions_left:
         end = "stay until they end (see --sessions-until)"
-        if left_s is not None:
-            end = f"leave within {left_s:.0f} s"
-        parts.append(f"sessions in use in the last 2 minutes: {sessions}; they {end}")
-    elif known_in_s := drain.get("sessions_known_in_s"):
-        parts.append(f"no sessions in use so far, certain in {known_in_s:.0f} s")
-    if drain["dns_ends_in_s"]:
-        parts.append(f"resolvers may send clients for another {drain['dns_ends_in_s']:.0f} s")
-    if failed_over["proxied"] or failed_over["redirected"]:
-        proxied = failed_over["proxied"]
-        redirected = failed_over["redirected"]
+        if drain.sessions_end_in_s is not None:
+            end = f"leave within {drain.sessions_end_in_s:.0f} s"
+        parts.append(f"sessions in use in the last 2 minutes: {drain.sessions_left}; they {end}")
+    elif drain.sessions_known_in_s:
+        parts.append(f"no sessions in use so far, certain in {drain.sessions_known_in_s:.0f} s")
+    if drain.dns_ends_in_s:
+        parts.append(f"resolvers may send clients for another {drain.dns_ends_in_s:.0f} s")
+    proxied = drain.region_failover["proxied"]
+    redirected = drain.region_failover["redirected"]
+    if proxied or redirected:
         parts.append(f"{proxied} requests proxied to other regions, {redirected} redirected")
-    if failed_over["nowhere"]:
-        parts.append(f"{failed_over['nowhere']} served here, as no other region is up")
-    if others := drain.get("busy_nodes"):
-        parts.append(f"clients or sessions are also left at {', '.join(others)}")
+    if served_here := drain.region_failover["nowhere"]:
+        parts.append(f"{served_here} served here, as no other region is up")
+    if drain.busy_nodes:
+        parts.append(f"clients or sessions are also left at {', '.join(drain.busy_nodes)}")
     return "; ".join(parts)
 
 
-def _describe_override(override: Mapping[str, Any]) -> str:
+def _describe_override(override: ActiveOverride) -> str:
     """Describe an override: its reason, its author and its expiry."""
-    details = [override["author"], f"at {override['said_by']}"]
-    if override["ends_in_s"] is not None:
-        details.append(f"for another {override['ends_in_s']:.0f} s")
-    sessions_left_s = override.get("sessions_end_in_s")
-    if sessions_left_s:
-        details.append(f"keeps its sessions for another {sessions_left_s:.0f} s")
-    elif sessions_left_s is not None:
+    details = [override.author, f"at {override.origin_node}"]
+    if override.ends_in_s is not None:
+        details.append(f"for another {override.ends_in_s:.0f} s")
+    if override.sessions_end_in_s:
+        details.append(f"keeps its sessions for another {override.sessions_end_in_s:.0f} s")
+    elif override.sessions_end_in_s is not None:
         details.append("its sessions had to leave")
-    if override["broke_glass"]:
-        details.append("against a safety rule")
-    reason = f"{override['reason']} " if override["reason"] else ""
+    if override.broke_glass:
+        details.append("violates a safety rule")
+    reason = f"{override.reason} " if override.reason else ""
     return f"{reason}({', '.join(details)})"
 
 

@@ -12,7 +12,7 @@ import math
 import re
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
-from typing import Annotated, Any
+from typing import Annotated
 
 from annotated_types import Ge, Le, MaxLen, Predicate
 from pydantic import AfterValidator, Strict
@@ -20,7 +20,7 @@ from pydantic import AfterValidator, Strict
 from gslb.common.lww_map import LwwMap
 from gslb.common.patterns import wildcard_matcher
 from gslb.common.report_fields import EntryStamp, ReportType, UnixMilliseconds
-from gslb.model import State
+from gslb.model import OverrideTarget, State, service_key
 from gslb.model.keys import NullIs, doc
 from gslb.model.regions import REGIONS_MAX
 from gslb.model.types import Name, PositiveShare
@@ -39,7 +39,7 @@ _PART = r"[A-Za-z0-9_.*?:\[\]-]{1,253}"
 _TARGET = re.compile(rf"{_PART}(?:/{_PART}){{0,2}}|{_PART}@{_PART}").fullmatch
 
 
-def parse_target(text: str, service_of: Callable[[str], str] = str) -> str:
+def parse_target(text: str, service_of: Callable[[str], str] = str) -> OverrideTarget:
     """Validate a target, and return it with the canonical name of its service.
 
     Args:
@@ -52,19 +52,23 @@ def parse_target(text: str, service_of: Callable[[str], str] = str) -> str:
     if not _TARGET(text):
         raise ValueError(
             f"{text!r} is not a target: "
-            "write region, region/pool, region/pool/server or service@region"
+            "use region, region/pool, region/pool/server or service@region"
         )
-    for part in re.split("[/@]", text):
+    target = OverrideTarget.parse(text)
+    for part in (target.service, target.region, target.pool, target.server):
         wildcard_matcher(part)  # raises here, before the target is kept
-    name, separator, region = text.partition("@")
-    if not separator or "*" in name or "?" in name:
-        return text
-    return f"{service_of(name) or name}@{region}"
+    if not target.service or "*" in target.service or "?" in target.service:
+        return target
+    return replace(target, service=service_of(target.service) or target.service)
+
+
+def _checked_target(text: str) -> str:
+    return str(parse_target(text))
 
 
 def region_of(target: object) -> str:
     """Return the region of a target, which may be a pattern; "" if `target` is not a string."""
-    return target.rpartition("@")[2].partition("/")[0] if isinstance(target, str) else ""
+    return OverrideTarget.parse(target).region if isinstance(target, str) else ""
 
 
 def _weight_of(action: str) -> float | None:
@@ -76,6 +80,27 @@ def _weight_of(action: str) -> float | None:
 
 def _is_action(action: str) -> bool:
     return action in {*STATES, "auto", f"{WEIGHT}auto"} or _weight_of(action) is not None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ActiveOverride:
+    """An override that is in effect."""
+
+    target: str
+    action: Annotated[str, doc("`drain`, `up`, `down`, or a weight in percent such as `weight:50`")]
+    reason: str = ""
+    author: str = ""
+    origin_node: Annotated[str, doc("the node at which it was set")] = ""
+    age_s: float = 0.0
+    ends_in_s: Annotated[float | None, doc("the time until it expires; null for never")] = None
+    sessions_end_in_s: Annotated[
+        float | None, doc("how long a draining region keeps its sessions; null for no limit")
+    ] = None
+    dns_ends_in_s: Annotated[
+        float | None,
+        doc("how long resolvers may cache older answers; null unless it takes out a region"),
+    ] = None
+    broke_glass: Annotated[bool, doc("whether it violated a safety rule when it was set")] = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,7 +118,7 @@ class Override:
         since_ms: When it was set.
     """
 
-    target: Annotated[str, Strict(), MaxLen(TARGET_MAX), AfterValidator(parse_target)]
+    target: Annotated[str, Strict(), MaxLen(TARGET_MAX), AfterValidator(_checked_target)]
     action: Annotated[str, Strict(), MaxLen(TEXT_MAX), Predicate(_is_action)]
     reason: Annotated[str, Strict(), MaxLen(TEXT_MAX)]
     author: Annotated[str, Strict(), MaxLen(TEXT_MAX)]
@@ -133,6 +158,11 @@ class Override:
         return math.ceil(SESSION_STEPS * left_s / quarter_s) / SESSION_STEPS
 
     @property
+    def parsed_target(self) -> OverrideTarget:
+        """The parts of the target."""
+        return OverrideTarget.parse(self.target)
+
+    @property
     def weight(self) -> float | None:
         """The factor for the target's weight; None if this override sets no weight."""
         return _weight_of(self.action)
@@ -147,7 +177,7 @@ class Override:
         """The reason and the author, for display."""
         return f"{self.reason or 'no reason given'} ({self.author})"
 
-    def row(self, now_ms: int, ttls: Mapping[str, float]) -> dict[str, Any]:
+    def describe(self, now_ms: int, ttls: Mapping[str, float]) -> ActiveOverride:
         """Return the override for the admin API.
 
         `ttls` has the longest DNS TTL of each region. They yield `dns_ends_in_s`: how long
@@ -158,18 +188,18 @@ class Override:
         dns_ends_in_s = None
         if matching_ttls and self.action in {"drain", "down"}:
             dns_ends_in_s = round(max(0.0, max(matching_ttls) - age_s), 1)
-        return {
-            "target": self.target,
-            "action": self.action,
-            "reason": self.reason,
-            "author": self.author,
-            "said_by": self.stamp[2],
-            "age_s": round(age_s, 1),
-            "ends_in_s": round((self.expires_ms - now_ms) / 1000, 1) if self.expires_ms else None,
-            "sessions_end_in_s": self.sessions_end_in_s(now_ms) if self.action == "drain" else None,
-            "dns_ends_in_s": dns_ends_in_s,
-            "broke_glass": self.broke_glass,
-        }
+        return ActiveOverride(
+            target=self.target,
+            action=self.action,
+            reason=self.reason,
+            author=self.author,
+            origin_node=self.stamp[2],
+            age_s=round(age_s, 1),
+            ends_in_s=round((self.expires_ms - now_ms) / 1000, 1) if self.expires_ms else None,
+            sessions_end_in_s=self.sessions_end_in_s(now_ms) if self.action == "drain" else None,
+            dns_ends_in_s=dns_ends_in_s,
+            broke_glass=self.broke_glass,
+        )
 
 
 _OVERRIDE = ReportType[Override | None](Override, default=None)
@@ -186,7 +216,7 @@ class Overrides(LwwMap[Override]):
         self._former: Mapping[str, str] = {}
 
     def rename(self, former: Mapping[str, str], now_ms: int) -> None:
-        """Apply overrides to renamed regions. `former` maps each old name to the new override."""
+        """Apply overrides to renamed regions. `former` maps each old name to the new one."""
         if former != self._former:
             self._former = former
             rows = self.rows()
@@ -199,12 +229,10 @@ class Overrides(LwwMap[Override]):
         return super().merge_entries(map(self._renamed, entries), now_ms, then_ms)
 
     def _renamed(self, override: Override) -> Override:
-        old = region_of(override.target)
-        if old not in self._former:
+        target = override.parsed_target
+        if target.region not in self._former:
             return override
-        service, separator, rest = override.target.rpartition("@")
-        target = f"{service}{separator}{self._former[old]}{rest.removeprefix(old)}"
-        return replace(override, target=target)
+        return replace(override, target=str(replace(target, region=self._former[target.region])))
 
     def set(
         self,
@@ -223,9 +251,8 @@ class Overrides(LwwMap[Override]):
         Raises:
             ValueError: The target is invalid, or there are too many overrides.
         """
-        target = parse_target(target)
         override = Override(
-            target,
+            _checked_target(target),
             action,
             reason[:TEXT_MAX],
             author[:TEXT_MAX],
@@ -264,18 +291,18 @@ class Overrides(LwwMap[Override]):
         return latest_match(self.states(now_ms), region)
 
     def of_service(self, service: str, region: str, now_ms: int) -> Override | None:
-        return latest_match(self.states(now_ms), f"{service}@{region}")
+        return latest_match(self.states(now_ms), service_key(service, region))
 
-    def why_out(self, region: str, health: State, now_ms: int, service: str = "") -> str:
+    def exclusion_reason(self, region: str, health: State, now_ms: int, service: str = "") -> str:
         """Return why a region takes no new clients (of `service`); "" if it takes them."""
-        targets = [region, f"{service}@{region}"] if service else [region]
+        targets = [region, service_key(service, region)] if service else [region]
         states = self.states(now_ms)
         # An override for the service takes precedence over one for the region.
         override = latest_match(states, targets[-1]) or latest_match(states, region)
         if override is not None and override.action != "up":
             return override.action
         if override is None and health is State.DOWN:
-            return "down by health"
+            return "unhealthy"
         weights = self.weights(now_ms)
         for target in targets:
             override = latest_match(weights, target)
@@ -303,12 +330,13 @@ def latest_of_server(
     active: Collection[Override], region: str, pool: str, server: str
 ) -> Override | None:
     """Return the last override of a server, or else of its pool."""
-    of_server = latest_match(active, f"{region}/{pool}/{server}")
-    return of_server or latest_match(active, f"{region}/{pool}")
+    of_server = latest_match(active, str(OverrideTarget(region, pool, server)))
+    return of_server or latest_match(active, str(OverrideTarget(region, pool)))
 
 
 def matches(pattern: str, name: str) -> bool:
     """Whether the target `pattern` matches `name`, part by part: `*` doesn't match a slash."""
+    # OverrideTarget would be slower, and this runs for every service in every region.
     separator = "@" if "@" in pattern else "/"
     name_parts = name.split(separator)
     pattern_parts = pattern.split(separator)
@@ -340,10 +368,10 @@ class SafetyRule:
     ] = 0.0
 
 
-def broken_rule(
+def violated_rule(
     rules: Iterable[SafetyRule], capacities: Mapping[str, float], out: Mapping[str, str]
 ) -> str:
-    """Return the message of the first safety rule that is broken; "" if none is.
+    """Return the message of the first safety rule that is violated; "" if none is.
 
     Args:
         rules: The safety rules.
@@ -362,7 +390,7 @@ def broken_rule(
             )
         if rule.capacity and total and remaining < rule.capacity * total:
             return (
-                f"{remaining / total:.0%} of the capacity would be left, "
-                f"at least {rule.capacity:.0%} must be"
+                f"{remaining / total:.0%} of the capacity would remain, "
+                f"but the minimum is {rule.capacity:.0%}"
             )
     return ""

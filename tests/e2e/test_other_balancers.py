@@ -115,7 +115,7 @@ def test_regions_with_other_balancers(tmp_path):
         until(lambda: b'"networks": 10' in get(asked).body, 30, "the edge has seen them")
         [cost] = json.loads(small.gslb("drain", "ap-south", "--dry-run", "--json").stdout)[
             "edge-1"
-        ]["lost_log_ins"]
+        ]["lost_logins"]
         assert (cost["region"], cost["networks"]) == ("ap-south", 10)
         assert small.status()["overrides"] == []
         late = small.gslb("drain", "ap-south", "--reason", "a test", "--wait", "100ms")
@@ -133,7 +133,7 @@ def test_regions_with_other_balancers(tmp_path):
         again = json.loads(small.gslb("drain", "ap-south", "--reason", "a test", "--json").stdout)[
             "edge-1"
         ]
-        assert (again["lost_log_ins"], again["overrides"][0]["action"]) == ([], "drain"), (
+        assert (again["lost_logins"], again["overrides"][0]["action"]) == ([], "drain"), (
             "they are gone by now"
         )
         assert small.gslb("undrain", "ap-south").returncode == 0

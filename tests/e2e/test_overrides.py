@@ -191,14 +191,14 @@ def test_rules_are_kept_unless_the_glass_is_broken(whole):
 @pytest.mark.parametrize(
     ("words", "status", "text"),
     [
-        ({"target": "nowhere", "action": "drain"}, 404, "nothing here is called 'nowhere'"),
+        ({"target": "nowhere", "action": "drain"}, 404, "unknown target 'nowhere'"),
         ({"target": "a b", "action": "drain"}, 400, "not a target"),
         ({"target": "eu-west", "action": "drain", "for": "soon"}, 400, "for"),
         ({"target": "eu-west", "action": "explode"}, 400, "action"),
         (
             {"target": "eu-west/web/none", "action": "drain"},
             404,
-            "give this override on the hosts of eu-west",
+            "set this override on the hosts of eu-west",
         ),
     ],
 )
@@ -245,7 +245,7 @@ def test_a_region_keeps_the_share_of_its_clients_that_it_is_given(whole):
         "the same stay"
     )
     assert (
-        "an operator gives it 50% of its clients: canary"
+        "an override gives it 50% of its clients: canary"
         in box.status()["regions"]["eu-west"]["reason"]
     )
     assert box.gslb("weight", "eu-west", "auto").returncode == 0

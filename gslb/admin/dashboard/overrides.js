@@ -74,18 +74,18 @@ function shellCommand({ action, target, percent, duration, reason }) {
 // `preview` is the response of a dry run. `receivers` are its regions that would gain clients.
 const gain = (region) => region.share_after - region.share;
 
-const regionsByGain = (preview) => (preview.regions || []).toSorted((a, b) => gain(b) - gain(a));
+const regionsByGain = (preview) => preview.regions.toSorted((a, b) => gain(b) - gain(a));
 
 function headline(preview, receivers) {
-  if (preview.moved === undefined) {
+  if (preview.moved_share === null) {
     return "The other servers in the pool take its requests; no client moves to another region.";
   }
-  if (preview.moved < NEGLIGIBLE_SHARE) return "No client moves.";
+  if (preview.moved_share < NEGLIGIBLE_SHARE) return "No client moves.";
   const names = receivers
     .slice(0, 3)
     .map((region, index) => [index ? ", " : "", h("span.name", {}, region.name)]);
   return [
-    `${wholePercent(preview.moved)} of all clients move to `,
+    `${wholePercent(preview.moved_share)} of all clients move to `,
     names,
     receivers.length > 3 ? " and others." : ".",
   ];
@@ -94,7 +94,7 @@ function headline(preview, receivers) {
 const effect = (iconName, text) => h("li", {}, icon(iconName), h("span", {}, text));
 
 // What happens to sticky sessions and open connections: see docs/overrides.md and docs/draining.md.
-function sessionEffect({ action, target, lost_log_ins, moved }) {
+function sessionEffect({ action, target, lost_logins, moved_share }) {
   if (isServerTarget(target)) {
     if (action === "down") {
       return effect(
@@ -113,7 +113,7 @@ function sessionEffect({ action, target, lost_log_ins, moved }) {
         "region is up or this one has “region_failover: refuse”. Drain it to keep them.",
     );
   }
-  if (action === "drain" && lost_log_ins.length === 0 && moved > 0) {
+  if (action === "drain" && lost_logins.length === 0 && moved_share > 0) {
     return effect("ok", "Nobody is logged out: sessions stay until they end.");
   }
   return null;
@@ -121,7 +121,7 @@ function sessionEffect({ action, target, lost_log_ins, moved }) {
 
 function remainingClientsEffect(preview) {
   if (!["drain", "down"].includes(preview.action)) return null;
-  const share = preview.regions?.find((region) => region.name === preview.target)?.share_after ?? 0;
+  const share = preview.regions.find((region) => region.name === preview.target)?.share_after ?? 0;
   if (share <= 0.005) return null;
   return effect(
     "ticket",
@@ -147,9 +147,9 @@ const effectList = (preview, receivers) =>
   h(
     "ul.effects",
     {},
-    !preview.allowed && effect("down", `Refused by a safety rule: ${preview.rule}.`),
+    !preview.allowed && effect("down", `Refused by a safety rule: ${preview.violation}.`),
     remainingClientsEffect(preview),
-    preview.lost_log_ins?.map(logoutEffect),
+    preview.lost_logins.map(logoutEffect),
     sessionEffect(preview),
     capacityEffect(receivers),
   );
@@ -188,7 +188,7 @@ function previewMap(preview, target) {
     note: "",
     labelPriority: labelPriority(region.name),
   }));
-  const flows = clientFlows(parseLocations(preview.places));
+  const flows = clientFlows(parseLocations(preview.locations));
   return section("preview-map", "Affected clients", null, map(flows, markers, { zoom: true }));
 }
 
@@ -198,7 +198,7 @@ const errorMessage = (error) => h("p", {}, icon("down"), ` ${error.message}.`);
 // Shows in `container` how many requests the target still gets, and a button to undo the override.
 function showProgress(form, container, onUndone) {
   if (form.action === "auto") {
-    container.replaceChildren(h("p", {}, h("b", {}, "The override has ended.")));
+    container.replaceChildren(h("p", {}, h("b", {}, "The override is removed.")));
     return;
   }
   const regionName = form.target.split("@").at(-1);
@@ -330,7 +330,7 @@ async function render(action = "drain", encodedTarget = "") {
       command.textContent = preview.allowed ? shellCommand(form) : "";
       previewBox.replaceChildren(...previewContent(preview));
       mapColumn.replaceChildren(liveOverrideList());
-      if (preview.places && preview.moved > 0) mapColumn.prepend(previewMap(preview, form.target));
+      if (preview.moved_share > 0) mapColumn.prepend(previewMap(preview, form.target));
     } catch (error) {
       if (!(error instanceof ApiError)) throw error;
       button.disabled = true;

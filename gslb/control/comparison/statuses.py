@@ -6,7 +6,7 @@ from collections.abc import Callable, Hashable, Iterable, Mapping
 from dataclasses import replace
 
 from gslb.health.overrides import STATES, WEIGHT, matches
-from gslb.model import Plan, RegionStatus, State, Status
+from gslb.model import OverrideTarget, Plan, RegionStatus, State, Status
 
 
 def with_own_region(plan: Plan, status: Status) -> Status:
@@ -33,7 +33,7 @@ def with_known_regions(before: Status, after: Status) -> Status:
 def after_override(
     status: Status,
     pairs: Iterable[str],
-    target: str,
+    target: OverrideTarget,
     action: str,
     by_health: Callable[[str], State],
 ) -> Status:
@@ -56,14 +56,15 @@ def after_override(
             return replace(current, state=by_health(region), forced=False)
         return replace(current, state=STATES[action], forced=True)
 
+    pattern = str(target)
     regions = {
-        name: overridden(current, name) if matches(target, name) else current
+        name: overridden(current, name) if matches(pattern, name) else current
         for name, current in status.regions.items()
     }
     services = dict(status.services)
     for pair in pairs:
-        if "@" in target and matches(target, pair):
-            region = pair.rpartition("@")[2]
+        if target.service and matches(pattern, pair):
+            region = OverrideTarget.parse(pair).region
             base = services.get(pair) or regions.get(region)
             if base is not None:
                 services[pair] = overridden(base, region)

@@ -3,18 +3,22 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any
 
 from gslb.admin.handlers import Operations
 from gslb.config.compile.plan import safety_rules
 from gslb.control.overrides.component import OverrideControl
-from gslb.control.overrides.models import OverrideChange, OverrideRequest
+from gslb.control.overrides.models import (
+    OverrideChange,
+    OverrideList,
+    OverridePreview,
+    OverrideRequest,
+)
 from gslb.control.overrides.previews import OverridePreviews
 from gslb.control.overrides.safety import SafetyCheck
 from gslb.control.overrides.validation import OverrideValidator
 from gslb.control.plans.component import Plans
 from gslb.errors import ChangeRefused
-from gslb.model import Leadership
+from gslb.model import Leadership, OverrideTarget
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
 from gslb.runtime.publisher import Publisher
@@ -53,25 +57,22 @@ class OverrideApi(Component):
         self._remote_servers = remote_servers
 
     def add_routes(self, api: Operations) -> None:
-        api.get("/overrides", "The overrides", self._list)
-        summary = (
-            "Drains a region, a service there or a server, forces it up or down, "
-            "or gives it a weight"
-        )
+        api.get("/overrides", "List the active overrides", self._list)
+        summary = "Set or remove an override of a region, a service in a region, a pool or a server"
         api.change("POST", "/overrides", summary, self._post, self._preview)
 
-    def _list(self) -> dict[str, Any]:
-        return {**self._control.describe(), "refused": self._control.overrides.refused}
+    def _list(self) -> OverrideList:
+        return OverrideList(self._control.describe().overrides, self._control.overrides.refused)
 
-    def _post(self, body: OverrideRequest) -> dict[str, Any]:
+    def _post(self, body: OverrideRequest) -> OverrideList:
         return self.apply(body.to_change())
 
-    async def _preview(self, body: OverrideRequest) -> Mapping[str, Any]:
+    async def _preview(self, body: OverrideRequest) -> OverridePreview:
         change = body.to_change()
         target, violation = self.check(change)
         return await self._previews.preview(change, target, violation)
 
-    def apply(self, change: OverrideChange) -> dict[str, Any]:
+    def apply(self, change: OverrideChange) -> OverrideList:
         """Sets or removes an override, and returns all active ones.
 
         Raises:
@@ -84,7 +85,7 @@ class OverrideApi(Component):
         self._control.apply(change, target, violation)
         return self._list()
 
-    def check(self, change: OverrideChange) -> tuple[str, str]:
+    def check(self, change: OverrideChange) -> tuple[OverrideTarget, str]:
         """Returns the normalized target, and the safety rule that the change would break, or "".
 
         Raises:

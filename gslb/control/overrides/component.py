@@ -9,9 +9,9 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from typing import Any
 
 from gslb.common.events import emit
+from gslb.common.json_documents import JsonObject
 from gslb.common.report_fields import Validated
 from gslb.control.overrides.effects import (
     apply_session_shares,
@@ -21,13 +21,13 @@ from gslb.control.overrides.effects import (
     overrides_by_server,
 )
 from gslb.control.overrides.failback import FailbackDrain, failback_drains
-from gslb.control.overrides.models import OVERRIDES, OverrideChange
+from gslb.control.overrides.models import OVERRIDES, OverrideChange, OverridesStatus
 from gslb.control.overrides.problems import forced_up, forgotten_overrides, ready_to_return
 from gslb.control.plans.component import Plans
 from gslb.control.plans.pools import ServerKey
 from gslb.errors import ChangeRefused
 from gslb.health.overrides import FAILBACK, STATES, Override, Overrides
-from gslb.model import RegionStatus, State
+from gslb.model import OverrideTarget, RegionStatus, State
 from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
@@ -71,11 +71,11 @@ class OverrideControl(Component):
         # The overrides in the last report of each node.
         self._received: dict[str, Validated[tuple[Override, ...]]] = {}
 
-    def _restore(self, saved: Mapping[str, Any]) -> None:
+    def _restore(self, saved: JsonObject) -> None:
         self.overrides.restore(saved.get("overrides", ()), *self._context.clock.resume(saved))
 
     # ------------------------------------------------------------ changes
-    def apply(self, change: OverrideChange, target: str, violation: str) -> None:
+    def apply(self, change: OverrideChange, target: OverrideTarget, violation: str) -> None:
         """Sets or removes an override, saves it, and makes a new Status.
 
         Args:
@@ -95,7 +95,7 @@ class OverrideControl(Component):
             sessions_until_ms = now_ms + int(change.sessions_until_s * 1000)
         try:
             override = self.overrides.set(
-                target,
+                str(target),
                 change.action,
                 reason=change.reason,
                 author=change.author,
@@ -109,11 +109,11 @@ class OverrideControl(Component):
         self._emit_change(override, violation)
         if len(self.overrides.rows(REPORT_MAX_BYTES)) < len(self.overrides.rows()):
             log.warning("not all overrides fit into the report for other nodes: remove some")
-        self._keep()
+        self._save()
         self._evaluate()  # the operator's override counts at once
 
     def _emit_change(self, override: Override, violation: str) -> None:
-        details: dict[str, Any] = {}
+        details: JsonObject = {}
         if override.action.endswith("auto"):
             text = f"override removed: {override.target} by {override.author}"
         else:
@@ -125,7 +125,7 @@ class OverrideControl(Component):
             if override.sessions_until_ms:
                 details["sessions_until"] = self._format_time(override.sessions_until_ms)
             if violation:
-                details["against_the_rule"] = violation
+                details["violated_rule"] = violation
         emit(log, "override", override.target, override.action, text, by=override.author, **details)
 
     def _format_time(self, at_ms: int) -> str:
@@ -144,7 +144,7 @@ class OverrideControl(Component):
                 if self._set_failback_drain(drain, now_ms):
                     drained = True
         if drained:
-            self._keep()
+            self._save()
         return drained
 
     def _set_failback_drain(self, drain: FailbackDrain, now_ms: int) -> bool:
@@ -159,11 +159,11 @@ class OverrideControl(Component):
                 expires_ms=drain.expires_ms,
             )
         except ValueError as error:
-            text = f"{target} gets its clients back at once, against its failback: {error}"
+            text = f"{target} gets its clients back at once, because its failback drain failed: {error}"
             emit(log, "failback", target, "refused", text, level=logging.ERROR)
             return False
-        text = f"{target} is back after a loss, and gets no new clients yet"
-        emit(log, "failback", target, "waiting", text, by=FAILBACK, reason=drain.reason)
+        text = f"{target} has recovered, and gets no new clients until its failback"
+        emit(log, "failback", target, "pending", text, by=FAILBACK, reason=drain.reason)
         return True
 
     # ------------------------------------------------------------ among nodes
@@ -183,14 +183,14 @@ class OverrideControl(Component):
         if changed:
             active = self.overrides.active(self._context.now_ms())
             log.info("new overrides from other nodes: %d are active", len(active))
-            self._keep()
+            self._save()
             self._evaluate()
 
-    def report(self) -> Mapping[str, Any]:
+    def report(self) -> Mapping[str, object]:
         """The overrides for other nodes, within REPORT_MAX_BYTES."""
         return {OVERRIDES.name: self.overrides.rows(REPORT_MAX_BYTES)}
 
-    def _keep(self) -> None:
+    def _save(self) -> None:
         self.overrides.purge(self._context.now_ms())
         self._context.directory.save(
             "overrides", {"overrides": self.overrides.rows(), **self._context.clock.mark()}
@@ -239,7 +239,7 @@ class OverrideControl(Component):
     def _by_server(self, kind: str, active: Iterable[Override]) -> Mapping[ServerKey, Override]:
         """Matches overrides to servers. It caches by `kind`, since it runs four times a second."""
         plan = self._plans.plan
-        of_servers = tuple(override for override in active if "/" in override.target)
+        of_servers = tuple(override for override in active if override.parsed_target.pool)
         inputs = (of_servers, plan.generation)
         cached_inputs, by_server = self._server_cache.get(kind, (None, {}))
         if cached_inputs != inputs:
@@ -302,11 +302,11 @@ class OverrideControl(Component):
             targets[f"{pool}/{server}"] = (override, f"{server} in {self._context.region}")
         return [(*targets[key], error) for key, error in errors.items() if key in targets]
 
-    def describe(self) -> Mapping[str, Any]:
+    def describe(self) -> OverridesStatus:
         now_ms = self._context.now_ms()
         ttls = self._plans.plan.ttls_by_region()
         active = self.overrides.active(now_ms)
-        return {"overrides": [override.row(now_ms, ttls) for override in active]}
+        return OverridesStatus([override.describe(now_ms, ttls) for override in active])
 
     def gauge(self, put: Callable[..., None]) -> None:
         now_ms = self._context.now_ms()

@@ -10,7 +10,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import NamedTuple
 
 from gslb.control.comparison.answers import (
@@ -22,34 +22,28 @@ from gslb.control.comparison.answers import (
     sample_size,
     steered_by,
 )
-from gslb.model import Plan, Region, RegionStatus, Service, State, Status
+from gslb.control.overrides.models import LostLogins
+from gslb.model import (
+    OverrideTarget,
+    Plan,
+    Region,
+    RegionStatus,
+    Service,
+    State,
+    Status,
+    service_key,
+)
 from gslb.steering.geo.locate import Locator
 
-# services for which a sample of clients shows why log-ins are lost, if no recent clients are known
+# services for which a sample of clients shows why logins are lost, if no recent clients are known
 KINDS_MAX = 5
 
 
 class SessionRule(NamedTuple):
     """A region's pools with sticky sessions, and those that forward to sessions elsewhere."""
 
-    kept: AbstractSet[str] = frozenset()
+    sticky: AbstractSet[str] = frozenset()
     forwarded: AbstractSet[str] = frozenset()
-
-
-@dataclass(frozen=True, slots=True, order=True)
-class LostLogIns:
-    """Users of a region who may have to log in again.
-
-    Attributes:
-        region: The region of their sessions.
-        reason: Why they can't stay logged in.
-        networks: How many of the region's recent client networks have such users; 0 if none is
-            known.
-    """
-
-    region: str
-    reason: str
-    networks: int
 
 
 def drain_cost(
@@ -60,8 +54,8 @@ def drain_cost(
     drained: AbstractSet[str],
     rules: Mapping[str, SessionRule],
     *,
-    leave: bool,
-) -> list[LostLogIns]:
+    move_sessions: bool,
+) -> list[LostLogins]:
     """Returns who may have to log in again after a drain.
 
     Args:
@@ -71,7 +65,7 @@ def drain_cost(
         recent: By service, the units (steering/hashing.py) of its recent client networks.
         drained: What is drained, as `service@region`.
         rules: By region. A region without a rule is served by another balancer.
-        leave: Whether the sessions have to leave the regions, too.
+        move_sessions: Whether the sessions must move to other regions, too.
     """
     draining = dict.fromkeys(drained, RegionStatus(State.DRAINING))
     after = replace(status, services={**status.services, **draining})
@@ -82,7 +76,7 @@ def drain_cost(
     recent_clients = [(service, recent[service.name][::step]) for service in active]
 
     results = []
-    regions = {pair.rpartition("@")[2] for pair in drained}
+    regions = {OverrideTarget.parse(pair).region for pair in drained}
     # The sample covers the regions without recent clients. It counts as 0 networks.
     for clients, networks_per_unit in ((recent_clients, step), (_sample(services), 0)):
         if not regions:
@@ -91,13 +85,16 @@ def drain_cost(
         covered: set[str] = set()
         for service, units in clients:
             for unit, region, new in _moves(service, units, locator, status, after):
-                if region in regions and f"{service.name}@{region}" in drained:
+                if region in regions and service_key(service.name, region) in drained:
                     covered.add(region)
                     new_regions = [plan.regions[name] for name in new]
-                    if reason := _why_lost(plan.regions[region], new_regions, rules, leave=leave):
+                    reason = _logout_reason(
+                        plan.regions[region], new_regions, rules, move_sessions=move_sessions
+                    )
+                    if reason:
                         lost.setdefault((region, reason), set()).add(unit)
         for (region, reason), lost_units in lost.items():
-            results.append(LostLogIns(region, reason, len(lost_units) * networks_per_unit))
+            results.append(LostLogins(region, reason, len(lost_units) * networks_per_unit))
         regions -= covered
     return sorted(results)
 
@@ -118,7 +115,7 @@ def _services(plan: Plan, drained: AbstractSet[str]) -> Iterator[Service]:
     """Yields the services that lose a region, except region names, which follow them."""
     for service in plan.services.values():
         if not service.home and any(
-            f"{service.name}@{region.name}" in drained for region in service.regions
+            service_key(service.name, region.name) in drained for region in service.regions
         ):
             yield service
 
@@ -129,19 +126,19 @@ def _sample(services: Iterable[Service]) -> list[tuple[Service, list[int]]]:
     return [(service, even_sample(sample_size(kinds))) for service in kinds]
 
 
-def _why_lost(
-    region: Region, new: Iterable[Region], rules: Mapping[str, SessionRule], *, leave: bool
+def _logout_reason(
+    region: Region, new: Iterable[Region], rules: Mapping[str, SessionRule], *, move_sessions: bool
 ) -> str:
     """Returns why a client of `region` is logged out if it gets the regions `new`, or ""."""
     rule = rules.get(region.name)
     name = region.name
     if rule is None:
         return f"another balancer serves {name}, so no region can forward them there"
-    if leave and rule.kept:
+    if move_sessions and rule.sticky:
         return f"their sessions have to leave {name}"
     for other in new:
-        if other.name != name and rule.kept - rules.get(other.name, SessionRule()).forwarded:
+        if other.name != name and rule.sticky - rules.get(other.name, SessionRule()).forwarded:
             return f"{other.name} can't forward them to {name}"
-        if rule.kept and other.url.startswith("https:") and region.url.startswith("http:"):
+        if rule.sticky and other.url.startswith("https:") and region.url.startswith("http:"):
             return f"{other.name} doesn't forward HTTPS requests to {name}, whose url is http"
-    return ""  # without sticky sessions, its servers don't keep the log-ins
+    return ""  # without sticky sessions, its servers don't keep the logins

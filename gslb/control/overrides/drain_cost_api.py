@@ -4,27 +4,20 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
-from dataclasses import dataclass
 
 from gslb.admin.handlers import Operations
 from gslb.admin.request_schema import DrainCostQuery
 from gslb.config.schema.config import Config
 from gslb.control.comparison.statuses import with_own_region
-from gslb.control.overrides.drain_cost import LostLogIns, SessionRule, drain_cost
+from gslb.control.overrides.drain_cost import SessionRule, drain_cost
+from gslb.control.overrides.models import DrainCost, LostLogins
 from gslb.control.plans.component import Plans
 from gslb.control.plans.plan_comparison import locator_of
 from gslb.errors import ChangeRefused
 from gslb.health.overrides import matches, parse_target
-from gslb.model import Plan
+from gslb.model import OverrideTarget, Plan, service_key
 from gslb.runtime.component import Component
 from gslb.runtime.publisher import Publisher
-
-
-@dataclass(frozen=True, slots=True)
-class DrainCost:
-    """What a drain costs users."""
-
-    lost_log_ins: Sequence[LostLogIns]
 
 
 class DrainCosts(Component):
@@ -33,48 +26,51 @@ class DrainCosts(Component):
     def __init__(self, plans: Plans, publisher: Publisher) -> None:
         self._plans = plans
         self._publisher = publisher
-        # One at a time: any user of this host may ask, and it may take a second of CPU time.
+        # One at a time: any user of this host may request one, and it may take a second of CPU time.
         self._lock = asyncio.Lock()
 
     def add_routes(self, api: Operations) -> None:
-        api.get("/drain-cost", "Who would have to log in again after a drain", self._answer)
+        api.get("/drain-cost", "Estimate which users a drain would log out", self._answer)
 
     async def _answer(self, query: DrainCostQuery) -> DrainCost:
-        return DrainCost(await self.find(query.target, leave=query.leave == "yes"))
+        try:
+            target = parse_target(query.target)
+        except ValueError as error:
+            raise ChangeRefused(str(error), 400, "target") from None
+        return DrainCost(await self.find(target, move_sessions=query.move_sessions == "yes"))
 
-    async def find(self, target: str, *, leave: bool) -> Sequence[LostLogIns]:
+    async def find(self, target: OverrideTarget, *, move_sessions: bool) -> Sequence[LostLogins]:
         """Returns who a drain of `target` would log out. Raises ChangeRefused or GeoError."""
         plan = self._plans.plan
         rules = _rules(self._plans.config)
         status = with_own_region(plan, self._publisher.status)
         drained = _drained(plan, target)
         recent = self._plans.recent.networks()
-        if not drained and "/" not in target:
+        if not drained and not target.pool:
             raise ChangeRefused(
-                f"no region, and no service in one, is called {target!r}", 404, "target"
+                f"unknown target {str(target)!r}: it matches no region or service", 404, "target"
             )
 
-        def find() -> list[LostLogIns]:
-            return drain_cost(plan, locator_of(plan), status, recent, drained, rules, leave=leave)
+        def find() -> list[LostLogins]:
+            return drain_cost(
+                plan, locator_of(plan), status, recent, drained, rules, move_sessions=move_sessions
+            )
 
         async with self._lock:
             # servers that drain keep their sessions
             return await asyncio.to_thread(find) if drained else []
 
 
-def _drained(plan: Plan, text: str) -> frozenset[str]:
-    """Returns what an override of this target drains, as `service@region`. Raises ChangeRefused."""
-    try:
-        target = parse_target(text)
-    except ValueError as error:
-        raise ChangeRefused(str(error), 400, "target") from None
+def _drained(plan: Plan, target: OverrideTarget) -> frozenset[str]:
+    """Returns what an override of this target drains, as `service@region`."""
+    pattern = str(target)
     pairs = {
-        f"{name}@{region.name}": region.name
+        service_key(name, region.name): region.name
         for name, service in plan.services.items()
         for region in service.regions
     }
     return frozenset(
-        pair for pair, region in pairs.items() if matches(target, region) or matches(target, pair)
+        pair for pair, region in pairs.items() if matches(pattern, region) or matches(pattern, pair)
     )
 
 

@@ -7,10 +7,10 @@ from __future__ import annotations
 
 import time
 from collections.abc import Mapping, Sequence
-from typing import Any
+from dataclasses import replace
 
 from gslb.common.telemetry import total
-from gslb.control.overrides.models import DRAINED
+from gslb.control.overrides.models import DRAINED, DrainReport, DrainStatus
 from gslb.control.plans.component import Plans
 from gslb.health.region_reports import REGION
 from gslb.runtime.component import Component
@@ -21,7 +21,7 @@ from gslb.store.store import Report
 
 ACTIVE_S = 120.0
 SESSIONS_MAX = 100_000  # sessions that are counted
-HEARD_S = 30.0  # the last report of another node counts for this time
+REPORT_TIMEOUT_S = 30.0  # the last report of another node counts for this time
 RESULTS = ("proxied", "redirected", "nowhere", "second_hop")
 
 
@@ -32,12 +32,12 @@ class DrainProgress(Component):
         self._context = context
         self._scoreboard = context.scoreboard
         self._plans = plans
-        # other nodes of the region that still have clients, and when they said so
+        # other nodes of the region that still have clients, and when they reported that
         self._busy: dict[str, float] = {}
         # by id, when a worker last reported that it is used
         self._sessions: dict[bytes, float] = {}
         self._sessions_end_in_s: float | None = None
-        publisher.on(UsedSessions, self._take)
+        publisher.on(UsedSessions, self._record_sessions)
         self._reason = ""
         self._since: float | None = None
         # requests that were sent to other regions before the drain
@@ -60,7 +60,7 @@ class DrainProgress(Component):
         self._before = self._failed_over()
         self._sessions.clear()
 
-    def _take(self, slot: int, message: UsedSessions) -> None:
+    def _record_sessions(self, slot: int, message: UsedSessions) -> None:
         del slot
         now = time.monotonic()
         for session in message.ids:
@@ -78,9 +78,9 @@ class DrainProgress(Component):
             del self._sessions[oldest]
         return 0 if self._sessions_end_in_s == 0 else len(self._sessions)
 
-    def report(self) -> Mapping[str, Any]:
+    def report(self) -> Mapping[str, object]:
         progress = self._progress(time.monotonic())
-        return {} if progress is None else {DRAINED.name: _is_done(progress)}
+        return {} if progress is None else {DRAINED.name: _is_node_drained(progress)}
 
     def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
         """See Component. A region has drained when all its nodes have."""
@@ -92,48 +92,45 @@ class DrainProgress(Component):
                 if report.get(DRAINED) is False:
                     self._busy[report.node] = now
 
-    def describe(self) -> Mapping[str, Any]:
-        return {"drain": self._progress(time.monotonic())}
+    def describe(self) -> DrainStatus:
+        return DrainStatus(self._progress(time.monotonic()))
 
-    def _progress(self, now: float) -> dict[str, Any] | None:
-        """Returns the field `drain` of `/status`; None if the node doesn't drain.
-
-        `clients_left` counts open connections. `sessions_left` counts the sessions used within
-        ACTIVE_S, or since the drain began, and `sessions_known_in_s` is the time until ACTIVE_S has
-        passed. `dns_ends_in_s` is how long resolvers may still cache an answer from before the
-        drain. `busy_nodes` are the other nodes of the region that aren't done. `done` means that no
-        clients or sessions are left in the region, and no more should come.
-        """
+    def _progress(self, now: float) -> DrainReport | None:
+        """Returns the progress of the drain; None if the node doesn't drain."""
         if self._since is None:
             return None
         plan = self._plans.plan
-        lasted_s = now - self._since
-        ends_in_s = max(0.0, plan.ttls_by_region().get(self._context.region, 0.0) - lasted_s)
+        elapsed_s = now - self._since
+        ends_in_s = max(0.0, plan.ttls_by_region().get(self._context.region, 0.0) - elapsed_s)
         sticky = plan.balancer is not None and any(
             pool.sticky for pool in plan.balancer.pools.values()
         )
-        unseen_s = max(0.0, ACTIVE_S - lasted_s) if sticky and self._sessions_end_in_s != 0 else 0.0
+        unseen_s = (
+            max(0.0, ACTIVE_S - elapsed_s) if sticky and self._sessions_end_in_s != 0 else 0.0
+        )
         # Connections of old workers after a restart in place: each has a request, or is a tunnel.
         old = self._scoreboard.old_workers.connections
         clients = self._sum("gslb_http_active_connections") + old
-        sessions = self._sessions_left(now)
-        progress = {
-            "reason": self._reason,
-            "for_s": round(lasted_s, 1),
-            "clients_left": clients,
-            "requests_left": old
-            + self._sum("gslb_http_active_requests")
-            + self._sum("gslb_http_tunnels"),
-            "sessions_left": sessions,
-            "sessions_known_in_s": round(unseen_s, 1),
-            "sessions_end_in_s": self._sessions_end_in_s,
-            "region_failover": {
+        requests = self._sum("gslb_http_active_requests") + self._sum("gslb_http_tunnels") + old
+        busy_nodes = sorted(
+            name for name, seen_at in self._busy.items() if now - seen_at < REPORT_TIMEOUT_S
+        )
+        progress = DrainReport(
+            reason=self._reason,
+            elapsed_s=round(elapsed_s, 1),
+            clients_left=clients,
+            requests_left=requests,
+            sessions_left=self._sessions_left(now),
+            sessions_known_in_s=round(unseen_s, 1),
+            sessions_end_in_s=self._sessions_end_in_s,
+            region_failover={
                 name: count - self._before[name] for name, count in self._failed_over().items()
             },
-            "dns_ends_in_s": round(ends_in_s, 1),
-            "busy_nodes": sorted(name for name, at in self._busy.items() if now - at < HEARD_S),
-        }
-        return progress | {"done": _is_done(progress) and not progress["busy_nodes"]}
+            dns_ends_in_s=round(ends_in_s, 1),
+            busy_nodes=busy_nodes,
+            done=False,
+        )
+        return replace(progress, done=_is_node_drained(progress) and not busy_nodes)
 
     def _failed_over(self) -> dict[str, int]:
         return {name: self._sum("gslb_region_failover_total", result=name) for name in RESULTS}
@@ -142,9 +139,11 @@ class DrainProgress(Component):
         return total(self._scoreboard.counters, self._plans.plan.counters, name, **labels)
 
 
-def _is_done(progress: Mapping[str, Any]) -> bool:
-    """Returns whether no clients and no sessions are left at this node."""
-    return not any(
-        progress[key]
-        for key in ("clients_left", "sessions_left", "sessions_known_in_s", "dns_ends_in_s")
+def _is_node_drained(progress: DrainReport) -> bool:
+    """Returns whether this node has no clients or sessions left, and expects no more."""
+    return not (
+        progress.clients_left
+        or progress.sessions_left
+        or progress.sessions_known_in_s
+        or progress.dns_ends_in_s
     )

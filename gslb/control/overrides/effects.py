@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from gslb.control.plans.pools import ServerKey
 from gslb.health.overrides import STATES, Override, Overrides, latest_match, latest_of_server
-from gslb.model import Plan, RegionStatus
+from gslb.model import Plan, RegionStatus, service_key
 
 
 def server_keys(plan: Plan) -> list[ServerKey]:
@@ -46,7 +46,7 @@ def overrides_by_server(
 
 def forced_services(overrides: Overrides, plan: Plan, now_ms: int) -> dict[str, RegionStatus]:
     """Returns the states that overrides force, by `service@region` as in `Status.services`."""
-    if not any("@" in override.target for override in overrides.states(now_ms)):
+    if not any(override.parsed_target.service for override in overrides.states(now_ms)):
         return {}  # this runs four times a second, and there may be thousands of pairs
     statuses = {}
     for service in plan.services.values():
@@ -57,7 +57,7 @@ def forced_services(overrides: Overrides, plan: Plan, now_ms: int) -> dict[str, 
             if override is not None and None not in others:
                 reason = f"an override forces it for {service.name}: {override.text}"
                 status = RegionStatus(STATES[override.action], reason, forced=True)
-                statuses[f"{service.name}@{region.name}"] = status
+                statuses[service_key(service.name, region.name)] = status
     return statuses
 
 
@@ -68,7 +68,7 @@ def apply_weights(
     services: Mapping[str, RegionStatus],
 ) -> tuple[dict[str, RegionStatus], dict[str, RegionStatus]]:
     """Returns `regions` and `services` with their shares of clients scaled by `weights`."""
-    weights = [override for override in weights if "/" not in override.target]
+    weights = [override for override in weights if not override.parsed_target.pool]
     new_regions = dict(regions)
     new_services = dict(services)
     if not weights:
@@ -77,7 +77,7 @@ def apply_weights(
         new_regions[name] = _apply_weight(status, latest_match(weights, name))
     for service in plan.services.values():
         for region in service.regions:
-            key = f"{service.name}@{region.name}"
+            key = service_key(service.name, region.name)
             override = latest_match(weights, key)
             base = services.get(key) or new_regions.get(region.name)
             if override is not None and base is not None:
@@ -88,7 +88,7 @@ def apply_weights(
 def _apply_weight(status: RegionStatus, override: Override | None) -> RegionStatus:
     if override is None or override.weight is None:
         return status
-    reason = f"an operator gives it {override.weight:.0%} of its clients: {override.text}"
+    reason = f"an override gives it {override.weight:.0%} of its clients: {override.text}"
     if status.reason:
         reason = f"{status.reason}; {reason}"
     return replace(status, share=status.share * override.weight, reason=reason)

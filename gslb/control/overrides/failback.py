@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from gslb.health.overrides import FAILBACK, Overrides
-from gslb.model import Plan
+from gslb.model import OverrideTarget, Plan, service_key
 
 
 class FailbackDrain(NamedTuple):
@@ -19,8 +19,8 @@ class FailbackDrain(NamedTuple):
     @property
     def reason(self) -> str:
         if self.expires_ms:
-            return "it is back after a loss, and waits"
-        return "it is back after a loss, and ready to return: see gslb undrain"
+            return "it has recovered, and its failback is delayed"
+        return "it has recovered, and waits for a manual failback: run gslb undrain"
 
 
 def failback_drains(
@@ -45,11 +45,11 @@ def failback_drains(
 
 def _delays(recovered: str, plan: Plan) -> dict[str, float]:
     """Returns the `failback` of what has recovered; for a region, also those of its services."""
-    service_name, _, region_name = recovered.partition("@")
-    if region_name:
-        return {recovered: plan.services[service_name].failback_s}
+    target = OverrideTarget.parse(recovered)
+    if target.service:
+        return {recovered: plan.services[target.service].failback_s}
     delays = {recovered: plan.regions[recovered].failback_s}
     for service in plan.services.values():
         if any(region.name == recovered for region in service.regions):
-            delays[f"{service.name}@{recovered}"] = service.failback_s
+            delays[service_key(service.name, recovered)] = service.failback_s
     return delays

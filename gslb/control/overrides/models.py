@@ -1,7 +1,8 @@
-"""The request of `POST /overrides`. health/overrides.py explains the fields."""
+"""The requests, responses and report fields of overrides and drains."""
 
 from __future__ import annotations
 
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Annotated, Literal
 
@@ -10,7 +11,14 @@ from pydantic import Strict
 
 from gslb.common.lww_map import TOMBSTONES_PER_ENTRY
 from gslb.common.report_fields import Entries, ReportField, declare_field
-from gslb.health.overrides import OVERRIDES_MAX, PERCENT_MAX, TEXT_MAX, WEIGHT, Override
+from gslb.health.overrides import (
+    OVERRIDES_MAX,
+    PERCENT_MAX,
+    TEXT_MAX,
+    WEIGHT,
+    ActiveOverride,
+    Override,
+)
 from gslb.model.keys import StrictModel, doc
 from gslb.model.units import Duration, DurationRange
 
@@ -48,25 +56,26 @@ class OverrideRequest(StrictModel):
         doc("`eu-west`, `www.example.com@eu-west` or `eu-west/web/web-1`"),
     ]
     action: Annotated[
-        Literal["drain", "up", "down", "auto", "weight"], doc("`auto` ends the override")
+        Literal["drain", "up", "down", "auto", "weight"], doc("`auto` removes the override")
     ]
     percent: Annotated[
         Annotated[float, Strict(False), Ge(0), Le(PERCENT_MAX)] | None,
         doc(
             "with `weight`: the share of its usual clients that it gets; "
-            "without it, the override ends"
+            "without it, the weight override is removed"
         ),
     ] = None
-    reason: Annotated[str, MaxLen(TEXT_MAX), doc("the reason, for others")] = ""
-    author: Annotated[str, MaxLen(TEXT_MAX), doc("who wants it, if the token doesn't say that")] = (
-        ""
-    )
-    lasting: Annotated[
-        Annotated[Duration, DurationRange("1s", "366d")] | None, doc("how long, as `2h`", "for")
+    reason: Annotated[
+        str, MaxLen(TEXT_MAX), doc("the reason, which is shown with the override")
+    ] = ""
+    author: Annotated[str, MaxLen(TEXT_MAX), doc("the author, if the token doesn't name one")] = ""
+    duration: Annotated[
+        Annotated[Duration, DurationRange("1s", "366d")] | None,
+        doc("the time until it expires, such as `2h`", "for"),
     ] = None
     sessions_until: Annotated[
         Annotated[Duration, DurationRange("0s", "366d")] | None,
-        doc("with the drain of a region: after this time, its sessions have to leave, too"),
+        doc("for the drain of a region: the time by which its sessions must have moved"),
     ] = None
     break_glass: Annotated[bool, doc("ignore the safety rules; this is recorded")] = False
 
@@ -80,11 +89,109 @@ class OverrideRequest(StrictModel):
             target=self.target,
             action=action,
             reason=self.reason,
-            author=self.author or "somebody",
-            duration_s=self.lasting,
+            author=self.author or "anonymous",
+            duration_s=self.duration,
             sessions_until_s=self.sessions_until,
             break_glass=self.break_glass,
         )
+
+
+# ---------------------------------------------------------------- responses
+@dataclass(frozen=True, slots=True)
+class OverrideList:
+    """The active overrides, the oldest first."""
+
+    overrides: Sequence[ActiveOverride]
+    refused: Annotated[int, doc("the number of invalid overrides that this node has ignored")] = 0
+
+
+@dataclass(frozen=True, slots=True, order=True)
+class LostLogins:
+    """Users of a region who may have to log in again."""
+
+    region: Annotated[str, doc("the region of their sessions")]
+    reason: Annotated[str, doc("why they can't stay logged in")]
+    networks: Annotated[
+        int, doc("how many recent client networks have such users; 0 if none is known")
+    ]
+
+
+@dataclass(frozen=True, slots=True)
+class DrainCost:
+    """The users whom a drain would log out."""
+
+    lost_logins: Sequence[LostLogins]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RegionLoadChange:
+    """A region's share of all clients and its load, before and after an override."""
+
+    name: str
+    share: float
+    share_after: float
+    load: Annotated[float | None, doc("the share of its capacity in use; null if unknown")]
+    load_after: float | None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class OverridePreview:
+    """The effects that an override would have."""
+
+    target: Annotated[str, doc("the target, with an alias replaced by its service")]
+    action: str
+    allowed: Annotated[bool, doc("whether it can be set without `break_glass`")]
+    violation: Annotated[str, doc("the safety rule that it would violate; empty if none")]
+    moved_share: Annotated[
+        float | None,
+        doc("the share of all clients that would change regions; null for a pool or a server"),
+    ] = None
+    # TRANSITION: the rows of control/status/client_map.py.
+    locations: Annotated[
+        Sequence[Sequence[object]], doc("the locations of clients, as in `GET /clients`")
+    ] = ()
+    regions: Sequence[RegionLoadChange] = ()
+    lost_logins: Sequence[LostLogins] = ()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DrainReport:
+    """The progress of a region node's drain."""
+
+    reason: str
+    elapsed_s: float
+    clients_left: Annotated[int, doc("the open client connections")]
+    requests_left: Annotated[int, doc("the active requests and tunnels")]
+    sessions_left: Annotated[int, doc("the sessions that were used in the last 2 minutes")]
+    sessions_known_in_s: Annotated[
+        float, doc("the time until `sessions_left` covers the full 2 minutes")
+    ]
+    sessions_end_in_s: Annotated[float | None, doc("how long sessions may stay; null for no limit")]
+    region_failover: Annotated[
+        Mapping[str, int],
+        doc("the increase of `gslb_region_failover_total` during the drain, by result"),
+    ]
+    dns_ends_in_s: Annotated[
+        float, doc("how long resolvers may cache an answer from before the drain")
+    ]
+    busy_nodes: Annotated[Sequence[str], doc("the region's other nodes that aren't drained yet")]
+    done: Annotated[
+        bool, doc("whether the region has no clients or sessions left, and expects no more")
+    ]
+
+
+@dataclass(frozen=True, slots=True)
+class OverridesStatus:
+    """The overrides in `GET /status`."""
+
+    overrides: Sequence[ActiveOverride] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class DrainStatus:
+    """The drain in `GET /status`."""
+
+    drain: Annotated[DrainReport | None, doc("null unless this is a draining region node")] = None
 
 
 # ---------------------------------------------------------------- reports

@@ -85,5 +85,5 @@ def ready_to_return(active: Iterable[Override]) -> Iterator[Problem]:
     for override in active:
         if override.author == FAILBACK and not override.expires_ms:
             target = override.target
-            text = f"{target} is back after a loss, and waits for an operator"
+            text = f"{target} has recovered, and waits for a manual failback"
             yield Problem("ready_to_return", target, text, command=f"gslb undrain {target}")

@@ -1,6 +1,6 @@
 """The safety rules that an override must not break, unless the operator uses --break-glass. Pure.
 
-They are evaluated with what this node knows of the regions, without asking other nodes.
+They are evaluated with what this node knows of the regions, without querying other nodes.
 """
 
 from __future__ import annotations
@@ -9,10 +9,10 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 from gslb.errors import ChangeRefused
-from gslb.health.overrides import WEIGHT, Overrides, SafetyRule, broken_rule
+from gslb.health.overrides import WEIGHT, Overrides, SafetyRule, violated_rule
 from gslb.health.quorum import some_names
 from gslb.health.services.leadership import possible_leaders
-from gslb.model import Leadership, Plan, State, Status
+from gslb.model import Leadership, OverrideTarget, Plan, State, Status
 from gslb.steering.restrictions import fenced_groups, follows_leader
 
 _TAKE_OUT = frozenset({"drain", "down", f"{WEIGHT}0"})  # actions that stop new clients
@@ -38,7 +38,7 @@ class SafetyCheck:
     current: Overrides
     now_ms: int
 
-    def violation(self, target: str, action: str) -> str:
+    def violation(self, target: OverrideTarget, action: str) -> str:
         """Returns the message of the first rule that this override would break; "" if none.
 
         Overrides of servers never break one.
@@ -46,12 +46,12 @@ class SafetyCheck:
         Raises:
             ChangeRefused: There are too many overrides to add this one.
         """
-        if "/" in target or action not in _TAKE_OUT:
+        if target.pool or action not in _TAKE_OUT:
             return ""
         proposed = Overrides("probe")
         proposed.merge(self.current.rows(), self.now_ms)
         try:
-            proposed.set(target, action, reason="", author="", now_ms=self.now_ms)
+            proposed.set(str(target), action, reason="", author="", now_ms=self.now_ms)
         except ValueError as error:
             raise ChangeRefused(str(error), 409, "target") from None
         return (
@@ -61,11 +61,11 @@ class SafetyCheck:
             or self._check_last_region(proposed)
         )
 
-    def _check_configured_rules(self, proposed: Overrides, target: str) -> str:
-        if "@" in target:  # these rules are about whole regions
+    def _check_configured_rules(self, proposed: Overrides, target: OverrideTarget) -> str:
+        if target.service:  # these rules are about whole regions
             return ""
         capacities = {name: region.capacity for name, region in self.plan.regions.items()}
-        return broken_rule(self.rules, capacities, self._unavailable(proposed, self.plan.regions))
+        return violated_rule(self.rules, capacities, self._unavailable(proposed, self.plan.regions))
 
     def _check_fences(self, proposed: Overrides) -> str:
         """A fence must keep a region, since its clients can go nowhere else."""
@@ -136,7 +136,7 @@ class SafetyCheck:
         for name in regions:
             status = self.status.of(service, name)
             state = State.UNKNOWN if status is None else status.state
-            if reason := overrides.why_out(name, state, self.now_ms, service):
+            if reason := overrides.exclusion_reason(name, state, self.now_ms, service):
                 reasons[name] = reason
         return reasons
 
@@ -147,7 +147,7 @@ class SafetyCheck:
 
     def _is_taken_out(self, overrides: Overrides, region: str, service: str) -> bool:
         """Returns whether `overrides` keep new clients from a region, even if it is healthy."""
-        return bool(overrides.why_out(region, State.UP, self.now_ms, service))
+        return bool(overrides.exclusion_reason(region, State.UP, self.now_ms, service))
 
     def _are_all_taken_out(
         self, overrides: Overrides, regions: Iterable[str], service: str

@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from gslb.control.overrides.effects import server_keys
 from gslb.control.overrides.models import OverrideChange
 from gslb.errors import ChangeRefused
-from gslb.health.overrides import WEIGHT, Override, matches, parse_target, region_of
-from gslb.model import Plan
+from gslb.health.overrides import WEIGHT, Override, matches, parse_target
+from gslb.model import OverrideTarget, Plan, service_key
 
 NAMES_SHOWN_MAX = 10  # valid targets that an error lists
 
@@ -36,7 +36,7 @@ class OverrideValidator:
     active: Sequence[Override]
     remote_servers: Sequence[str] | None
 
-    def validate(self, change: OverrideChange) -> str:
+    def validate(self, change: OverrideChange) -> OverrideTarget:
         """Returns the target in its normal form, with an alias replaced by its service.
 
         Raises:
@@ -47,8 +47,8 @@ class OverrideValidator:
             target = parse_target(change.target, self.plan.service_of)
         except ValueError as error:
             raise ChangeRefused(str(error), 400, "target") from None
-        if self.has_node_keys and self.region not in {"", region_of(target)}:
-            message = f"this node takes overrides for {self.region} only: use an edge for this one"
+        if self.has_node_keys and self.region not in {"", target.region}:
+            message = f"this node accepts overrides for {self.region} only: set this one at an edge"
             # 404, because the commands try all nodes on a host, and an edge may accept it.
             raise ChangeRefused(message, 404, "target")
 
@@ -60,68 +60,72 @@ class OverrideValidator:
         _check_sessions_until(target, change)
         return target
 
-    def _check_exists(self, target: str) -> None:
+    def _check_exists(self, target: OverrideTarget) -> None:
         pools: set[str] = set()
-        if "@" in target:
+        if target.service:
             names = [
-                f"{name}@{region.name}"
+                service_key(name, region.name)
                 for name, service in self.plan.services.items()
                 if not service.home
                 for region in service.regions
             ]
-        elif "/" in target:
-            names = self._servers(region_of(target))
-            pools = {name.rpartition("/")[0] for name in names}
+        elif target.pool:
+            servers = self._servers(target.region)
+            names = [str(server) for server in servers]
+            pools = {str(OverrideTarget(server.region, server.pool)) for server in servers}
         else:
             names = sorted(self.plan.regions)
-        if any(matches(target, name) for name in (*names, *pools)):
+        pattern = str(target)
+        if any(matches(pattern, name) for name in (*names, *pools)):
             return
 
-        if target in self.plan.former:
-            raise ChangeRefused(f"{target} is called {self.plan.former[target]} now", 404, "target")
+        if pattern in self.plan.former:
+            message = f"{pattern} has been renamed to {self.plan.former[pattern]}"
+            raise ChangeRefused(message, 404, "target")
         shown = ", ".join(names[:NAMES_SHOWN_MAX])
         if len(names) > NAMES_SHOWN_MAX:
             shown += " …"
-        raise ChangeRefused(f"nothing here is called {target!r}; there is {shown}", 404, "target")
+        raise ChangeRefused(f"unknown target {pattern!r}; known: {shown}", 404, "target")
 
-    def _servers(self, region: str) -> list[str]:
+    def _servers(self, region: str) -> list[OverrideTarget]:
         """Returns the servers of `region`, or all if it has none or is a pattern."""
         is_own = self.region and matches(region, self.region)
         if self.remote_servers is None and not is_own:
             message = (
                 f"no Redis connects {self.node} with other nodes: "
-                f"give this override on the hosts of {region}"
+                f"set this override on the hosts of {region}"
             )
             raise ChangeRefused(message, 404, "target")
-        names = [f"{self.region}/{pool}/{server}" for pool, server in server_keys(self.plan)]
-        names += self.remote_servers or []
-        return [name for name in names if region_of(name) == region] or names
+        servers = [OverrideTarget(self.region, *key) for key in server_keys(self.plan)]
+        servers += map(OverrideTarget.parse, self.remote_servers or ())
+        return [server for server in servers if server.region == region] or servers
 
-    def _check_removal(self, target: str) -> None:
+    def _check_removal(self, target: OverrideTarget) -> None:
         """An override is removed by exactly its own target, not by one that overlaps with it."""
-        if any(override.target == target for override in self.active):
+        text = str(target)
+        if any(override.target == text for override in self.active):
             return
         overlapping = [
             f"{override.action} {override.target}"
             for override in self.active
-            if matches(override.target, target) or matches(target, override.target)
+            if matches(override.target, text) or matches(text, override.target)
         ]
         if overlapping:
             others = ", ".join(overlapping)
-            message = f"there is no override of {target!r}, but {others}: write it as there"
+            message = f"there is no override of {text!r}, but {others}: use the exact target"
             raise ChangeRefused(message, 404, "target")
         self._check_exists(target)
 
 
-def _check_weight(target: str, action: str) -> None:
-    if action.startswith(WEIGHT) and "/" not in target and float(action.removeprefix(WEIGHT)) > 100:
+def _check_weight(target: OverrideTarget, action: str) -> None:
+    if action.startswith(WEIGHT) and not target.pool and float(action.removeprefix(WEIGHT)) > 100:
         raise ChangeRefused("a region can have no more than 100% of its clients", 400, "action")
 
 
-def _check_sessions_until(target: str, change: OverrideChange) -> None:
+def _check_sessions_until(target: OverrideTarget, change: OverrideChange) -> None:
     if change.sessions_until_s is None:
         return
-    if change.action != "drain" or "/" in target or "@" in target:
+    if change.action != "drain" or target.pool or target.service:
         message = (
             "only the drain of a whole region sends its sessions elsewhere; "
             "a server that drains keeps them"

@@ -12,6 +12,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from gslb.admin.handlers import Operations
+from gslb.common.json_documents import json_fields
 from gslb.control.comparison.statuses import with_own_region
 from gslb.control.history.event_history import EventHistory
 from gslb.control.history.models import UNUSUAL
@@ -139,7 +140,8 @@ class ClusterMonitor(Component):
             services=len(config.services),
             events=events,
             orders=[
-                override.row(now_ms, {}) | {"without": self._without(override.target)}
+                json_fields(override.describe(now_ms, {}))
+                | {"without": self._without(override.target)}
                 for override in active
             ],
             problems=self._problems.problems,

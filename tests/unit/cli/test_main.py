@@ -192,13 +192,13 @@ LOST = {**REDIS, "up": False}
         ([LOST, REDIS], ""),
     ],
 )
-def test_an_order_that_other_nodes_do_not_get_names_them(
+def test_an_override_that_other_nodes_do_not_get_names_them(
     order, store, warning, run, tmp_path, monkeypatch
 ):
     def ask(url, path, **_):
         if not url.endswith(":9470"):
             raise client.NodeUnreachable("nothing listens there", silent=True)
-        answers = {"/drain-cost": {"lost_log_ins": []}, "/overrides": {"overrides": []}}
+        answers = {"/drain-cost": {"lost_logins": []}, "/overrides": {"overrides": []}}
         return answers.get(path, {"node": "edge-1", "store": store})
 
     monkeypatch.setattr(client, "request_json", ask)
@@ -210,13 +210,13 @@ def test_an_order_that_other_nodes_do_not_get_names_them(
 
 
 @pytest.mark.parametrize(("refusing", "is_partial"), [(":9470", False), (":9471", True)])
-def test_an_order_that_a_node_refuses_after_another_has_obeyed_says_so(
+def test_an_override_that_a_node_refuses_after_another_accepted_it_is_reported_as_partial(
     refusing, is_partial, run, monkeypatch
 ):
     def ask(url, path, **_):
         if path == "/overrides" and url.endswith(refusing):
             raise client.NodeRefused("a rule says no", 409, {})
-        return {"lost_log_ins": [], "overrides": [], "node": "edge-1", "store": [NO_REDIS]}
+        return {"lost_logins": [], "overrides": [], "node": "edge-1", "store": [NO_REDIS]}
 
     monkeypatch.setattr(client, "request_json", ask)
     urls = {
@@ -263,7 +263,7 @@ def test_only_a_dry_run_waits_for_a_busy_node_to_count_the_cost(words, is_told, 
         if path == "/drain-cost" and timeout_s < 20:
             raise client.NodeUnreachable("no answer", asked=True)
         return {
-            "lost_log_ins": [{"region": "west", "reason": "", "networks": 1}],
+            "lost_logins": [{"region": "west", "reason": "", "networks": 1}],
             "overrides": [],
             "store": [REDIS],
         }
@@ -273,11 +273,9 @@ def test_only_a_dry_run_waits_for_a_busy_node_to_count_the_cost(words, is_told, 
     assert (done.exit_code, "log in again" in done.output) == (0, is_told), done.output
 
 
-def test_a_drain_says_what_it_costs_before_it_is_ordered_and_waits_for_no_answer(
-    run, tmp_path, monkeypatch
-):
+def test_a_drain_reports_its_cost_first_and_does_not_depend_on_it(run, tmp_path, monkeypatch):
     lost = {"region": "west", "reason": "another balancer serves west", "networks": 10}
-    asked, costs = [], [{"lost_log_ins": [lost]}, {"lost_log_ins": [{**lost, "networks": 0}]}, None]
+    asked, costs = [], [{"lost_logins": [lost]}, {"lost_logins": [{**lost, "networks": 0}]}, None]
 
     def ask(url, path, **words):
         if not url.endswith(":9470"):

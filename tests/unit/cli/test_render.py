@@ -1,6 +1,10 @@
 """What people read of a node's answers."""
 
 from gslb.cli import render
+from gslb.cli.answers import Responses
+from gslb.cli.overrides import print_result
+from gslb.control.overrides.models import OverrideList
+from gslb.health.overrides import ActiveOverride
 
 STORE = {
     "endpoint": "redis://127.0.0.1:6379",
@@ -31,11 +35,11 @@ def test_the_first_reports_of_nodes_are_no_fault_of_the_store(capsys):
         assert text.count("ignored") == bool(shown)
 
 
-def test_an_order_is_named_once(capsys):
-    order, other = {"action": "drain", "target": "fra"}, {"action": "down", "target": "nyc"}
-    render.print_override({"edge-1": {"overrides": [order]}}, order)
-    render.print_override({"edge-1": {"overrides": [order, other]}}, order)
-    render.print_override({"edge-1": {"overrides": []}}, {"action": "auto", "target": "fra"})
+def test_an_override_is_named_once(capsys):
+    drain = ActiveOverride(target="fra", action="drain")
+    other = ActiveOverride(target="nyc", action="down")
+    for action, active in (("drain", [drain]), ("drain", [drain, other]), ("auto", [])):
+        print_result(Responses({"edge-1": OverrideList(active)}), action, "fra")
     assert capsys.readouterr().out.splitlines() == [
         "edge-1: drain fra is active",
         "edge-1: drain fra is active; other overrides: down nyc",

@@ -14,10 +14,10 @@ from gslb.health.overrides import (
     TOMBSTONE_MS,
     Overrides,
     SafetyRule,
-    broken_rule,
     latest_match,
     latest_of_server,
     parse_target,
+    violated_rule,
 )
 from gslb.model import State
 
@@ -37,7 +37,7 @@ TARGETS = ["eu-west", "eu-*", "*/web", "eu/web/10.0.0.1:80", "eu/web/[::1]:80", 
 
 @pytest.mark.parametrize("text", TARGETS)
 def test_targets(text):
-    assert parse_target(text) == text
+    assert str(parse_target(text)) == text
 
 
 @pytest.mark.parametrize("text", ["", "a/b/c/d", "a@b@c", "a/b@c", "a b", "a/", "@a", "é"])
@@ -251,21 +251,21 @@ CAPACITIES = {"eu": 100, "us": 100, "ap": 50}
         (SafetyRule(keep_up=1, of=("eu", "us")), {"eu": "drain"}, ""),
         (
             SafetyRule(keep_up=1, of=("eu", "us")),
-            {"eu": "drain", "us": "down by health"},
-            "us (down by health)",
+            {"eu": "drain", "us": "unhealthy"},
+            "us (unhealthy)",
         ),
         (SafetyRule(keep_up=2, of=("eu", "us", "ap")), {"ap": "drain"}, ""),
         (SafetyRule(capacity=0.5), {"eu": "drain"}, ""),
         (
             SafetyRule(capacity=0.5),
             {"eu": "drain", "ap": "down"},
-            "40% of the capacity would be left",
+            "40% of the capacity would remain",
         ),
         (SafetyRule(), {"eu": "drain", "us": "down", "ap": "down"}, ""),
     ],
 )
 def test_rules(rule, out, minds):
-    said = broken_rule([rule], CAPACITIES, out)
+    said = violated_rule([rule], CAPACITIES, out)
     assert (minds in said) if minds else said == ""
 
 

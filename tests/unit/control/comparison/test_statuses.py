@@ -3,7 +3,7 @@ from dataclasses import replace
 import pytest
 
 from gslb.control.comparison.statuses import after_override, destinations, with_known_regions
-from gslb.model import Leadership, RegionStatus, State, Status
+from gslb.model import Leadership, OverrideTarget, RegionStatus, State, Status
 
 UP, DOWN, DRAINING, UNKNOWN = (
     RegionStatus(one) for one in (State.UP, State.DOWN, State.DRAINING, State.UNKNOWN)
@@ -12,31 +12,31 @@ STATUS = Status(regions={"eu-west": UP, "us-east": UP, "ap-south": DRAINING})
 PAIRS = [f"{service}@{region}" for service in ("www", "api") for region in STATUS.regions]
 
 
-def ordered(target, action, by_health=State.UP):
-    return after_override(STATUS, PAIRS, target, action, lambda _: by_health)
+def overridden(target, action, by_health=State.UP):
+    return after_override(STATUS, PAIRS, OverrideTarget.parse(target), action, lambda _: by_health)
 
 
 @pytest.mark.parametrize(
     ("action", "state"), [("drain", State.DRAINING), ("down", State.DOWN), ("up", State.UP)]
 )
-def test_an_order_for_regions_changes_these_alone(action, state):
-    after = ordered("eu-*", action)
+def test_an_override_for_regions_changes_these_alone(action, state):
+    after = overridden("eu-*", action)
     assert after.regions["eu-west"].state is state
     assert [after.regions["us-east"], after.regions["ap-south"]] == [UP, DRAINING]
 
 
-def test_after_the_end_of_an_order_health_decides():
-    assert ordered("ap-south", "auto").regions["ap-south"].state is State.UP
-    assert ordered("ap-south", "auto", State.DOWN).regions["ap-south"].state is State.DOWN
+def test_after_the_end_of_an_override_health_decides():
+    assert overridden("ap-south", "auto").regions["ap-south"].state is State.UP
+    assert overridden("ap-south", "auto", State.DOWN).regions["ap-south"].state is State.DOWN
 
 
 def test_a_weight_changes_the_share():
-    assert ordered("eu-west", "weight:25").regions["eu-west"].share == 0.25
-    assert ordered("eu-west", "weight:auto").regions["eu-west"].share == 1.0
+    assert overridden("eu-west", "weight:25").regions["eu-west"].share == 0.25
+    assert overridden("eu-west", "weight:auto").regions["eu-west"].share == 1.0
 
 
-def test_an_order_for_a_service_leaves_the_region_to_the_others():
-    after = ordered("www@eu-west", "drain")
+def test_an_override_for_a_service_leaves_the_region_to_the_others():
+    after = overridden("www@eu-west", "drain")
     assert after.regions == STATUS.regions
     assert after.services == {"www@eu-west": replace(UP, state=State.DRAINING, forced=True)}
 
@@ -52,7 +52,7 @@ def test_reasons_move_nobody_either():
         STATUS, regions=STATUS.regions | {"eu-west": replace(UP, reason="3 of 3 see it up")}
     )
     assert destinations(other) == destinations(STATUS)
-    assert destinations(ordered("eu-west", "drain")) != destinations(STATUS)
+    assert destinations(overridden("eu-west", "drain")) != destinations(STATUS)
 
 
 def test_finding_the_first_leader_has_moved_nobody():

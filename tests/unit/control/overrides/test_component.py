@@ -1,4 +1,4 @@
-"""Control's part in overrides: obeyed at once and alone, kept over a restart, told on, no more than rules allow."""
+"""Overrides apply at once without other nodes, survive a restart, propagate, and obey the safety rules."""
 
 import time
 from dataclasses import replace
@@ -6,6 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from gslb.common.json_documents import to_json
 from gslb.config.compile.plan import compile_plan
 from gslb.config.load import load
 from gslb.control.overrides.api import OverrideApi
@@ -58,17 +59,17 @@ class Node:
         self.applied += 1
 
     def apply(self, target, action, reason="x", **options):
-        return self.api.apply(OverrideChange(target, action, reason, "ada", **options))
+        return to_json(self.api.apply(OverrideChange(target, action, reason, "ada", **options)))
 
     def receive_from(self, other, sequence=1):
         report = Report("view", other.name, 1, sequence, other.overrides.report())
         self.overrides.receive("view", [report], 0.0)
 
-    def told(self):
+    def reported(self):
         return self.overrides.report()["overrides"]
 
 
-def test_a_word_is_obeyed_at_once_and_alone(tmp_path):
+def test_an_override_applies_at_once_without_other_nodes(tmp_path):
     node = Node(tmp_path)
     node.apply("us-east", "drain")
     assert node.applied == 1
@@ -80,38 +81,36 @@ def test_a_word_is_obeyed_at_once_and_alone(tmp_path):
 def test_an_alias_stands_for_its_service(tmp_path):
     node = Node(tmp_path)
     node.apply("blog.example.com@us-east", "drain")
-    assert [one["target"] for one in node.told()] == ["www.example.com@us-east"]
+    assert [one["target"] for one in node.reported()] == ["www.example.com@us-east"]
     node.apply("x.apps.example.com@us-east", "auto")
     assert node.overrides.services() == {}
 
 
-def test_with_own_keys_a_region_node_gives_orders_for_its_region_only(tmp_path):
+def test_with_own_keys_a_region_node_accepts_overrides_for_its_region_only(tmp_path):
     node = Node(tmp_path, node_keys={"eu-west": ("key",)})
     for target in ("us-east", "*", "eu-*", "www.example.com@us-east"):
-        with pytest.raises(
-            ChangeRefused, match="eu-west only: use an edge for this one"
-        ) as refused:
+        with pytest.raises(ChangeRefused, match="eu-west only: set this one at an edge") as refused:
             node.apply(target, "drain")
         assert refused.value.status == 404, "the commands ask the other nodes on the host"
     node.apply("eu-west", "drain")
     node.apply("www.example.com@eu-west", "drain")
     node.apply("eu-west/web/web-1", "down")
-    assert len(node.told()) == 3
+    assert len(node.reported()) == 3
 
 
 def test_a_server_of_another_region_can_be_named_if_the_override_reaches_it(tmp_path):
     node = Node(tmp_path)
-    with pytest.raises(ChangeRefused, match="give this override on the hosts of us-east"):
+    with pytest.raises(ChangeRefused, match="set this override on the hosts of us-east"):
         node.apply("us-east/web/web-1", "drain")
     node.remote_servers = ["us-east/web/web-1"]
-    with pytest.raises(ChangeRefused, match=r"there is us-east/web/web-1$"):
+    with pytest.raises(ChangeRefused, match=r"known: us-east/web/web-1$"):
         node.apply("us-east/web/wbe-1", "drain")
     node.apply("us-east/web/web-1", "drain")
     node.apply("us-east/web", "down")
-    assert (len(node.told()), node.overrides.servers()) == (2, {})
+    assert (len(node.reported()), node.overrides.servers()) == (2, {})
 
 
-def test_it_holds_over_a_restart(tmp_path):
+def test_overrides_survive_a_restart(tmp_path):
     node = Node(tmp_path)
     node.apply("eu-west/web/web-1", "down")
     node.apply("us-east", "drain", duration_s=3600)
@@ -128,11 +127,11 @@ def test_a_pattern_that_would_take_for_ever_is_dropped_from_the_disk_and_the_res
     node.directory.save("overrides", {"overrides": [{**row, "target": "*a" * 20 + "*b"}, row]})
     node.directory.close()
     again = Node(tmp_path)
-    assert [one["target"] for one in again.told()] == ["us-east"]
+    assert [one["target"] for one in again.reported()] == ["us-east"]
     assert again.overrides.regions().keys() == {"us-east"}
 
 
-def test_it_is_told_on_and_the_newest_word_wins(tmp_path):
+def test_overrides_propagate_and_the_newest_wins(tmp_path):
     one, two = Node(tmp_path, "eu-west/a"), Node(tmp_path, "edge-1")
     one.apply("us-east", "drain")
     two.receive_from(one)
@@ -144,7 +143,7 @@ def test_it_is_told_on_and_the_newest_word_wins(tmp_path):
     assert one.applied == 2, "the same again is no news"
 
 
-def test_an_end_ends_it(tmp_path):
+def test_an_override_expires(tmp_path):
     node = Node(tmp_path)
     node.apply("us-east", "drain", duration_s=0.05)
     deadline = time.monotonic() + 60
@@ -169,16 +168,16 @@ def test_what_makes_no_sense_here_is_refused_and_changes_nothing(tmp_path, targe
     with pytest.raises(ChangeRefused) as refused:
         node.apply(target, action)
     assert refused.value.status == code
-    assert (node.applied, node.told()) == (0, [])
+    assert (node.applied, node.reported()) == (0, [])
 
 
-def test_a_rule_is_not_broken_but_by_the_glass_and_that_is_recorded(tmp_path):
+def test_only_break_glass_violates_a_rule_and_that_is_recorded(tmp_path):
     node = Node(tmp_path, rules=(SafetyRule(keep_up=2),))
     node.apply("us-east", "drain")
     with pytest.raises(ChangeRefused, match="must stay up"):
         node.apply("ap-south", "down")
     node.apply("ap-south", "down", break_glass=True)
-    assert node.told()[0]["broke_glass"] is True
+    assert node.reported()[0]["broke_glass"] is True
 
 
 def test_a_service_keeps_a_region_for_new_clients(tmp_path):
@@ -196,7 +195,7 @@ def test_a_service_keeps_a_region_for_new_clients(tmp_path):
             node.apply(target, action)
     node.apply("eu-west", "drain", break_glass=True)
     node.apply("ap-south", "drain", break_glass=True)
-    assert [one["broke_glass"] for one in node.told()] == [True, True, False]
+    assert [one["broke_glass"] for one in node.reported()] == [True, True, False]
     node.apply("us-east", "auto")
     node.apply("us-east", "down", break_glass=True)
     node.apply("us-east", "drain")  # as few regions as before
@@ -213,7 +212,7 @@ def test_a_drain_says_how_long_resolvers_may_send_clients(tmp_path):
     assert ends["eu-west/web"] is None
 
 
-def test_the_log_says_what_an_order_does(tmp_path, caplog):
+def test_changes_are_logged(tmp_path, caplog):
     node = Node(tmp_path)
     node.apply("us-east", "drain", reason="")
     node.apply("us-east", "auto")
@@ -237,7 +236,7 @@ def test_a_region_name_follows_the_services_behind_it_if_they_agree(tmp_path):
     assert node.overrides.services().keys() == {"www.example.com@eu-west", "eu.example.com@eu-west"}
     node.apply("api.example.com@eu-west", "down")
     assert "all.example.com@eu-west" in node.overrides.services()
-    with pytest.raises(ChangeRefused, match="nothing here is called"):
+    with pytest.raises(ChangeRefused, match="unknown target"):
         node.apply("eu.example.com@eu-west", "down")
 
 

@@ -4,7 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from gslb.control.overrides.drain_cost import LostLogIns, SessionRule, drain_cost
+from gslb.control.overrides.drain_cost import SessionRule, drain_cost
+from gslb.control.overrides.models import LostLogins
 from gslb.model import Location, Plan, Region, RegionStatus, Service, State, Status
 from gslb.steering.geo.locate import Locator
 from gslb.steering.hashing import client_unit
@@ -21,7 +22,7 @@ TEN = [client_unit((10 << 24) + (number << 8), 4) for number in range(10)]
 THREE = [client_unit((11 << 24) + (number << 8), 4) for number in range(3)]
 
 
-def cost(drained, *order, rules, recent=None, leave=False, down=(), chain=(), eu=EU):
+def cost(drained, *order, rules, recent=None, move_sessions=False, down=(), chain=(), eu=EU):
     regions = {one.name: one for one in (eu, FRA, US)}
     service = Service(WWW, tuple(regions[name] for name in order), (Failover(order), *chain))
     home = Service(f"{drained}.example.com", service.regions, (Failover(order),), home=drained)
@@ -31,7 +32,15 @@ def cost(drained, *order, rules, recent=None, leave=False, down=(), chain=(), eu
     )
     recent = {WWW: TEN} if recent is None else recent
     names = {f"{one}@{drained}" for one in plan.services}
-    return drain_cost(plan, Locator(None, plan.services), status, recent, names, rules, leave=leave)
+    return drain_cost(
+        plan,
+        Locator(None, plan.services),
+        status,
+        recent,
+        names,
+        rules,
+        move_sessions=move_sessions,
+    )
 
 
 def test_users_of_a_region_with_another_balancer():
@@ -44,10 +53,10 @@ def test_users_who_come_to_a_region_that_can_not_forward_them():
     assert cost("eu", "eu", "us", "fra", rules={"eu": OURS, "us": OURS}) == []
     reason = "fra can't forward them to eu"
     assert cost("eu", "eu", "fra", "us", rules={"eu": OURS, "us": OURS}) == [
-        LostLogIns("eu", reason, 10)
+        LostLogins("eu", reason, 10)
     ]
     assert cost("eu", "eu", "us", "fra", rules={"eu": OURS, "us": OURS}, down=["us"]) == [
-        LostLogIns("eu", reason, 10)
+        LostLogins("eu", reason, 10)
     ]
     refusing = SessionRule({"web"}, {"api"})
     assert (
@@ -81,10 +90,10 @@ def test_a_region_whose_clients_are_not_known_has_users_all_the_same():
 
 def test_sessions_that_have_to_leave():
     rules = {"eu": OURS, "us": OURS}
-    assert cost("eu", "eu", "us", rules=rules, leave=True) == [
-        LostLogIns("eu", "their sessions have to leave eu", 10)
+    assert cost("eu", "eu", "us", rules=rules, move_sessions=True) == [
+        LostLogins("eu", "their sessions have to leave eu", 10)
     ]
 
 
 def test_a_region_without_sticky_sessions_has_its_log_ins_elsewhere():
-    assert cost("eu", "eu", "fra", rules={"eu": SessionRule()}, leave=True) == []
+    assert cost("eu", "eu", "fra", rules={"eu": SessionRule()}, move_sessions=True) == []

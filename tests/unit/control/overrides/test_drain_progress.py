@@ -36,7 +36,7 @@ class Drain:
         self.report = lambda slot, *ids: receive(slot, UsedSessions(frozenset(ids)))
 
     def __getitem__(self, name):
-        return self.progress.describe()["drain"][name]
+        return getattr(self.progress.describe().drain, name)
 
 
 def test_a_session_of_two_workers_counts_once_and_ends(monkeypatch):
@@ -67,7 +67,7 @@ def test_what_old_workers_still_serve_counts():
     assert (drain["clients_left"], drain["requests_left"], drain["done"]) == (2, 2, False)
 
 
-def test_the_bounds(monkeypatch):
+def test_the_number_of_counted_sessions_is_limited(monkeypatch):
     monkeypatch.setattr(module, "SESSIONS_MAX", 3)
     drain = Drain()
     drain.report(1, *(bytes([one]) for one in range(9)))
@@ -92,24 +92,24 @@ def test_a_region_has_drained_when_all_its_nodes_have():
     assert (drain["done"], drain.progress.report()) == (True, {"drained": True})
     now = time.monotonic()
 
-    def hear(node, region="eu-west", at=now, **payload):
+    def receive(node, region="eu-west", at=now, **payload):
         payload = {"region": region, "state": "draining", **payload}
         drain.progress.receive("region", [Report("region", node, 1, 1, payload)], at)
 
-    hear("us-east/1", "us-east", drained=False)
-    hear("eu-west/1", drained=False)  # its own report
-    hear("eu-west/3")  # an older release, or no drain yet
+    receive("us-east/1", "us-east", drained=False)
+    receive("eu-west/1", drained=False)  # its own report
+    receive("eu-west/3")  # an older release, or no drain yet
     assert drain["done"]
-    hear("eu-west/2", drained=False)
+    receive("eu-west/2", drained=False)
     assert (drain["busy_nodes"], drain["done"], drain.progress.report()) == (
         ["eu-west/2"],
         False,
         {"drained": True},
     )
-    assert "also left at eu-west/2" in render.drained(drain.progress.describe()["drain"])
-    hear("eu-west/2", drained=True)
+    assert "also left at eu-west/2" in render.describe_drain(drain.progress.describe().drain)
+    receive("eu-west/2", drained=True)
     assert drain["done"]
-    hear("eu-west/2", at=now - module.HEARD_S, drained=False)  # it is gone
+    receive("eu-west/2", at=now - module.REPORT_TIMEOUT_S, drained=False)  # it is gone
     assert drain["done"]
     drain.progress.update("", now, None)
     assert drain.progress.report() == {}

@@ -4,7 +4,7 @@ import pytest
 
 from gslb.control.overrides.safety import SafetyCheck
 from gslb.health.overrides import Overrides, SafetyRule
-from gslb.model import Location, Plan, Region, RegionStatus, Service, State, Status
+from gslb.model import Location, OverrideTarget, Plan, Region, RegionStatus, Service, State, Status
 
 REGIONS = {name: Region(name, Location(0, 0), (), (), "") for name in ("eu", "us", "ap")}
 WWW = Service("www", tuple(REGIONS.values()), ())
@@ -18,13 +18,15 @@ def check(*down, rules=()):
 
 def test_regions_that_are_down_count_against_a_rule():
     rules = [SafetyRule(keep_up=2, of=tuple(REGIONS))]
-    assert check(rules=rules).violation("eu", "drain") == ""
+    assert check(rules=rules).violation(OverrideTarget.parse("eu"), "drain") == ""
     assert (
         check("us", rules=rules)
-        .violation("eu", "drain")
-        .endswith("eu (drain), us (down by health)")
+        .violation(OverrideTarget.parse("eu"), "drain")
+        .endswith("eu (drain), us (unhealthy)")
     )
-    assert check("us", rules=rules).violation("www@eu", "drain") == "", "it is about whole regions"
+    assert check("us", rules=rules).violation(OverrideTarget.parse("www@eu"), "drain") == "", (
+        "it is about whole regions"
+    )
 
 
 @pytest.mark.parametrize(
@@ -38,5 +40,7 @@ def test_regions_that_are_down_count_against_a_rule():
 )
 def test_only_what_stops_new_clients_can_take_the_last_region(target, action, is_refused):
     safety = check("us", "ap")
-    assert ("www would have no region left" in safety.violation(target, action)) is is_refused
+    assert (
+        "www would have no region left" in safety.violation(OverrideTarget.parse(target), action)
+    ) is is_refused
     assert safety.current.rows() == []

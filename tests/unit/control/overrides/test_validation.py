@@ -18,7 +18,7 @@ PLAN = Plan("test", 1, REGIONS, {"www": WWW}, {})
 def validate(target, action, active=()):
     plan = replace(PLAN, regions=REGIONS | {"eu": replace(REGIONS["eu"], was="europe")})
     validator = OverrideValidator("edge-1", "", plan, False, active, ["us/web/web-1"])
-    return validator.validate(OverrideChange(target, action))
+    return str(validator.validate(OverrideChange(target, action)))
 
 
 @pytest.mark.parametrize("target", ["eu", "*", "www@us", "us/web", "us/web/web-1"])
@@ -27,7 +27,7 @@ def test_valid_targets(target):
 
 
 @pytest.mark.parametrize(
-    ("target", "error"), [("mars", "there is ap, eu, us"), ("europe", "is called eu now")]
+    ("target", "error"), [("mars", "known: ap, eu, us"), ("europe", "renamed to eu")]
 )
 def test_an_error_names_what_would_be_right(target, error):
     with pytest.raises(ChangeRefused, match=error):
