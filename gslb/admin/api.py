@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import Annotated, Any, Protocol
+from typing import Any, Protocol
 from urllib.parse import quote, unquote
 
 from aiohttp import hdrs, web
@@ -29,6 +29,7 @@ from gslb.admin.handlers import (
     STILL_ALLOWED,
     Handler,
     Operations,
+    Reply,
     author,
     is_dry_run,
     respond,
@@ -48,6 +49,7 @@ from gslb.admin.operators import (
     denial,
     identify,
 )
+from gslb.admin.reload_responses import ReloadPreview, ReloadResult, RestartAccepted
 from gslb.admin.request_schema import ExplainQuery, NodeCommandQuery, ReloadQuery, SignIn
 from gslb.balancer.own_address import is_loopback
 from gslb.common.json_documents import JsonObject
@@ -55,7 +57,7 @@ from gslb.config.files.accepted import AUTHOR_MAX
 from gslb.errors import ChangeRefused, ConfigError, DatabaseUnavailable, GslbError
 from gslb.http.request import host_name
 from gslb.model import AdminAccess, Scope
-from gslb.model.keys import doc
+from gslb.model.answer_sample import AnswersResponse
 
 REQUESTS_MAX = 64  # concurrent requests of one identity; further requests get 503
 # These routes are exempt: they never wait, or have a limit of their own.
@@ -97,46 +99,35 @@ class NodeView(Protocol):
             GslbError: If there is no such service or client.
         """
 
-    async def answers(self) -> dict[str, Any]:
+    async def answers(self) -> AnswersResponse:
         """Returns the answers for a sample of clients (control/comparison/answers.py)."""
 
-    async def reload(self, *, accept: bool, at_once: bool, author: str) -> dict[str, Any]:
+    async def reload(self, *, accept: bool, skip_canary: bool, author: str) -> ReloadResult:
         """Reloads the configuration.
 
         Args:
             accept: Apply it regardless of how much it changes for clients.
-            at_once: Don't wait for a canary on another node.
+            skip_canary: Don't wait for a canary on another node.
             author: Who requested the reload.
 
         Raises:
             ConfigError: If the configuration is rejected. Nothing has changed in that case.
         """
 
-    async def roll_back(self, author: str) -> dict[str, Any]:
+    async def roll_back(self, author: str) -> ReloadResult:
         """Restores the previous configuration. Raises ConfigError if there is none."""
 
-    def restart(self, author: str) -> dict[str, Any]:
+    def restart(self, author: str) -> RestartAccepted:
         """Starts a restart in place. Raises GslbError if the node can't do that."""
 
-    async def try_reload(self, *, accept: bool) -> FilesPreview:
+    async def preview_reload(self, *, accept: bool) -> ReloadPreview:
         """Previews `reload`."""
 
-    async def preview_rollback(self) -> FilesPreview:
+    async def preview_rollback(self) -> ReloadPreview:
         """Previews `roll_back`."""
 
-    async def try_restart(self) -> FilesPreview:
+    async def preview_restart(self) -> ReloadPreview:
         """Previews `restart`."""
-
-
-@dataclass(frozen=True, slots=True)
-class FilesPreview:
-    """The preview of a reload, a rollback or a restart."""
-
-    allowed: Annotated[
-        bool, doc("whether the node would do it; of several edges, one does it first")
-    ]
-    problems: Annotated[Sequence[str], doc("why not")] = ()
-    changes: Annotated[Sequence[str], doc("what would change, as `gslb plan` says it")] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -177,7 +168,7 @@ class AdminApi:
             self._permission = unix_socket.permission(socket_path)
         else:
             self._permission = "this node has no Unix socket"
-        self._sample: asyncio.Future[dict[str, Any]] | None = None
+        self._sample: asyncio.Future[AnswersResponse] | None = None
         self._reloading = 0
         self._serving = Counter[Identity]()  # all clients without a token share one identity
         self._expensive: defaultdict[Identity, asyncio.Lock] = defaultdict(asyncio.Lock)
@@ -198,8 +189,9 @@ class AdminApi:
         except web.HTTPException as error:
             if error.status < 400:
                 raise
-            allow = {hdrs.ALLOW: error.headers[hdrs.ALLOW]} if hdrs.ALLOW in error.headers else {}
-            return _error(error.status, _error_message(error, request), headers=allow)
+            names = (hdrs.ALLOW, hdrs.RETRY_AFTER)
+            headers = {name: error.headers[name] for name in names if name in error.headers}
+            return _error(error.status, _error_message(error, request), headers=headers)
         except ConfigError as error:
             problems = [{**problem.to_dict(), "text": str(problem)} for problem in error.problems]
             return _error(
@@ -328,27 +320,27 @@ class AdminApi:
             sections=node.status_sections(),
         )
         api.get("/explain", "Why a client gets its region", self._explain)
-        api.get("/answers", "What a sample of clients gets, for `gslb plan`", self._answers)
+        api.get("/answers", "The answers for a sample of clients, for `gslb plan`", self._answers)
         api.change(
             "POST",
             "/reload",
-            "Reads the configuration again, and uses it",
+            "Reload the configuration",
             self._reload,
             self._preview_reload,
         )
         api.change(
             "POST",
             "/reload/rollback",
-            "Returns to the configuration before, on all nodes",
+            "Roll back to the previous configuration, on all nodes",
             self._roll_back,
             node.preview_rollback,
         )
         api.change(
             "POST",
             "/restart",
-            "Restarts this node without losing a request",
+            "Restart this node without losing a request",
             self._restart,
-            node.try_restart,
+            node.preview_restart,
         )
 
     async def _index(self, api: Operations, request: web.Request) -> web.Response:
@@ -368,39 +360,38 @@ class AdminApi:
     def _explain(self, query: ExplainQuery) -> dict[str, Any]:
         return self._node.explain(query.name, query.client, query.without)
 
-    async def _answers(self) -> dict[str, Any]:
+    async def _answers(self) -> AnswersResponse:
         """Concurrent requests share one computation, because a reload has to wait for it."""
         if self._sample is None or self._sample.done():
             self._sample = asyncio.ensure_future(self._node.answers())
         return await asyncio.shield(self._sample)
 
-    async def _reload(self, query: ReloadQuery) -> web.Response:
+    async def _reload(self, query: ReloadQuery) -> ReloadResult:
         """Responds after a reload that read the configuration after this request arrived."""
         if self._reloading >= RELOADS_MAX:
-            return _error(
-                503, f"{RELOADS_MAX} requests wait for a reload", headers={hdrs.RETRY_AFTER: "1"}
+            raise web.HTTPServiceUnavailable(
+                reason=f"{RELOADS_MAX} requests wait for a reload", headers={hdrs.RETRY_AFTER: "1"}
             )
         self._reloading += 1
         try:
             accept = query.accept == "yes"
-            at_once = query.now == "yes"
-            result = await self._node.reload(
-                accept=accept, at_once=at_once, author=query.author[:AUTHOR_MAX]
+            skip_canary = query.skip_canary == "yes"
+            return await self._node.reload(
+                accept=accept, skip_canary=skip_canary, author=query.author[:AUTHOR_MAX]
             )
-            return respond(result)
         finally:
             self._reloading -= 1
 
-    async def _preview_reload(self, query: ReloadQuery) -> FilesPreview:
-        return await self._node.try_reload(accept=query.accept == "yes")
+    async def _preview_reload(self, query: ReloadQuery) -> ReloadPreview:
+        return await self._node.preview_reload(accept=query.accept == "yes")
 
-    async def _roll_back(self, query: NodeCommandQuery) -> dict[str, Any]:
+    async def _roll_back(self, query: NodeCommandQuery) -> ReloadResult:
         """Responds once the node uses the previous configuration."""
         return await self._node.roll_back(query.author[:AUTHOR_MAX])
 
-    async def _restart(self, query: NodeCommandQuery) -> web.Response:
+    async def _restart(self, query: NodeCommandQuery) -> Reply[RestartAccepted]:
         """Responds before the restart, which then increases `incarnation` in `/status`."""
-        return respond(self._node.restart(query.author[:AUTHOR_MAX]), 202)
+        return Reply(self._node.restart(query.author[:AUTHOR_MAX]), 202)
 
 
 async def _read_body(request: web.Request) -> None:

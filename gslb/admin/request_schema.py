@@ -97,10 +97,8 @@ class NodeCommandQuery(ChangeQuery):
 class ReloadQuery(NodeCommandQuery):
     """The parameters of `POST /reload`."""
 
-    accept: Annotated[YesNo, doc("`yes`: use the files, however much they change for clients")] = (
-        "no"
-    )
-    now: Annotated[YesNo, doc("`yes`: don't wait until another node has tried the files")] = "no"
+    accept: Annotated[YesNo, doc("`yes`: accept a large impact on clients")] = "no"
+    skip_canary: Annotated[YesNo, doc("`yes`: don't wait for the canary on another node")] = "no"
 
 
 class ExplainQuery(QueryModel):

@@ -38,7 +38,8 @@ from gslb.health.checks.tcp import TcpCheck
 from gslb.health.probing.prober import Prober
 from gslb.health.probing.probes import ProbeTarget
 from gslb.health.region_check import RegionCheck
-from gslb.model import GeoSource, Plan, ServerTls, host_of
+from gslb.model import GeoSource, OverrideTarget, Plan, ServerTls, host_of
+from gslb.model.answer_sample import AnswersResponse
 from gslb.steering.geo.database import AsnDatabase, Database
 from gslb.steering.geo.locate import Locator
 from gslb.tools.migration.health_checks import ALWAYS_UP
@@ -138,7 +139,7 @@ def plan(
         result = {
             "changes": bool(changes),
             **asdict(changes),
-            "silent": unreachable,
+            "unreachable": unreachable,
             "problems": [str(problem) for problem in new.problems],
             "notes": new_notes,
         }
@@ -154,9 +155,8 @@ def _active_answers(urls: list[str]) -> SampleAnswers:
     """Fetch sample answers from the first running node, or raise `NodeUnreachable`."""
     for url in urls:
         with contextlib.suppress(client.NodeUnreachable):
-            return SampleAnswers.from_json(
-                client.request_json(url, "/answers", timeout_s=ANSWER_MAX_S)
-            )
+            response = client.request(url, "/answers", AnswersResponse, timeout_s=ANSWER_MAX_S)
+            return SampleAnswers.from_response(response)
     raise client.NodeUnreachable(
         f"no node answers at {', '.join(urls)}: name one with --node, or the active configuration "
         "with --against"
@@ -211,7 +211,7 @@ def _print_comparison(
                     escape(move.old),
                     escape(move.new),
                     f"{move.share:.1%}",
-                    move.places,
+                    move.top_countries,
                 )
         console.print(rows)
     for service in changes.moves:
@@ -237,7 +237,7 @@ def _print_losses(changes: Comparison, unreachable: Mapping[str, str]) -> None:
                     f"{escape(unreachable[address])}"
                 )
     for name, kinds in changes.lost.items():
-        console.print(f"[red]{escape(name)}[/]: no answer any more for {', '.join(kinds)}")
+        console.print(f"[red]{escape(name)}[/]: no longer answered for {', '.join(kinds)}")
     for name in changes.aliases:
         console.print(f"[red]{escape(name)}[/]: {NO_ALIAS}")
 
@@ -262,7 +262,7 @@ def _unreachable_addresses(
     targets: dict[str, ProbeTarget] = {}
     tls = ServerTls(verify=False)  # edges verify certificates, with their own CAs
     for owner, address in addresses[:ADDRESSES_MAX]:
-        name = owner.rpartition("@")[2]
+        name = OverrideTarget.parse(owner).region
         region = config.regions[name]
         check: Any = TcpCheck()
         if region.balancer is not None:

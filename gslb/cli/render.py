@@ -15,6 +15,7 @@ from gslb.admin import client
 from gslb.cli.answers import Failure
 from gslb.cli.terminal import new_console
 from gslb.control.overrides.models import DrainReport, DrainStatus, OverridesStatus
+from gslb.control.rollout.models import ConfigurationState, RolloutStatus
 from gslb.health.overrides import ActiveOverride
 
 COLOURS = {
@@ -69,18 +70,26 @@ def print_check(summary: Mapping[str, Any]) -> None:
         console.print(f"not checked: {', '.join(summary['unread'])}")
 
 
+def print_configuration_state(node: str, configuration: ConfigurationState) -> None:
+    """Print why a node doesn't use all of its configuration on disk, if it doesn't."""
+    node = escape(node)
+    if pending := escape(configuration.pending):
+        console.print(f"[yellow]{node}: the new configuration is pending: {pending}[/]")
+    if keys := escape(", ".join(configuration.needs_restart)):
+        when = " after that" if pending else ""
+        console.print(f"[yellow]{node}: needs a restart{when}: {keys}[/]")
+    if refused := escape(configuration.refused):
+        console.print(f"[red]{node}: the new configuration is not in use: {refused}[/]")
+
+
 def _print_problems(*answers: Mapping[str, Any]) -> None:
     """Print what needs attention first: an unapplied configuration, and failing workers."""
     for answer in answers:
         node = escape(answer.get("node", "this node"))
-        configuration = answer.get("configuration", {})
-        if waits := configuration.get("waits"):
-            console.print(f"[yellow]{node}: the new configuration is pending: {escape(waits)}[/]")
-        if keys := ", ".join(configuration.get("needs_restart", ())):
-            when = " after that" if waits else ""
-            console.print(f"[yellow]{node}: needs a restart{when}: {escape(keys)}[/]")
-        if refused := configuration.get("refused"):
-            console.print(f"[red]{node}: the new configuration is not in use: {escape(refused)}[/]")
+        name = answer.get("node", "this node")
+        print_configuration_state(
+            name, client.parse(RolloutStatus, dict(answer), name).configuration
+        )
         for problem in answer.get("problems", []):
             console.print(f"[red]{node}: {escape(problem)}[/]")
 
@@ -615,41 +624,3 @@ def _scaling_table(pools: Mapping[str, Any]) -> Table:
             f"{wait_s:g} s" if wait_s else "",
         )
     return rows
-
-
-def print_restart(answers: Mapping[str, Any]) -> None:
-    """Print the result of ``gslb restart``."""
-    for name, answer in _answered(answers, "not restarted: "):
-        text = f"{answer['was']} → {answer['version']}, all workers are ready"
-        if answer["old_files"]:
-            text += ", with the previous configuration"
-        console.print(f"[green]{escape(name)}[/]: {text}")
-        _print_problems(answer)
-    if any("error" not in answer for answer in answers.values()):
-        console.print(
-            "Environment variables are unchanged: to change them, use `systemctl restart` or a "
-            "new container."
-        )
-
-
-def print_reload(answers: Mapping[str, Any]) -> None:
-    """Print the result of ``gslb reload``."""
-    for name, answer in _answered(answers):
-        waits = answer.get("waits")
-        if waits:
-            console.print(f"[green]{escape(name)}[/]: uses the previous configuration")
-            console.print(f"  [yellow]the new configuration is pending[/]: {escape(waits)}")
-        else:
-            console.print(f"[green]{escape(name)}[/]: uses this configuration")
-        if answer.get("canary"):
-            console.print(f"  {escape(answer['canary'])}")
-        when = " after that" if waits else ""
-        for key in answer.get("needs_restart", []):
-            console.print(f"  needs a restart{when}: {escape(key)}")
-    problems = [
-        str(problem.get("text") or problem.get("message"))
-        for answer in answers.values()
-        for problem in answer.get("problems", ())
-    ]
-    for text in dict.fromkeys(problems):  # the nodes of a host read the same files
-        console.print(f"  {escape(text)}")

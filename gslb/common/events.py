@@ -30,7 +30,8 @@ class Event:
     """One change.
 
     Attributes:
-        kind: The kind of thing that changed, such as "region", "server", "service" or "files".
+        kind: The kind of thing that changed, such as "region", "server", "service" or
+            "configuration".
         subject: Its name.
         state: Its new state, or the operator's action.
         text: A sentence for operators.

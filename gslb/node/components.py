@@ -42,7 +42,7 @@ from gslb.control.quotas.component import Quotas
 from gslb.control.rollout.component import Reloads
 from gslb.control.rollout.config_versions import ConfigVersions
 from gslb.control.rollout.geo_updates import GeoUpdates
-from gslb.control.rollout.previews import FilePreviews
+from gslb.control.rollout.previews import ReloadPreviews
 from gslb.control.rollout.server_precheck import ServerPreCheck
 from gslb.control.servers.api import ServersApi
 from gslb.control.servers.component import ServerRegistry
@@ -113,7 +113,7 @@ class Components:
             self.regions,
             self.all,
             unpack(last_totals) if last_totals is not None else {},
-            FilePreviews(context, plans, self._precheck),
+            ReloadPreviews(context, plans, self._precheck),
         )
 
         self.all += [

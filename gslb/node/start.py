@@ -102,7 +102,7 @@ def _run(options: NodeOptions, inherited: Inherited) -> int:
     start = Starter(options).choose(inherited)
     logs.configure(start.config.log.format, start.config.log.level, options.name)
     context = open_node(options, start, inherited)
-    if start.untried:
+    if start.is_fallback:
         log.error("the new configuration is not applied yet: the node starts with its last one")
         context.scoreboard.rows[0].header[HUPS] += 1  # control reloads, and logs the reason
     _check_geo_files(context)

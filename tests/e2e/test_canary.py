@@ -76,9 +76,9 @@ class Edges:
             lambda: self.regions() == list(regions), SHORT_S + 20, f"the answers {regions}"
         )
 
-    def used_at(self, edge, since, kind="files"):
+    def used_at(self, edge, since, kind="configuration"):
         """When newer files, or a newer "geo database", came into use. The event comes after the new answers."""
-        wanted = f"edge-{edge + 1}", kind, "in use"  # an edge has the events of the other one, too
+        wanted = f"edge-{edge + 1}", kind, "applied"  # an edge has the events of the other one, too
 
         def newest():
             events = get(f"{self.admin[edge]}/v1/events").json()["events"]
@@ -111,10 +111,10 @@ def test_one_edge_tries_a_change_and_an_operator_takes_it_back_everywhere(edges)
         edges.send_to("us-east", SHORT_S)
         asked_at, told = time.time(), box.gslb("reload")
         assert told.returncode == 0, told.stderr
-        assert "then edge-2 can apply it" in told.stdout
+        assert "then edge-2 can follow" in told.stdout
         edges.wait_for("us-east", "us-east")
         assert edges.used_at(0, asked_at) < edges.used_at(1, asked_at) > asked_at + SHORT_S
-        assert edges.files(0) == edges.files(1) == {**edges.files(0), "refused": "", "waits": ""}
+        assert edges.files(0) == edges.files(1) == {**edges.files(0), "refused": "", "pending": ""}
 
         assert box.gslb("reload", "--rollback", "--node", edges.admin[1]).returncode == 0
         edges.wait_for("eu-west", "eu-west")
@@ -135,13 +135,11 @@ def test_one_edge_tries_a_change_and_an_operator_takes_it_back_everywhere(edges)
         edges.send_to("us-east", LONG_S)
         told = box.gslb("reload")
         assert told.returncode == 0, told.stderr
-        assert (
-            "the new configuration is pending: edge-1 tries this configuration until" in told.stdout
-        )
+        assert "the new configuration is pending: edge-1 is the canary until" in told.stdout
         assert "without Redis" not in told.stdout
         edges.wait_for("us-east", "eu-west")
         until(
-            lambda: "edge-1 tries this configuration until" in edges.files(1)["waits"],
+            lambda: "edge-1 is the canary until" in edges.files(1)["pending"],
             5,
             "the time in the status",
         )
@@ -175,7 +173,7 @@ def test_a_change_with_a_problem_stops_at_the_first_edge(edges):
             "an alert",
         )
         assert edges.regions()[1] == "eu-west"
-        assert box.gslb("reload", "--now", "--node", edges.admin[1]).returncode == 0
+        assert box.gslb("reload", "--skip-canary", "--node", edges.admin[1]).returncode == 0
         edges.wait_for("us-east", "us-east")
         assert f"{operator()} applies the new configuration at once" in cluster.log_tail(
             "edge-2", 50
@@ -193,7 +191,8 @@ def test_a_change_with_a_problem_stops_at_the_first_edge(edges):
         edges.send_to("us-east", SHORT_S)
         control, asked_at = edges.status(1)["processes"][0]["pid"], time.time()
         assert [
-            "waits" in client.request_json(one, "/reload", method="POST") for one in edges.admin
+            bool(client.request_json(one, "/reload", method="POST")["pending"])
+            for one in edges.admin
         ] == [
             False,
             True,
@@ -218,7 +217,7 @@ def test_a_new_geo_database_reaches_one_edge_first_and_none_that_starts_untried(
         first, second = (edges.used_at(edge, written_at, "geo database") for edge in (0, 1))
         assert first < second > written_at + canary_s
         box.edit("gslb.yaml", "moves_max: 100%", "moves_max: 20%")
-        assert box.gslb("reload", "--now").returncode == 0
+        assert box.gslb("reload", "--skip-canary").returncode == 0
     own.write_bytes(everybody_in("IE", 53.3, -6.3))
     with running(box.cluster(), "edge-1"):
         until(

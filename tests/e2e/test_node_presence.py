@@ -92,7 +92,7 @@ def test_after_redis_was_added_the_edge_that_still_runs_without_it_is_named(smal
         )
         assert found["command"] == f"gslb status --node {other}"
         # in place of the canary's end
-        assert small.gslb("reload", "--now", "--node", other).returncode == 0
+        assert small.gslb("reload", "--skip-canary", "--node", other).returncode == 0
         assert (
             "edge-2: needs a restart: state.redis"
             in small.gslb(*found["command"].split()[1:]).stdout

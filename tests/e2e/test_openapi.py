@@ -107,7 +107,7 @@ def state(url):
     names = "overrides", "configuration", "reloads", "incarnation", "restarts_refused", "registry"
     silences = [one["rule"] for one in get(f"{url}/v1/alerts").json()["silences"]]
     events = get(f"{url}/v1/events").json()["events"]
-    orders = [one for one in events if one["kind"] in {"override", "silence", "files"}]
+    orders = [one for one in events if one["kind"] in {"override", "silence", "configuration"}]
     held = [
         {key: value for key, value in one.items() if not key.endswith("_s")}
         for one in status["overrides"]

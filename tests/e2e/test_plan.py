@@ -48,7 +48,7 @@ def test_what_new_files_would_change(sandbox):
         told = sandbox.gslb("plan")
         assert told.returncode == 1
         assert "eu-west" in told.stdout
-        assert "mail.example.com: no answer any more for AAAA" in told.stdout
+        assert "mail.example.com: no longer answered for AAAA" in told.stdout
         assert sandbox.status()["reloads"] == {"ok": 0, "refused": 0}
     alone = sandbox.gslb("plan")
     assert alone.returncode == 2
@@ -100,7 +100,7 @@ def test_a_reload_that_changes_too_much_needs_confirmation(sandbox):
 
     with running(sandbox.cluster(), "edge-1") as cluster:
         until(lambda: sandbox.region_of() == "eu-west", 20, "the edge")
-        assert "no other configuration" in sandbox.gslb("reload", "--rollback").stdout
+        assert "no previous configuration" in sandbox.gslb("reload", "--rollback").stdout
         sandbox.edit(
             "gslb.yaml", "steering: [nearest] ", "steering: [{failover: {order: [us-east]}}] "
         )
@@ -168,7 +168,7 @@ def test_the_networks_that_asked_lately_count_in_a_comparison(tmp_path):
         until(asked, 40, "a sample of the networks that asked")
         refused = sandbox.gslb("reload")
         assert refused.returncode == 2
-        assert "networks that asked for it lately move" in refused.stdout + refused.stderr
+        assert "networks that queried it recently move" in refused.stdout + refused.stderr
         assert "networks that queried it recently" in sandbox.gslb("plan").stdout
         cluster.stop()
         cluster.start("edge-1")  # it compares the files in the same way

@@ -68,7 +68,7 @@ class Regions:
             )
             self.copy()
             # it keeps its ports until a restart
-            assert self.reload("eu-west/second", "--now").returncode == 0
+            assert self.reload("eu-west/second", "--skip-canary").returncode == 0
             until(
                 lambda: len({self.files(node)["version"] for node in NODES}) == 1,
                 10,
@@ -211,7 +211,7 @@ def test_one_node_of_a_region_goes_first_and_one_region_before_the_others(region
     def all_use_them():
         files = {node: regions.files(node) for node in NODES}
         waits.update(
-            (node, re.sub(r"\d\d:\d\d:\d\d", "…", one["waits"])) for node, one in files.items()
+            (node, re.sub(r"\d\d:\d\d:\d\d", "…", one["pending"])) for node, one in files.items()
         )
         now = [node for node in NODES if files[node]["version"] != old]
         if now != users[-1]:
@@ -220,11 +220,11 @@ def test_one_node_of_a_region_goes_first_and_one_region_before_the_others(region
 
     for node in ("eu-west/second", "eu-west/demo"):
         assert "ap-south/demo must apply it first" in regions.reload(node).stdout
-    assert "then eu-west/demo can apply it" in regions.reload("ap-south/demo").stdout
+    assert "then eu-west/demo can follow" in regions.reload("ap-south/demo").stdout
     until(all_use_them, 2 * CANARY_S + 20, "the new files on all nodes")
     assert users == [[], ["ap-south/demo"], ["ap-south/demo", "eu-west/demo"], list(NODES)]
-    assert ("eu-west/demo", "ap-south/demo tries this configuration until …") in waits
-    assert ("eu-west/second", "eu-west/demo tries this configuration next until …") in waits
+    assert ("eu-west/demo", "ap-south/demo is the canary until …") in waits
+    assert ("eu-west/second", "eu-west/demo is the next canary until …") in waits
 
 
 @pytest.mark.needs("redis-server")

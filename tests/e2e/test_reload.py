@@ -146,6 +146,6 @@ def test_a_node_whose_region_left_the_files_goes_on_and_says_so(sandbox):
         )
         out = sandbox.gslb("reload", "--node", f"http://127.0.0.1:{sandbox.ports['9473']}")
         assert out.returncode == 2
-        assert "not in the files" in out.stdout
+        assert "not in the configuration" in out.stdout
         assert get(url, host="www.example.com").status == 200
         assert sandbox.status("9473")["reloads"] == {"ok": 0, "refused": 1}

@@ -84,7 +84,7 @@ def test_secondaries_follow_each_change(tmp_path):
         all_have(["198.51.100.10"], "api.example.com", "A", "not the standby", ports.values())
 
         box.edit("gslb.yaml", "data: 192.0.2.25", "data: 192.0.2.26")
-        print(box.gslb("reload", "--now"))  # the regions don't run
+        print(box.gslb("reload", "--skip-canary"))  # the regions don't run
         all_have(["192.0.2.26"], "mail.example.com", "A", "a new file reaches all")
         serials.append(serial())
 
@@ -145,7 +145,7 @@ def test_knot_refers_resolvers_to_the_edges_for_a_zone_below_its_own(tmp_path):
                 "an ALIAS may lead below the cut",
             )
             box.edit("gslb.yaml", child, child.replace("192.0.2.53", "192.0.2.54"))
-            done = box.gslb("reload", "--now", "--accept")
+            done = box.gslb("reload", "--skip-canary", "--accept")
             until(
                 lambda: refers_to("192.0.2.54"),
                 20,

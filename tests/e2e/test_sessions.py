@@ -161,7 +161,7 @@ def test_users_keep_their_servers_when_all_but_redis_is_new(sandbox, servers):
             until(recorded, 10, "the records")
             sandbox.edit("eu-west.yaml", "      health:", f"{added}      health:")
             node = f"http://127.0.0.1:{sandbox.ports['9471']}"
-            assert sandbox.gslb("reload", "--now", "--node", node).returncode == 0
+            assert sandbox.gslb("reload", "--skip-canary", "--node", node).returncode == 0
             assert [ask(port, User=user)[0] for user in users] == homes
         shutil.rmtree(sandbox.folder / "run" / "state")
         with running(cluster, "eu-west"):

@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from gslb.admin import client
-from gslb.cli import node
+from gslb.cli import reload
 from tests.support.sandbox import running, until
 from tests.support.small_sandbox import SmallSandbox
 
@@ -92,10 +92,12 @@ def test_the_last_reload_wins_and_all_that_wait_share_one(box):
         assert box.status()["reloads"] == {"ok": 0, "refused": 0}  # the node answers meanwhile
 
         slow.finish()
-        assert outcome(first) == (200, {"plan_generation": 2, "needs_restart": []})
+        applied = {"pending": "", "canary": ""}
+        assert outcome(first) == (200, {"plan_generation": 2, "needs_restart": [], **applied})
         outcomes = [outcome(one) for one in others]
         assert (
-            outcomes == [(200, {"plan_generation": 3, "needs_restart": ["workers changed"]})] * 30
+            outcomes
+            == [(200, {"plan_generation": 3, "needs_restart": ["workers changed"], **applied})] * 30
         )
         assert box.status()["reloads"] == {"ok": 2, "refused": 0}
         until(lambda: box.region_of() == "us-east", 5, "the newest files")
@@ -106,13 +108,13 @@ def test_the_last_reload_wins_and_all_that_wait_share_one(box):
 
 def test_the_command_waits_for_the_outcome_also_of_a_new_control(box, monkeypatch, capsys):
     monkeypatch.setattr(client, "TIMEOUT_S", 0.2)
-    monkeypatch.setattr(node, "PROGRESS_S", 0.1, raising=False)
+    monkeypatch.setattr(reload, "PROGRESS_S", 0.1)
     with running(box.cluster(), "edge-1"), ThreadPoolExecutor() as pool:
         until(lambda: box.region_of() == "ap-south", 20, "answers")
         slow, code = reload_slowly(
             box,
             "eu-west",
-            lambda: pool.submit(node.reload_nodes, box.config, node=box.admin, as_json=False),
+            lambda: pool.submit(reload.reload_nodes, box.config, node=box.admin, as_json=False),
         )
         until(
             lambda: "still waiting after" in capsys.readouterr().err,

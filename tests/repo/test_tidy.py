@@ -72,7 +72,7 @@ MAY_CATCH_ALL = {
 # `
 MAY_START_TASKS = {  # all others use gslb/common/tasks.py, which starts them again
     "gslb/admin/api.py",  # requests await it
-    "gslb/cli/node.py",  # a command, and no node
+    "gslb/cli/reload.py",  # a command, and no node
     "gslb/health/probing/runner.py",  # a TaskGroup of single probes, inside such a task
     "gslb/http/listeners/handshakes.py",  # one for each connection, like the next three
     "gslb/control/rollout/component.py",  # whoever asked for the reload awaits it

@@ -7,10 +7,10 @@ import io
 import os
 from collections.abc import Callable
 
-from gslb.cli import node, overrides, servers
+from gslb.cli import node, overrides, reload, servers
 from gslb.cli.main import cli
 
-LOADED = node, overrides, servers  # the other account may not be able to read them
+LOADED = node, overrides, reload, servers  # the other account may not be able to read them
 
 NOBODY = 65534
 

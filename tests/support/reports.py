@@ -90,7 +90,7 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
         },
         "name_servers": [["ns1.example.com", "192.0.2.53", "UDP", "no answer", "edge-1"]],
         "configuration": {"version": "0a1b", "since_ms": now_ms, "problem": "", "refused": ""},
-        "withdrawn": ["", 0, ""],
+        "rollback": ["", 0, ""],
         "summary": {"release": "0.3.0", "files": "0a1b2c"},
         "stops": "ada",
         "drained": False,

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
+from gslb.common.json_documents import JsonObject
 from gslb.config.files.texts import PackedTexts
 from gslb.store.directory import StateDirectory
 
@@ -16,7 +16,7 @@ NOTHING = PackedTexts()
 
 
 @dataclass(frozen=True, slots=True)
-class Withdrawal:
+class Rollback:
     """An operator's rollback of a configuration, on all nodes. The latest one applies.
 
     Attributes:
@@ -33,13 +33,13 @@ class Withdrawal:
         return [self.version, self.at_ms, self.author]
 
     @classmethod
-    def from_json(cls, data: Any) -> Withdrawal:
+    def from_json(cls, data: Any) -> Rollback:
         """Invert `to_json`. Raise `ValueError` or `TypeError` for invalid data."""
         version, at_ms, author = data
         return cls(str(version)[:VERSION_MAX], int(at_ms), str(author)[:AUTHOR_MAX])
 
 
-NEVER = Withdrawal()
+NO_ROLLBACK = Rollback()
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,45 +47,45 @@ class Accepted:
     """A node's current and previous configuration, and the state of its rollout.
 
     Attributes:
-        now: The current configuration.
-        before: The previous configuration.
-        waiting: The version of a new configuration that waits for the canary, or was refused.
-        withdrawn: The latest rollback by an operator.
-        lost: The version that this node rolled back by itself, because its servers were down with
-            it.
+        current: The active configuration.
+        previous: The one before it.
+        pending: The version of a new configuration that waits for the canary, or was refused.
+        rollback: The latest rollback by an operator.
+        auto_rolled_back: The version that this node rolled back by itself, because its servers were
+            down with it.
     """
 
-    now: PackedTexts = NOTHING
-    before: PackedTexts = NOTHING
-    waiting: str = ""
-    withdrawn: Withdrawal = NEVER
-    lost: str = ""
+    current: PackedTexts = NOTHING
+    previous: PackedTexts = NOTHING
+    pending: str = ""
+    rollback: Rollback = NO_ROLLBACK
+    auto_rolled_back: str = ""
 
     def using(self, texts: PackedTexts) -> Accepted:
-        """Return the state after applying ``texts``. ``before`` changes only with the version."""
-        before = self.before if texts.version == self.now.version else self.now
-        return replace(self, now=texts, before=before, waiting="")
+        """Return the state after applying ``texts``. ``previous`` changes only with the version."""
+        previous = self.previous if texts.version == self.current.version else self.current
+        return replace(self, current=texts, previous=previous, pending="")
 
-    def to_json(self) -> dict[str, Any]:
+    def to_json(self) -> JsonObject:
         return {
-            "now": [self.now.version, self.now.packed],
-            "before": [self.before.version, self.before.packed],
-            "waiting": self.waiting,
-            "withdrawn": self.withdrawn.to_json(),
-            "lost": self.lost,
+            "current": [self.current.version, self.current.packed],
+            "previous": [self.previous.version, self.previous.packed],
+            "pending": self.pending,
+            "rollback": self.rollback.to_json(),
+            "auto_rolled_back": self.auto_rolled_back,
         }
 
     @classmethod
-    def from_json(cls, data: Mapping[str, Any]) -> Accepted:
-        """Invert `to_json`, accepting {}. Raise `ValueError` or `TypeError` for invalid data."""
+    def from_json(cls, data: JsonObject) -> Accepted:
+        """Invert `to_json`, accepting {}. Raise `KeyError`, `ValueError` or `TypeError`."""
         if not data:
             return cls()
         return cls(
-            now=PackedTexts(*map(str, data["now"])),
-            before=PackedTexts(*map(str, data["before"])),
-            waiting=str(data["waiting"]),
-            withdrawn=Withdrawal.from_json(data["withdrawn"]),
-            lost=str(data.get("lost", "")),
+            current=PackedTexts(*map(str, data["current"])),
+            previous=PackedTexts(*map(str, data["previous"])),
+            pending=str(data["pending"]),
+            rollback=Rollback.from_json(data["rollback"]),
+            auto_rolled_back=str(data["auto_rolled_back"]),
         )
 
     @classmethod

@@ -11,7 +11,6 @@ from collections.abc import Hashable, Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field, replace
 from itertools import count, islice
-from typing import Any
 
 from gslb.edge.dns.wire import AAAA, A, decode_name
 from gslb.edge.dns.zone_builder import wire_name
@@ -26,7 +25,9 @@ from gslb.model import (
     Service,
     State,
     Status,
+    service_key,
 )
+from gslb.model.answer_sample import AnswersResponse
 from gslb.steering.engine import decide, views
 from gslb.steering.geo.locate import Locator
 from gslb.steering.hashing import client_unit, unit_address
@@ -69,36 +70,32 @@ class SampleAnswers:
     addresses: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     was: Mapping[str, str] = field(default_factory=dict)
 
-    def to_json(self) -> dict[str, Any]:
-        """Encode these answers for the admin API. Services that are steered alike share a list."""
-        kinds = list(dict.fromkeys(self.services.values()))
-        indexes = {kind: index for index, kind in enumerate(kinds)}
-        return {
-            "countries": self.countries,
-            "kinds": kinds,
-            "services": {name: indexes[kind] for name, kind in self.services.items()},
-            "names": {decode_name(name): sorted(types) for name, types in self.names.items()},
-            "regions": sorted(self.regions),
-            "recent": self.recent,
-            "hosts": self.hosts,
-            "addresses": self.addresses,
-        }
+    def to_response(self) -> AnswersResponse:
+        """Encode these answers for the admin API. Services that are steered alike share a group."""
+        groups = tuple(dict.fromkeys(self.services.values()))
+        indexes = {group: index for index, group in enumerate(groups)}
+        return AnswersResponse(
+            countries=self.countries,
+            groups=groups,
+            services={name: indexes[group] for name, group in self.services.items()},
+            names={decode_name(name): tuple(sorted(types)) for name, types in self.names.items()},
+            regions=tuple(sorted(self.regions)),
+            recent=self.recent,
+            hosts=self.hosts,
+            addresses=self.addresses,
+        )
 
     @classmethod
-    def from_json(cls, data: Mapping[str, Any]) -> SampleAnswers:
-        """Decode the result of `to_json`."""
-        kinds = [tuple(map(tuple, kind)) for kind in data["kinds"]]
+    def from_response(cls, response: AnswersResponse) -> SampleAnswers:
+        """Decode the result of `to_response`."""
         return cls(
-            tuple(data["countries"]),
-            {name: kinds[index] for name, index in data["services"].items()},
-            {wire_name(name): frozenset(types) for name, types in data["names"].items()},
-            frozenset(data["regions"]),
-            {
-                name: {int(unit): country for unit, country in countries.items()}
-                for name, countries in data["recent"].items()
-            },
-            data["hosts"],
-            {name: tuple(addresses) for name, addresses in data["addresses"].items()},
+            countries=response.countries,
+            services={name: response.groups[index] for name, index in response.services.items()},
+            names={wire_name(name): frozenset(types) for name, types in response.names.items()},
+            regions=frozenset(response.regions),
+            recent=response.recent,
+            hosts=response.hosts,
+            addresses=response.addresses,
         )
 
     def renamed(self, names: Mapping[str, str]) -> SampleAnswers:
@@ -197,7 +194,7 @@ def _addresses(plan: Plan) -> dict[str, tuple[str, ...]]:
     for service in services:
         for region in service.regions:
             if region.of_service:
-                addresses[f"{service.name}@{region.name}"] = (*region.ipv4, *region.ipv6)
+                addresses[service_key(service.name, region.name)] = (*region.ipv4, *region.ipv6)
     return addresses
 
 

@@ -16,7 +16,7 @@ from gslb.control.comparison.answers import (
 )
 from gslb.edge.dns.records import type_name
 from gslb.edge.dns.wire import AAAA, CNAME, A, decode_name, suffixes
-from gslb.model import Plan, service_of
+from gslb.model import OverrideTarget, Plan, service_of
 from gslb.steering.geo.locate import Locator
 
 COUNTRIES_SHOWN = 5  # countries that the text of a move names
@@ -47,10 +47,10 @@ class Move:
 
     def __str__(self) -> str:
         """Return a text such as `eu-west → us-east 12.0% (DE 7.0%, FR 5.0%)`."""
-        return f"{self.old} → {self.new} {self.share:.1%} ({self.places})"
+        return f"{self.old} → {self.new} {self.share:.1%} ({self.top_countries})"
 
     @property
-    def places(self) -> str:
+    def top_countries(self) -> str:
         """The largest countries, such as `DE 7.0%, FR 5.0%`."""
         parts = [f"{country or 'unknown'} {share:.1%}" for country, share in self.countries.items()]
         if len(parts) > COUNTRIES_SHOWN:
@@ -122,13 +122,13 @@ class Comparison:
         for region, change in self.addresses.items():
             yield f"{region}: {change}"
         for name, types in self.lost.items():
-            yield f"{name}: no answer any more for {', '.join(types)}"
+            yield f"{name}: no longer answered for {', '.join(types)}"
         for name in self.aliases:
             yield f"{name}: {NO_ALIAS}"
         for service, moves in self.moves.items():
             yield f"{service}: {'; '.join(map(str, moves))}"
 
-    def too_much(self, moves_max: float) -> Iterator[tuple[str, str]]:
+    def large_changes(self, moves_max: float) -> Iterator[tuple[str, str]]:
         """Yield the changes that an operator must accept, each as a name and a description.
 
         Args:
@@ -140,7 +140,7 @@ class Comparison:
             if change.replaced:
                 yield region, str(change)
         for name, types in self.lost.items():
-            yield name, f"no answer any more for {', '.join(types)}"
+            yield name, f"no longer answered for {', '.join(types)}"
         for name in self.aliases:
             yield name, NO_ALIAS
         for service, moves in self.moves.items():
@@ -150,7 +150,7 @@ class Comparison:
                 count = self.recent.get(service)
                 clients = "its clients"
                 if count:
-                    clients = f"the {count} networks that asked for it lately"
+                    clients = f"the {count} networks that queried it recently"
                 text = f"{share:.0%} of {clients} move (at most {moves_max:.0%} may): {largest}"
                 yield service, text
 
@@ -255,10 +255,10 @@ def _all_addresses(sample: SampleAnswers, other: SampleAnswers) -> Mapping[str, 
     """
     addresses = {**sample.addresses}
     for name in other.addresses.keys() - sample.addresses.keys():
-        service, separator, region = name.partition("@")
-        if separator and service in sample.hosts and region in sample.addresses:
+        target = OverrideTarget.parse(name)
+        if target.service in sample.hosts and target.region in sample.addresses:
             addresses[name] = tuple(
-                address for address in sample.addresses[region] if _kind(address) != URL
+                address for address in sample.addresses[target.region] if _kind(address) != URL
             )
     return addresses
 

@@ -6,8 +6,8 @@ A subnet is stored as a client unit (see steering/hashing.py), so no client's ad
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import Any
 
+from gslb.common.json_documents import JsonObject
 from gslb.control.comparison.answers import CLIENTS_MAX
 
 ENOUGH = 100  # subnets of a service; with fewer, the even sample is used
@@ -54,13 +54,13 @@ class RecentClients:
             by_service.setdefault(service, []).append(unit)
         return by_service
 
-    def to_json(self) -> dict[str, Any]:
+    def to_json(self) -> JsonObject:
         return {
             "seen": [[service, unit, seen_ms] for (service, unit), seen_ms in self._seen.items()]
         }
 
     @classmethod
-    def from_json(cls, data: Mapping[str, Any]) -> RecentClients:
+    def from_json(cls, data: JsonObject) -> RecentClients:
         """Decode the result of `to_json`.
 
         Raises:

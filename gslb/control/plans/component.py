@@ -14,8 +14,9 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from functools import partial
-from typing import Any, TypeVar
+from typing import TypeVar
 
+from gslb.admin.reload_responses import ReloadResult
 from gslb.balancer.own_address import without_own
 from gslb.common.events import emit
 from gslb.common.telemetry import SERVER_CELLS, SeriesTable
@@ -24,6 +25,7 @@ from gslb.config.files.accepted import STATE_FILE, Accepted
 from gslb.config.files.texts import PackedTexts
 from gslb.config.schema.config import Config
 from gslb.control.plans.geo_database_copy import GeoDatabaseCopies
+from gslb.control.plans.models import PlanStatus
 from gslb.control.plans.plan_comparison import sample_answers
 from gslb.control.plans.pools import Rows, ServerKey, merge, with_discovered, with_weights
 from gslb.control.plans.problems import geo_database_unusable, restart_needed
@@ -31,6 +33,7 @@ from gslb.control.plans.recent_networks import RecentNetworkCollector
 from gslb.errors import ConfigError, ConfigProblem, UnknownName
 from gslb.http.probe_token import probe_tokens
 from gslb.model import UNIX, Balancer, GeoSource, Plan, Pool, Server
+from gslb.model.answer_sample import AnswersResponse
 from gslb.model.problems import Problem
 from gslb.model.units import host_port
 from gslb.runtime.component import Component, NodeSnapshot
@@ -160,7 +163,7 @@ class Plans(Component):
         """Runs `work` in the thread that loads and compares configurations, one job at a time."""
         return await asyncio.get_running_loop().run_in_executor(self._executor, work)
 
-    async def answers(self) -> dict[str, Any]:
+    async def answers(self) -> AnswersResponse:
         """Returns what a sample of clients gets with the current Plan. Raises GeoError."""
         return await self.in_thread(partial(sample_answers, self.plan, self.recent.sample()))
 
@@ -278,10 +281,10 @@ class Plans(Component):
             self.needs_restart_for(config)
         except UnknownName as error:
             directory = str(self._context.config_directory)
-            remedy = "put it back, or stop the node"
+            remedy = "add it again, or stop the node"
             if region := self._context.region:
                 remedy += f"; if its region has a new name, write was: {region} into its file"
-            text = f"this node is not in the files: {error}"
+            text = f"this node is not in the configuration: {error}"
             raise ConfigError([ConfigProblem(directory, 0, "", text, remedy)]) from error
         return config, texts
 
@@ -302,29 +305,36 @@ class Plans(Component):
         """Opens the GeoIP files of `config` as they are now, for the next Plan."""
         await asyncio.to_thread(self.geo.open, config.geo.database, config.geo.asn_database)
 
-    async def use(self, config: Config, accepted: Accepted) -> dict[str, Any]:
+    async def apply(self, config: Config, accepted: Accepted) -> ReloadResult:
         """Applies `config`, whose texts are in `accepted`, and returns the result of the reload."""
         plan = self._compile(config)
         self.config = config
         self._set_plan(plan)
         self._publisher.keep(CONFIG, config)
-        if accepted.now.version != self.accepted.now.version:
+        if accepted.current.version != self.accepted.current.version:
             self._mark_applied()
         self._on_plan()
-        await self.remember(accepted)
+        await self.save_accepted(accepted)
 
         notes = [f"{key} changed" for key in self.needs_restart_for(config)]
         for note in notes:
             log.warning("a reload can't change this: restart the node", extra={"reason": note})
         text = f"the configuration is applied, as plan {self.plan.generation}"
-        emit(log, "files", str(self._context.config_directory), "in use", text, level=logging.INFO)
-        return {"plan_generation": self.plan.generation, "needs_restart": notes}
+        emit(
+            log,
+            "configuration",
+            str(self._context.config_directory),
+            "applied",
+            text,
+            level=logging.INFO,
+        )
+        return ReloadResult(self.plan.generation, notes)
 
     async def use_new_databases(self) -> None:
         """Builds a new Plan after `geo` has opened other databases."""
         self._set_plan(self._compile(self.config))
         self._mark_applied()
-        await self.remember(self.accepted)
+        await self.save_accepted(self.accepted)
         self._on_plan()
 
     def _mark_applied(self) -> None:
@@ -335,7 +345,7 @@ class Plans(Component):
         """Returns whether a process has died or hung since the configuration was applied."""
         return self._context.scoreboard.replaced > self._replaced_before
 
-    async def remember(self, accepted: Accepted) -> None:
+    async def save_accepted(self, accepted: Accepted) -> None:
         """Stores `accepted` for the next control process, and on disk for the next start."""
         changed = accepted != self.accepted
         self.accepted = accepted
@@ -346,7 +356,9 @@ class Plans(Component):
             await asyncio.to_thread(self._save)
 
     def _save(self) -> None:
-        if self.accepted.now.version and self.accepted != Accepted.saved(self._context.directory):
+        if self.accepted.current.version and self.accepted != Accepted.saved(
+            self._context.directory
+        ):
             self._context.directory.save(STATE_FILE, self.accepted.to_json())
 
     # ------------------------------------------------------------ for operators
@@ -358,8 +370,8 @@ class Plans(Component):
         if self.needs_restart:
             yield restart_needed(self._context.node, self.needs_restart)
 
-    def describe(self) -> Mapping[str, Any]:
-        return {"plan_generation": self.plan.generation, "geo_problem": self.geo.problem}
+    def describe(self) -> PlanStatus:
+        return PlanStatus(self.plan.generation, self.geo.problem)
 
     def gauge(self, put: Callable[..., None]) -> None:
         put("gslb_plan_generation", self.plan.generation)

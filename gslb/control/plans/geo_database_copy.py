@@ -70,7 +70,7 @@ class GeoDatabaseCopy(Generic[D]):
             if self.database is None:
                 with contextlib.suppress(GeoError):
                     self._use(self._kind(self._path, mapped=True))
-            log.error("%s; in use is %s", error, self._age())
+            log.error("%s; %s", error, self._describe_fallback())
 
     def resume(self, path: str | None) -> None:
         """Opens the existing copy, if there is one, since the file may have been refused.
@@ -102,11 +102,11 @@ class GeoDatabaseCopy(Generic[D]):
             str(database.path), database.stamp, mapped=database.path == self._path
         )
 
-    def _age(self) -> str:
+    def _describe_fallback(self) -> str:
         if self.database is None:
-            return "nothing: there is no older database"
+            return "there is no older database"
         return time.strftime(
-            "the database of %Y-%m-%d, as before", time.gmtime(self.database.build_epoch)
+            "the database of %Y-%m-%d stays in use", time.gmtime(self.database.build_epoch)
         )
 
 

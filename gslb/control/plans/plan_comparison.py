@@ -22,6 +22,7 @@ from gslb.control.plans.recent_networks import saved_clients
 from gslb.edge.dns.aliases import unproven_aliases, unproven_services
 from gslb.errors import ConfigError, ConfigProblem, GeoError
 from gslb.model import GeoSource, Plan
+from gslb.model.answer_sample import AnswersResponse
 from gslb.steering.geo.database import AsnDatabase, Database, GeoFile
 from gslb.steering.geo.locate import Locator
 from gslb.store.directory import StateDirectory
@@ -31,20 +32,20 @@ LISTED_MAX = 20  # names in a refusal
 log = logging.getLogger("gslb.control")
 
 
-def sample_answers(plan: Plan, recent: Recent) -> dict[str, Any]:
+def sample_answers(plan: Plan, recent: Recent) -> AnswersResponse:
     """Returns what a sample of clients gets with `plan`, for the admin API. Raises GeoError."""
     return answers(
         plan, locator_of(plan), sample_size(plan.services.values()), plan.services, recent
-    ).to_json()
+    ).to_response()
 
 
-def refuse_too_much(old: Plan, config: Config, directory: Path, recent: Recent) -> None:
+def refuse_large_changes(old: Plan, config: Config, directory: Path, recent: Recent) -> None:
     """Raises ConfigError if `config` changes so much for clients that it needs confirmation.
 
     The limit is that of the new configuration: an operator who raises it accepts more.
     """
     try:
-        changes = list(compare_files(old, config, recent).too_much(config.reload.moves_max))
+        changes = list(compare_config(old, config, recent).large_changes(config.reload.moves_max))
     except GeoError as error:
         log.warning(
             "a reload is not compared with the configuration in use", extra={"reason": str(error)}
@@ -55,13 +56,16 @@ def refuse_too_much(old: Plan, config: Config, directory: Path, recent: Recent) 
     source = str(directory)
     problems = [ConfigProblem(source, 0, name, text) for name, text in changes[:LISTED_MAX]]
     more = f", and {len(changes) - LISTED_MAX} more like these" if len(changes) > LISTED_MAX else ""
-    remedy = "`gslb plan` shows all of it; if it is right, run `gslb reload --accept`"
+    remedy = "`gslb plan` shows all changes; if they are intended, run `gslb reload --accept`"
     raise ConfigError(
-        [*problems, ConfigProblem(source, 0, "", f"this changes much for clients{more}", remedy)]
+        [
+            *problems,
+            ConfigProblem(source, 0, "", f"this has a large impact on clients{more}", remedy),
+        ]
     )
 
 
-def compare_files(old: Plan, config: Config, recent: Recent) -> Comparison:
+def compare_config(old: Plan, config: Config, recent: Recent) -> Comparison:
     """Returns what `config` changes for clients. Raises GeoError."""
     new = compile_plan(config, generation=old.generation, region=None, geo=None)
     new = replace(
@@ -73,7 +77,7 @@ def compare_files(old: Plan, config: Config, recent: Recent) -> Comparison:
 
 
 def refuse_at_start(old: Config, new: Config, directory: Path, state: StateDirectory) -> None:
-    """Like `refuse_too_much`, for a starting node that last used `old`.
+    """Like `refuse_large_changes`, for a starting node that last used `old`.
 
     It uses the copies of the GeoIP databases in the node's state directory.
     """
@@ -85,7 +89,7 @@ def refuse_at_start(old: Config, new: Config, directory: Path, state: StateDirec
                 copies[kind] = GeoSource(str(copy), kind(copy, mapped=True).stamp, mapped=True)
     plan = compile_plan(old, generation=0, region=None, geo=copies.get(Database))
     recent = saved_clients(state).sample(int(time.time() * 1000))
-    refuse_too_much(replace(plan, asn=copies.get(AsnDatabase)), new, directory, recent)
+    refuse_large_changes(replace(plan, asn=copies.get(AsnDatabase)), new, directory, recent)
 
 
 def has_unproven_names(old: Config, new: Config) -> bool:
@@ -104,10 +108,10 @@ def refuse_database(old: Plan, moves_max: float, recent: Recent, database: GeoFi
     source = GeoSource(str(database.path), database.stamp)
     new = replace(old, geo=source) if isinstance(database, Database) else replace(old, asn=source)
     comparison = compare_plans(old, locator_of(old), new, locator_of(new), recent)
-    name, change = next(comparison.too_much(moves_max), ("", ""))
+    name, change = next(comparison.large_changes(moves_max), ("", ""))
     if name:
         raise GeoError(
-            f"{database.path}: {name}: {change}; if it is right, run `gslb reload --accept`"
+            f"{database.path}: {name}: {change}; if this is intended, run `gslb reload --accept`"
         )
 
 

@@ -27,13 +27,13 @@ log = logging.getLogger("gslb.parent")
 class StartConfig:
     """The configuration with which a node starts.
 
-    `untried` means that it isn't the one on disk. The reload after the start reports why.
+    `is_fallback` means that it isn't the one on disk. The reload after the start reports why.
     """
 
     config: Config
     directory: StateDirectory
     accepted: Accepted
-    untried: bool = False
+    is_fallback: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,23 +51,27 @@ class Starter:
         try:
             config, texts = self.node.read()
         except (ConfigError, UnknownName) as error:
-            return self._without_files(error, inherited)
-        self._take_state(config, inherited)
+            return self._fall_back(error, inherited)
+        self._take_over_state(config, inherited)
         directory = self._open_state(config.state.directory, inherited)
         accepted = Accepted.saved(directory)
         version = texts.version
-        if accepted.now.version == version:
+        if accepted.current.version == version:
             return StartConfig(config, directory, accepted)
-        if not inherited.dry_run and accepted.now.version:
+        if not inherited.dry_run and accepted.current.version:
             old = self._read_again(accepted)
-            untried = version in {accepted.waiting, accepted.withdrawn.version, accepted.lost}
+            was_held_back = version in {
+                accepted.pending,
+                accepted.rollback.version,
+                accepted.auto_rolled_back,
+            }
             if old is not None and (
-                untried or _needs_confirmation(old, config, self.node, directory)
+                was_held_back or _needs_confirmation(old, config, self.node, directory)
             ):
-                return StartConfig(old, directory, accepted, untried=True)
+                return StartConfig(old, directory, accepted, is_fallback=True)
         return StartConfig(config, directory, accepted.using(texts.pack()))
 
-    def _without_files(self, error: ConfigError | UnknownName, inherited: Inherited) -> StartConfig:
+    def _fall_back(self, error: ConfigError | UnknownName, inherited: Inherited) -> StartConfig:
         """Falls back to the last configuration. Raises `error` if there is none."""
         usable = getattr(error, "usable", None)
         state = self.node.command_line.state_directory
@@ -80,12 +84,12 @@ class Starter:
         config = self._read_again(accepted)
         if config is None:
             raise error
-        return StartConfig(config, directory, accepted, untried=True)
+        return StartConfig(config, directory, accepted, is_fallback=True)
 
     def _read_again(self, accepted: Accepted) -> Config | None:
         """Loads the last configuration; returns None if it can't be used any more."""
         try:
-            return self.node.read(accepted.now)[0]
+            return self.node.read(accepted.current)[0]
         except (ConfigError, UnknownName, ValueError) as error:
             # for example if the file of a secret is gone
             log.warning(
@@ -101,7 +105,7 @@ class Starter:
             return self.node.name
         return f"{self.node.name}-{self.node.node_id}"
 
-    def _take_state(self, config: Config, inherited: Inherited) -> None:
+    def _take_over_state(self, config: Config, inherited: Inherited) -> None:
         """Takes over the state directory that this node had before its region was renamed."""
         was = config.region_of(self.node.name).was if self.node.role == "region" else None
         old = Path(config.state.directory) / f"{was}-{self.node.node_id}"

@@ -13,7 +13,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum
 
-from gslb.store.senders import name_of
+from gslb.model import NodeId
 
 BEGIN_MAX_MS = 600_000  # the first edge must apply the configuration within this time
 
@@ -21,13 +21,13 @@ BEGIN_MAX_MS = 600_000  # the first edge must apply the configuration within thi
 class CanaryStep(Enum):
     """What to do with a new configuration now."""
 
-    USE = "use"
+    APPLY = "apply"
     WAIT = "wait"
     REFUSE = "refuse"
 
 
 @dataclass(frozen=True, slots=True)
-class Use:
+class NodeConfiguration:
     """What a node reports about its configuration.
 
     Attributes:
@@ -49,15 +49,15 @@ class Canary:
 
     Attributes:
         version: The version of the configuration.
-        asked_ms: When this node was told to reload, on its clock.
-        lasts_ms: The duration of a canary.
-        tried_by: The canary node, once it has reported that it uses this version.
+        requested_ms: When this node received the reload, on its clock.
+        duration_ms: The duration of a canary.
+        canary_node: The canary node, once it has reported that it uses this version.
     """
 
     version: str
-    asked_ms: int
-    lasts_ms: int
-    tried_by: str = ""
+    requested_ms: int
+    duration_ms: int
+    canary_node: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,17 +68,21 @@ class CanaryDecision:
         step: What to do.
         reason: The reason, for operators.
         until_ms: When the canary ends; 0 if it hasn't begun.
-        tried_by: See Canary.
+        canary_node: See Canary.
     """
 
     step: CanaryStep
     reason: str = ""
     until_ms: int = 0
-    tried_by: str = ""
+    canary_node: str = ""
 
 
 def evaluate_canary(
-    canary: Canary, node: str, order: Sequence[str], uses: Mapping[str, Use] | None, now_ms: int
+    canary: Canary,
+    node: str,
+    order: Sequence[str],
+    reports: Mapping[str, NodeConfiguration] | None,
+    now_ms: int,
 ) -> CanaryDecision:
     """Decides what a node does with a new configuration.
 
@@ -86,51 +90,55 @@ def evaluate_canary(
         canary: The canary of this configuration.
         node: The name of the node.
         order: The edges or the regions, in the order of the configuration.
-        uses: What the other running nodes report, by name; None without the shared store.
+        reports: What the other running nodes report, by name; None without the shared store.
         now_ms: The time on the node's clock.
     """
-    first = canary.tried_by or before(node, order, uses)
-    if uses is None:
-        until_ms = canary.asked_ms + canary.lasts_ms
+    first = canary.canary_node or canary_node_for(node, order, reports)
+    if reports is None:
+        until_ms = canary.requested_ms + canary.duration_ms
         if first == node or now_ms >= until_ms:
-            return CanaryDecision(CanaryStep.USE, tried_by=first)
-        reason = f"{first} tries it first, and without Redis the result is unknown: this node waits"
+            return CanaryDecision(CanaryStep.APPLY, canary_node=first)
+        reason = f"{first} is the canary, and without Redis the result is unknown: this node waits"
         return CanaryDecision(CanaryStep.WAIT, reason, until_ms)
     if first == node:
-        return CanaryDecision(CanaryStep.USE, tried_by=node)
+        return CanaryDecision(CanaryStep.APPLY, canary_node=node)
 
-    use = uses.get(first)
-    if use is not None and use.refused == canary.version:
-        reason = f"{first} doesn't accept this configuration: `gslb status` says why"
+    report = reports.get(first)
+    if report is not None and report.refused == canary.version:
+        reason = f"{first} doesn't accept this configuration: see `gslb status`"
         return CanaryDecision(CanaryStep.REFUSE, reason)
-    if use is None or use.version != canary.version:
-        if canary.tried_by:
-            outcome = "no longer uses it" if use else "was lost"
+    if report is None or report.version != canary.version:
+        if canary.canary_node:
+            outcome = "no longer uses it" if report else "is unreachable"
             return CanaryDecision(
-                CanaryStep.REFUSE, f"{first} tried this configuration, and {outcome}"
+                CanaryStep.REFUSE, f"{first} was the canary for this configuration, and {outcome}"
             )
-        return _before_canary(canary, first, order, uses, now_ms)
-    if use.problem:
-        reason = f"{first} has had a problem since it applied this configuration: {use.problem}"
+        return _before_canary(canary, first, order, reports, now_ms)
+    if report.problem:
+        reason = f"{first} has had a problem since it applied this configuration: {report.problem}"
         return CanaryDecision(CanaryStep.REFUSE, reason)
-    until_ms = use.since_ms + canary.lasts_ms
-    step = CanaryStep.USE if now_ms >= until_ms else CanaryStep.WAIT
-    return CanaryDecision(step, f"{first} tries this configuration", until_ms, first)
+    until_ms = report.since_ms + canary.duration_ms
+    step = CanaryStep.APPLY if now_ms >= until_ms else CanaryStep.WAIT
+    return CanaryDecision(step, f"{first} is the canary", until_ms, first)
 
 
 def _before_canary(
-    canary: Canary, first: str, order: Sequence[str], uses: Mapping[str, Use], now_ms: int
+    canary: Canary,
+    first: str,
+    order: Sequence[str],
+    reports: Mapping[str, NodeConfiguration],
+    now_ms: int,
 ) -> CanaryDecision:
     """Decides while the canary node `first` hasn't applied the configuration. It may wait, too."""
-    theirs = evaluate_canary(canary, first, order, uses, now_ms)
-    if theirs.step is CanaryStep.REFUSE:
-        return theirs
-    if theirs.step is CanaryStep.WAIT:
-        if not theirs.until_ms:
-            return theirs
-        reason = f"{first} tries this configuration next"
-        return CanaryDecision(CanaryStep.WAIT, reason, theirs.until_ms + canary.lasts_ms)
-    if now_ms >= max(canary.asked_ms, theirs.until_ms) + BEGIN_MAX_MS:
+    its_decision = evaluate_canary(canary, first, order, reports, now_ms)
+    if its_decision.step is CanaryStep.REFUSE:
+        return its_decision
+    if its_decision.step is CanaryStep.WAIT:
+        if not its_decision.until_ms:
+            return its_decision
+        reason = f"{first} is the next canary"
+        return CanaryDecision(CanaryStep.WAIT, reason, its_decision.until_ms + canary.duration_ms)
+    if now_ms >= max(canary.requested_ms, its_decision.until_ms) + BEGIN_MAX_MS:
         reason = f"{first} must apply it first, but has another one: run `gslb reload` there"
         return CanaryDecision(CanaryStep.REFUSE, reason)
     reason = f"{first} must apply it first: run `gslb reload` there, too"
@@ -138,26 +146,30 @@ def _before_canary(
 
 
 def evaluate_file_canary(
-    canary: Canary, node: str, order: Sequence[str], uses: Mapping[str, Use] | None, now_ms: int
+    canary: Canary,
+    node: str,
+    order: Sequence[str],
+    reports: Mapping[str, NodeConfiguration] | None,
+    now_ms: int,
 ) -> CanaryDecision:
     """Decides what an edge does with a file that each edge finds itself, such as a GeoIP database.
 
     The arguments are those of `evaluate_canary`.
     """
-    first = before(node, order, uses)
+    first = canary_node_for(node, order, reports)
     if first == node:
-        return CanaryDecision(CanaryStep.USE, tried_by=node)
-    until_ms = canary.asked_ms + canary.lasts_ms
+        return CanaryDecision(CanaryStep.APPLY, canary_node=node)
+    until_ms = canary.requested_ms + canary.duration_ms
     if now_ms < until_ms:
-        return CanaryDecision(CanaryStep.WAIT, f"{first} tries it", until_ms)
-    use = uses.get(first) if uses is not None else None
-    if use is not None and use.problem:
-        reason = f"{first}, which uses it, has a problem: {use.problem}"
+        return CanaryDecision(CanaryStep.WAIT, f"{first} is the canary", until_ms)
+    report = reports.get(first) if reports is not None else None
+    if report is not None and report.problem:
+        reason = f"{first}, which uses it, has a problem: {report.problem}"
         return CanaryDecision(CanaryStep.REFUSE, reason)
-    return CanaryDecision(CanaryStep.USE)
+    return CanaryDecision(CanaryStep.APPLY)
 
 
-def before(node: str, order: Sequence[str], running: Collection[str] | None) -> str:
+def canary_node_for(node: str, order: Sequence[str], running: Collection[str] | None) -> str:
     """Returns the canary node that `node` follows; `node` itself if it goes first.
 
     Args:
@@ -165,13 +177,13 @@ def before(node: str, order: Sequence[str], running: Collection[str] | None) -> 
         order: The edges or the regions, in the order of the configuration.
         running: The other running nodes; None if they aren't known.
     """
-    group = name_of(node)  # its edge or region
+    group = NodeId.parse(node).name  # its edge or region
     if running is None:
         first = next(iter(order), group)
         return node if first == group else first
     first_of_group: dict[str, str] = {}
     for name in sorted({node, *running}):
-        first_of_group.setdefault(name_of(name), name)
+        first_of_group.setdefault(NodeId.parse(name).name, name)
     if first_of_group[group] != node:
         return first_of_group[group]
     for name in order or sorted(first_of_group):

@@ -7,7 +7,7 @@ from pathlib import Path
 from gslb.config.schema.config import Config
 from gslb.control.certificates.changes import refuse_lost_certificates
 from gslb.control.plans.component import Plans
-from gslb.control.plans.plan_comparison import refuse_too_much
+from gslb.control.plans.plan_comparison import refuse_large_changes
 
 
 async def check_clients(plans: Plans, config: Config, directory: Path) -> None:
@@ -20,7 +20,7 @@ async def check_clients(plans: Plans, config: Config, directory: Path) -> None:
     recent = plans.recent.sample()
 
     def compare() -> None:
-        refuse_too_much(plans.plan, config, directory, recent)
+        refuse_large_changes(plans.plan, config, directory, recent)
         refuse_lost_certificates(plans.plan, plans.compile_draft(config), directory)
 
     await plans.in_thread(compare)

@@ -11,23 +11,31 @@ import asyncio
 import logging
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import asdict, dataclass, replace
-from typing import Any
+from dataclasses import dataclass, replace
 
+from gslb.admin.reload_responses import ReloadResult
 from gslb.common.events import emit
+from gslb.common.json_documents import json_fields
 from gslb.common.lww_map import AHEAD_MAX_MS
-from gslb.config.files.accepted import Accepted, Withdrawal
+from gslb.config.files.accepted import Accepted, Rollback
 from gslb.config.files.texts import PackedTexts
 from gslb.config.schema.config import Config
 from gslb.control.monitors.region_monitor import RegionMonitor
 from gslb.control.nodes.worker_monitor import WorkerMonitor
 from gslb.control.plans.component import Plans
 from gslb.control.rollout import decisions
-from gslb.control.rollout.canary import Canary, CanaryDecision, CanaryStep, Use, evaluate_canary
+from gslb.control.rollout.canary import Canary, CanaryDecision, CanaryStep, evaluate_canary
 from gslb.control.rollout.client_precheck import check_clients
 from gslb.control.rollout.config_versions import ConfigVersions
 from gslb.control.rollout.decisions import ReloadRequest
-from gslb.control.rollout.models import CONFIGURATION, ROLLBACK
+from gslb.control.rollout.models import (
+    CONFIGURATION,
+    ROLLBACK,
+    ConfigurationReport,
+    ConfigurationState,
+    ReloadCounts,
+    RolloutStatus,
+)
 from gslb.control.rollout.server_precheck import ServerPreCheck
 from gslb.errors import ConfigError, ConfigProblem
 from gslb.model import AdminAccess
@@ -41,7 +49,7 @@ CHECK_INTERVAL_S = 1.0
 # How long to wait for the canary's report: `gslb reload` reloads that node just before this one.
 REPORT_WAIT_MAX_S = 2.0
 REPORT_POLL_S = 0.05
-USE_ANYWAY = "`gslb reload --now` applies it anyway"
+SKIP_CANARY_HINT = "`gslb reload --skip-canary` applies it anyway"
 
 log = logging.getLogger("gslb.control")
 
@@ -71,39 +79,42 @@ class Reloads(Component):
         precheck: ServerPreCheck,
         workers: WorkerMonitor,
         regions: RegionMonitor,
-        others: ConfigVersions,
+        versions: ConfigVersions,
     ) -> None:
         self._context = context
         self.plans = plans
         self._precheck = precheck
         self._workers = workers
         self._regions = regions
-        self._others = others
+        self._versions = versions
         self._header = context.scoreboard.rows[0].header
         self._directory = str(context.config_directory)
         self.refused = ""
         self._counts = {"ok": 0, "refused": 0}
-        self._next: asyncio.Task[dict[str, Any]] | None = None  # it hasn't begun to read the files
+        self._next: asyncio.Task[ReloadResult] | None = None  # it hasn't begun to read the files
         self._requests: list[ReloadRequest] = []  # the requests that `_next` will carry out
         self._pending: _Pending | None = None
         self._without_servers = ""  # the version that would leave clients without servers
-        self._is_due = self._needs_reload()  # until the first reload has ended
+        self._is_reload_due = self._needs_reload()  # until the first reload has ended
         self._was_isolated = False  # when the active configuration was applied
-        self._withdrawal: Withdrawal | None = None  # from another node, and not carried out yet
+        self._rollback: Rollback | None = None  # from another node, and not carried out yet
 
     async def prepare(self) -> None:
         """Watches the servers as after a reload, if the node starts with a new configuration."""
-        if Accepted.saved(self._context.directory).now.version != self.plans.accepted.now.version:
+        if (
+            Accepted.saved(self._context.directory).current.version
+            != self.plans.accepted.current.version
+        ):
             self._precheck.watch(self.plans.config.reload.canary)
 
     async def run(self) -> None:
         """Follows rollbacks at other nodes, ends canaries, and watches the servers."""
         while True:
             await asyncio.sleep(CHECK_INTERVAL_S)
-            self._others.look()
+            self._versions.check_store()
             async with self.plans.reading:
-                if self._withdrawal is not None:
-                    await self._follow_rollback(self._withdrawal)
+                if self._rollback is not None:
+                    await self._follow_rollback(self._rollback)
                 if self._pending is not None:
                     await self._check_pending(self._pending)
                 await self._roll_back_if_servers_lost()
@@ -118,7 +129,7 @@ class Reloads(Component):
         return "" if self._pending is None else self._pending.texts.version
 
     # ------------------------------------------------------------ reloads
-    async def reload(self, request: ReloadRequest | None = None) -> dict[str, Any]:
+    async def reload(self, request: ReloadRequest | None = None) -> ReloadResult:
         """Reads the files as they are now or later, and applies them or starts their canary.
 
         The options of `request` apply to all callers that share this reload.
@@ -144,9 +155,9 @@ class Reloads(Component):
 
     def _needs_reload(self) -> bool:
         has_new_hup = self._header[HUPS] != self._header[HUPS_ANSWERED]
-        return has_new_hup or bool(self.plans.accepted.waiting)
+        return has_new_hup or bool(self.plans.accepted.pending)
 
-    async def _reload_next(self) -> dict[str, Any]:
+    async def _reload_next(self) -> ReloadResult:
         """Reloads after the running reload has ended."""
         async with self.plans.reading:
             self._next = None  # from here on, this reload may miss changes of the files
@@ -160,27 +171,27 @@ class Reloads(Component):
                 raise
             finally:
                 self._header[HUPS_ANSWERED] = hups
-                self._is_due = False
+                self._is_reload_due = False
 
-    async def _reload(self, requests: Sequence[ReloadRequest]) -> dict[str, Any]:
+    async def _reload(self, requests: Sequence[ReloadRequest]) -> ReloadResult:
         config, texts = await self.plans.read()
-        is_new = texts.version != self.plans.accepted.now.version
+        is_new = texts.version != self.plans.accepted.current.version
         confirmation = next((request for request in requests if request.accept), None)
         confirmed = confirmation is not None
         if confirmation is None:
             await self._run_prechecks(config, texts, is_new=is_new)
         elif is_new:
-            author = confirmation.author or "somebody"
+            author = confirmation.author or "an operator"
             log.warning("%s confirms the new configuration, whatever it changes", author)
         self.refused = ""
 
         if is_new:
-            urgent = next((request for request in requests if request.at_once), None)
+            urgent = next((request for request in requests if request.skip_canary), None)
             role = self._context.role
             if urgent is not None:
-                author = urgent.author or "somebody"
+                author = urgent.author or "an operator"
                 log.warning("%s applies the new configuration at once, without a canary", author)
-            elif decisions.needs_canary(config, role, has_shared_store=self._others.shared):
+            elif decisions.needs_canary(config, role, has_shared_store=self._versions.shared):
                 return await self._reload_with_canary(config, texts, confirmed=confirmed)
         return await self._apply(config, texts, confirmed=confirmed)
 
@@ -188,14 +199,12 @@ class Reloads(Component):
         """Raises ConfigError if this configuration needs an operator's confirmation."""
         accepted = self.plans.accepted
         if decisions.is_rolled_back(accepted, texts.version):
-            raise ConfigError([decisions.rolled_back_error(self._directory, accepted.withdrawn)])
+            raise ConfigError([decisions.rolled_back_error(self._directory, accepted.rollback)])
         await check_clients(self.plans, config, self._context.config_directory)
         if is_new:
             await self._check_servers(config, texts)
 
-    async def _apply(
-        self, config: Config, texts: PackedTexts, *, confirmed: bool
-    ) -> dict[str, Any]:
+    async def _apply(self, config: Config, texts: PackedTexts, *, confirmed: bool) -> ReloadResult:
         """Makes `config` the active configuration. Raises ConfigError for unresolvable names."""
         if problems := await self._regions.names.resolve_new(config):
             raise ConfigError(problems)
@@ -203,23 +212,31 @@ class Reloads(Component):
         now_ms = self._context.now_ms()
         accepted = decisions.after_reload(self.plans.accepted, texts, now_ms, confirmed=confirmed)
         await self.plans.open_databases(config)
-        if confirmed or texts.version != self.plans.accepted.now.version:
+        if confirmed or texts.version != self.plans.accepted.current.version:
             self._without_servers = ""
             self._precheck.watch(config.reload.canary, confirmed=confirmed)
         self._was_isolated = self._regions.health.isolated
         self._counts["ok"] += 1
-        return await self.plans.use(config, accepted)
+        return await self.plans.apply(config, accepted)
 
     def _refuse(self, summary: str, reason: str) -> None:
         self._counts["refused"] += 1
         self.refused = summary
-        text = "the new configuration is refused; the old one is in use"
-        emit(log, "files", self._directory, "refused", text, level=logging.ERROR, reason=reason)
+        text = "the new configuration is refused; the previous one stays active"
+        emit(
+            log,
+            "configuration",
+            self._directory,
+            "refused",
+            text,
+            level=logging.ERROR,
+            reason=reason,
+        )
 
     # ------------------------------------------------------------ canaries
     async def _reload_with_canary(
         self, config: Config, texts: PackedTexts, *, confirmed: bool
-    ) -> dict[str, Any]:
+    ) -> ReloadResult:
         """Applies a new configuration if it is this node's turn, and else keeps it pending."""
         if self._pending is not None and self._pending.texts.version == texts.version:
             canary = self._pending.canary
@@ -229,25 +246,25 @@ class Reloads(Component):
 
         if decision.step is CanaryStep.WAIT:
             await self._keep_pending(_Pending(config, texts, canary, decision, confirmed))
-            return {
-                "plan_generation": self.plans.plan.generation,
-                "waits": self._describe_decision(decision),
-                "needs_restart": [f"{key} changed" for key in self.plans.needs_restart_for(config)],
-            }
+            return ReloadResult(
+                self.plans.plan.generation,
+                needs_restart=[f"{key} changed" for key in self.plans.needs_restart_for(config)],
+                pending=self._describe_decision(decision),
+            )
         if decision.step is CanaryStep.REFUSE:
             self._pending = None
-            await self.plans.remember(replace(self.plans.accepted, waiting=texts.version))
-            raise ConfigError([ConfigProblem(self._directory, 0, "", decision.reason, USE_ANYWAY)])
-
-        followers = self._others.followers(decisions.canary_order(config, self._context.role))
-        until = self._format_time(self._context.now_ms() + canary.lasts_ms)
-        result = await self._apply(config, texts, confirmed=confirmed)
-        if followers:
-            names = ", ".join(followers)
-            result["canary"] = (
-                f"it tries this configuration until {until}, then {names} can apply it"
+            await self.plans.save_accepted(replace(self.plans.accepted, pending=texts.version))
+            raise ConfigError(
+                [ConfigProblem(self._directory, 0, "", decision.reason, SKIP_CANARY_HINT)]
             )
-        return result
+
+        followers = self._versions.followers(decisions.canary_order(config, self._context.role))
+        until = self._format_time(self._context.now_ms() + canary.duration_ms)
+        result = await self._apply(config, texts, confirmed=confirmed)
+        if not followers:
+            return result
+        names = ", ".join(followers)
+        return replace(result, canary=f"it is the canary until {until}, then {names} can follow")
 
     async def _await_canary_report(self, config: Config, canary: Canary) -> CanaryDecision:
         """Evaluates a canary, and waits up to REPORT_WAIT_MAX_S for it to begin.
@@ -258,31 +275,39 @@ class Reloads(Component):
         deadline = time.monotonic() + REPORT_WAIT_MAX_S
         while True:
             decision = self._evaluate_canary(config, canary)
-            if decision.step is CanaryStep.USE or decision.until_ms or time.monotonic() >= deadline:
+            if (
+                decision.step is CanaryStep.APPLY
+                or decision.until_ms
+                or time.monotonic() >= deadline
+            ):
                 return decision
             await asyncio.sleep(REPORT_POLL_S)
 
     def _evaluate_canary(self, config: Config, canary: Canary) -> CanaryDecision:
         context = self._context
         order = decisions.canary_order(config, context.role)
-        return evaluate_canary(canary, context.node, order, self._others.known(), context.now_ms())
+        return evaluate_canary(
+            canary, context.node, order, self._versions.running(), context.now_ms()
+        )
 
     async def _keep_pending(self, pending: _Pending) -> None:
         if self._pending is None or self._pending.decision.reason != pending.decision.reason:
             text = f"the new configuration is pending: {self._describe_decision(pending.decision)}"
-            emit(log, "files", self._directory, "waiting", text)
+            emit(log, "configuration", self._directory, "pending", text)
         self._pending = pending
-        await self.plans.remember(replace(self.plans.accepted, waiting=pending.texts.version))
+        await self.plans.save_accepted(replace(self.plans.accepted, pending=pending.texts.version))
 
     async def _check_pending(self, pending: _Pending) -> None:
         """Applies the pending configuration if its canary has passed; refuses it if that failed."""
         decision = self._evaluate_canary(pending.config, pending.canary)
         if decision.step is CanaryStep.WAIT:
-            canary = replace(pending.canary, tried_by=decision.tried_by or pending.canary.tried_by)
+            canary = replace(
+                pending.canary, canary_node=decision.canary_node or pending.canary.canary_node
+            )
             await self._keep_pending(replace(pending, decision=decision, canary=canary))
         elif decision.step is CanaryStep.REFUSE:
             self._pending = None
-            self._refuse(f"{decision.reason} ({USE_ANYWAY})", decision.reason)
+            self._refuse(f"{decision.reason} ({SKIP_CANARY_HINT})", decision.reason)
         else:
             try:
                 if not pending.confirmed:
@@ -293,7 +318,7 @@ class Reloads(Component):
                 self._refuse(error.summary, str(error))
 
     # ------------------------------------------------------------ rollbacks
-    async def roll_back(self, author: str = "") -> dict[str, Any]:
+    async def roll_back(self, author: str = "") -> ReloadResult:
         """Returns to the previous configuration, here and at all nodes with the same version.
 
         If a configuration is pending, it is dropped instead. A second rollback changes nothing, and
@@ -303,73 +328,75 @@ class Reloads(Component):
             ConfigError: There is no previous configuration, or it can't be used any more.
         """
         async with self.plans.reading:
-            withdrawal = decisions.withdrawal_for_rollback(
+            rollback = decisions.requested_rollback(
                 self.plans.accepted, self._pending_version, author, self._context.now_ms()
             )
-            if withdrawal is None:
+            if rollback is None:
                 raise ConfigError([decisions.no_previous_error(self._directory)])
-            return await self._withdraw(withdrawal)
+            return await self._apply_rollback(rollback)
 
-    async def _follow_rollback(self, withdrawal: Withdrawal) -> None:
+    async def _follow_rollback(self, rollback: Rollback) -> None:
         """Carries out a rollback that an operator has requested at another node."""
-        self._withdrawal = None
+        self._rollback = None
         accepted = self.plans.accepted
-        if decisions.must_roll_back(accepted, self._pending_version, withdrawal):
+        if decisions.must_roll_back(accepted, self._pending_version, rollback):
             try:
-                await self._withdraw(withdrawal)
+                await self._apply_rollback(rollback)
             except ConfigError as error:
                 self._refuse(error.summary, str(error))
             else:
                 return
-        await self.plans.remember(replace(accepted, withdrawn=withdrawal))
+        await self.plans.save_accepted(replace(accepted, rollback=rollback))
 
-    async def _withdraw(self, withdrawal: Withdrawal) -> dict[str, Any]:
+    async def _apply_rollback(self, rollback: Rollback) -> ReloadResult:
         """Drops the pending configuration, or rolls back the active one. Raises ConfigError."""
-        author = withdrawal.author or "somebody"
-        text = f"{author} rolls back the configuration {withdrawal.version}"
-        emit(log, "files", self._directory, "taken back", text, by=withdrawal.author)
-        accepted = replace(self.plans.accepted, withdrawn=withdrawal, lost="")
-        self.refused = str(decisions.rolled_back_error(self._directory, withdrawal))
-        if self._pending is not None and self._pending.texts.version == withdrawal.version:
+        author = rollback.author or "an operator"
+        text = f"{author} rolls back the configuration {rollback.version}"
+        emit(log, "configuration", self._directory, "rolled back", text, by=rollback.author)
+        accepted = replace(self.plans.accepted, rollback=rollback, auto_rolled_back="")
+        self.refused = str(decisions.rolled_back_error(self._directory, rollback))
+        if self._pending is not None and self._pending.texts.version == rollback.version:
             self._pending = None
-            await self.plans.remember(replace(accepted, waiting=""))
-            return {"plan_generation": self.plans.plan.generation}
+            await self.plans.save_accepted(replace(accepted, pending=""))
+            return ReloadResult(self.plans.plan.generation)
         return await self._restore_previous(accepted)
 
-    async def _restore_previous(self, accepted: Accepted) -> dict[str, Any]:
-        """Applies `accepted.before`. Raises ConfigError if it can't be loaded any more."""
+    async def _restore_previous(self, accepted: Accepted) -> ReloadResult:
+        """Applies `accepted.previous`. Raises ConfigError if it can't be loaded any more."""
         self._precheck.watch(0.0)
-        config, texts = await self.plans.read(accepted.before)
+        config, texts = await self.plans.read(accepted.previous)
         # A name that can't be resolved doesn't stop a rollback: its last addresses are still known.
         await self._regions.names.resolve_new(config)
         # With the same paths, the open databases stay, since those on disk may have been refused.
         if config.geo != self.plans.config.geo:
             await self.plans.open_databases(config)
-        return await self.plans.use(config, replace(accepted, now=texts))
+        return await self.plans.apply(config, replace(accepted, current=texts))
 
     # ------------------------------------------------------------ clients without servers
     async def _check_servers(self, config: Config, texts: PackedTexts) -> None:
         """Raises ConfigError if clients would lose their last server, or did with this version."""
         accepted = self.plans.accepted
-        if texts.version == accepted.lost:
+        if texts.version == accepted.auto_rolled_back:
             problems = [decisions.servers_lost_error(self._directory)]
         else:
             problems = await self._precheck.check(config)
         self._without_servers = texts.version if problems else ""
         if problems:
             # A restart must not apply it, either.
-            await self.plans.remember(replace(accepted, waiting=texts.version))
+            await self.plans.save_accepted(replace(accepted, pending=texts.version))
             raise ConfigError(problems)
 
     async def _roll_back_if_servers_lost(self) -> None:
         accepted = self.plans.accepted
         try:
-            problems = await self._precheck.lost()
+            problems = await self._precheck.lost_servers()
             if problems:
-                version = accepted.now.version
+                version = accepted.current.version
                 self._without_servers = version
                 self._refuse(ConfigError(problems).summary, "\n".join(map(str, problems)))
-                await self._restore_previous(replace(accepted, waiting=version, lost=version))
+                await self._restore_previous(
+                    replace(accepted, pending=version, auto_rolled_back=version)
+                )
         except ConfigError as error:
             self._precheck.watch(0.0)
             log.warning(
@@ -377,7 +404,7 @@ class Reloads(Component):
             )
 
     # ------------------------------------------------------------ among nodes
-    def _problems(self) -> Iterator[str]:
+    def _canary_problems(self) -> Iterator[str]:
         """Yields why other nodes must not follow this one to the active configuration."""
         is_isolated = self._context.role == "edge" and self._regions.health.isolated
         yield from decisions.canary_problems(
@@ -387,26 +414,29 @@ class Reloads(Component):
             became_isolated=is_isolated and not self._was_isolated,
         )
 
-    def report(self) -> Mapping[str, Any]:
+    def report(self) -> Mapping[str, object]:
         accepted = self.plans.accepted
-        use = Use(
-            accepted.now.version,
-            self.plans.since_ms,
-            next(self._problems(), ""),
-            self._without_servers,
+        configuration = ConfigurationReport(
+            version=accepted.current.version,
+            since_ms=self.plans.since_ms,
+            problem=next(self._canary_problems(), ""),
+            refused=self._without_servers,
         )
-        return {CONFIGURATION.name: asdict(use), ROLLBACK.name: accepted.withdrawn.to_json()}
+        return {
+            CONFIGURATION.name: json_fields(configuration),
+            ROLLBACK.name: accepted.rollback.to_json(),
+        }
 
     def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
-        self._others.receive(kind, reports, now)
-        latest = self._withdrawal or self.plans.accepted.withdrawn
+        self._versions.receive(kind, reports, now)
+        latest = self._rollback or self.plans.accepted.rollback
         for report in reports:
             rollback = report.get(ROLLBACK)
             if rollback is None:
                 continue
             if latest.at_ms < rollback.at_ms < self._context.now_ms() + AHEAD_MAX_MS:
-                latest = Withdrawal(rollback.version, rollback.at_ms, rollback.author)
-                self._withdrawal = latest
+                latest = Rollback(rollback.version, rollback.at_ms, rollback.author)
+                self._rollback = latest
 
     # ------------------------------------------------------------ for operators
     def _describe_decision(self, decision: CanaryDecision) -> str:
@@ -420,24 +450,23 @@ class Reloads(Component):
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
         if self.refused:
             text = f"the new configuration isn't in use at {{nodes}}: {self.refused}"
-            yield Problem("config_refused", "files", text, command="gslb reload")
+            yield Problem("config_refused", "configuration", text, command="gslb reload")
 
-    def describe(self) -> Mapping[str, Any]:
-        """`is_due` means that control has just started, and has yet to check the files on disk."""
+    def describe(self) -> RolloutStatus:
         if self._pending is None:
-            waits = ""
+            pending = ""
             needs_restart = self.plans.needs_restart
         else:
-            waits = self._describe_decision(self._pending.decision)
+            pending = self._describe_decision(self._pending.decision)
             needs_restart = self.plans.needs_restart_for(self._pending.config)
-        configuration = {
-            "version": self.plans.accepted.now.version,
-            "refused": self.refused,
-            "waits": waits,
-            "needs_restart": list(needs_restart),
-            "is_due": self._is_due,
-        }
-        return {"configuration": configuration, "reloads": dict(self._counts)}
+        configuration = ConfigurationState(
+            version=self.plans.accepted.current.version,
+            refused=self.refused,
+            pending=pending,
+            needs_restart=needs_restart,
+            reload_due=self._is_reload_due,
+        )
+        return RolloutStatus(configuration, ReloadCounts(**self._counts))
 
     def gauge(self, put: Callable[..., None]) -> None:
         for result, count in self._counts.items():

@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
-from gslb.control.rollout.canary import Use, before
+from gslb.control.rollout.canary import NodeConfiguration, canary_node_for
 from gslb.control.rollout.models import CONFIGURATION
 from gslb.runtime.context import NodeContext
 from gslb.store.store import Report
@@ -23,13 +23,15 @@ class ConfigVersions:
         endpoints: Returns the state of each endpoint of the shared store.
     """
 
+    # TRANSITION: `endpoints` gets the type of the store's endpoints.
     def __init__(
         self, context: NodeContext, endpoints: Callable[[], Sequence[Mapping[str, Any]]]
     ) -> None:
         self._kind = "view" if context.role == "edge" else "region"
         self._context = context
         self._endpoints = endpoints
-        self._nodes: dict[str, tuple[Use, float]] = {}  # each node's last report, and its time
+        # each node's last report, and its time
+        self._nodes: dict[str, tuple[NodeConfiguration, float]] = {}
         self._store_since: float | None = None
 
     @property
@@ -44,12 +46,14 @@ class ConfigVersions:
                 continue
             ahead_ms = self._context.sent_ms(report) - self._context.now_ms()
             since_ms = reported.since_ms - ahead_ms
-            use = Use(reported.version, since_ms, reported.problem, reported.refused)
-            self._nodes[report.node] = use, now
+            configuration = NodeConfiguration(
+                reported.version, since_ms, reported.problem, reported.refused
+            )
+            self._nodes[report.node] = configuration, now
         for name in [name for name, (_, seen_at) in self._nodes.items() if now - seen_at > LIVE_S]:
             del self._nodes[name]
 
-    def look(self) -> None:
+    def check_store(self) -> None:
         """Records since when the shared store has been reachable."""
         if not any(
             endpoint["up"] and endpoint["kind"] != "memory" for endpoint in self._endpoints()
@@ -58,16 +62,20 @@ class ConfigVersions:
         elif self._store_since is None:
             self._store_since = time.monotonic()
 
-    def known(self) -> dict[str, Use] | None:
+    def running(self) -> dict[str, NodeConfiguration] | None:
         """Returns the configuration of each running node.
 
         The result is None while the store is unreachable, and for SETTLED_S afterwards.
         """
-        self.look()
+        self.check_store()
         now = time.monotonic()
         if self._store_since is None or now - self._store_since < SETTLED_S:
             return None
-        return {name: use for name, (use, seen_at) in self._nodes.items() if now - seen_at < LIVE_S}
+        return {
+            name: configuration
+            for name, (configuration, seen_at) in self._nodes.items()
+            if now - seen_at < LIVE_S
+        }
 
     def followers(self, order: Sequence[str]) -> list[str]:
         """Returns the nodes that follow this one in the rollout of a new configuration.
@@ -77,11 +85,11 @@ class ConfigVersions:
         """
         node = self._context.node
         name = self._context.name
-        uses = self.known()
-        candidates = order if uses is None else sorted(uses)
-        running = uses and {node, *uses}
+        reports = self.running()
+        candidates = order if reports is None else sorted(reports)
+        running = reports and {node, *reports}
         return [
             other
             for other in candidates
-            if other != name and before(other, order, running) in {node, name}
+            if other != name and canary_node_for(other, order, running) in {node, name}
         ]

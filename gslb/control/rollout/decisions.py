@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 
-from gslb.config.files.accepted import Accepted, Withdrawal
+from gslb.config.files.accepted import Accepted, Rollback
 from gslb.config.files.texts import PackedTexts
 from gslb.config.schema.config import Config
 from gslb.errors import ConfigProblem
@@ -20,12 +20,12 @@ class ReloadRequest:
 
     Attributes:
         accept: Apply the configuration, however much it changes for clients.
-        at_once: Apply it without a canary on another node.
+        skip_canary: Apply it without a canary on another node.
         author: The operator.
     """
 
     accept: bool = False
-    at_once: bool = False
+    skip_canary: bool = False
     author: str = ""
 
 
@@ -45,7 +45,7 @@ def needs_canary(config: Config, role: str, *, has_shared_store: bool) -> bool:
 
 def is_rolled_back(accepted: Accepted, version: str) -> bool:
     """Returns whether an operator has rolled back this version, and it is no longer in use."""
-    return version != accepted.now.version and version == accepted.withdrawn.version
+    return version != accepted.current.version and version == accepted.rollback.version
 
 
 def after_reload(
@@ -53,10 +53,10 @@ def after_reload(
 ) -> Accepted:
     """Returns `accepted` with `texts` in use. A confirmation lifts an earlier rollback of them."""
     accepted = accepted.using(texts)
-    if confirmed and accepted.withdrawn.version == texts.version:
-        accepted = replace(accepted, withdrawn=new_withdrawal(accepted, "", "", now_ms))
-    if confirmed and accepted.lost == texts.version:
-        accepted = replace(accepted, lost="")
+    if confirmed and accepted.rollback.version == texts.version:
+        accepted = replace(accepted, rollback=new_rollback(accepted, "", "", now_ms))
+    if confirmed and accepted.auto_rolled_back == texts.version:
+        accepted = replace(accepted, auto_rolled_back="")
     return accepted
 
 
@@ -81,48 +81,48 @@ def canary_problems(
 
 
 # ---------------------------------------------------------------- rollbacks
-def new_withdrawal(accepted: Accepted, version: str, author: str, now_ms: int) -> Withdrawal:
-    """Returns a withdrawal that is newer than the last one, even if the clock was set back."""
-    return Withdrawal(version, max(now_ms, accepted.withdrawn.at_ms + 1), author)
+def new_rollback(accepted: Accepted, version: str, author: str, now_ms: int) -> Rollback:
+    """Returns a rollback that is newer than the last one, even if the clock was set back."""
+    return Rollback(version, max(now_ms, accepted.rollback.at_ms + 1), author)
 
 
-def withdrawal_for_rollback(
+def requested_rollback(
     accepted: Accepted, pending: str, author: str, now_ms: int
-) -> Withdrawal | None:
-    """Returns what an operator's rollback withdraws; None if there is nothing to go back to.
+) -> Rollback | None:
+    """Returns the rollback that an operator requests; None if there is no previous version.
 
     A second rollback repeats the first one.
 
     Args:
         accepted: The versions of this node.
-        pending: The version that waits for its canary, which is withdrawn instead; "" if none.
+        pending: The version that waits for its canary, which is dropped instead; "" if none.
         author: The operator.
         now_ms: The time on the node's clock.
     """
     if pending:
-        return new_withdrawal(accepted, pending, author, now_ms)
-    if not accepted.before.version:
+        return new_rollback(accepted, pending, author, now_ms)
+    if not accepted.previous.version:
         return None
-    if accepted.now != accepted.before:
-        return new_withdrawal(accepted, accepted.now.version, author, now_ms)
-    if accepted.lost:  # this node has rolled back by itself; now the others must, too
-        return new_withdrawal(accepted, accepted.lost, author, now_ms)
-    return accepted.withdrawn
+    if accepted.current != accepted.previous:
+        return new_rollback(accepted, accepted.current.version, author, now_ms)
+    if accepted.auto_rolled_back:  # this node has rolled back by itself; now the others must, too
+        return new_rollback(accepted, accepted.auto_rolled_back, author, now_ms)
+    return accepted.rollback
 
 
-def must_roll_back(accepted: Accepted, pending: str, withdrawal: Withdrawal) -> bool:
-    """Returns whether a withdrawal from another node is about the active or the pending version."""
-    if pending and pending == withdrawal.version:
+def must_roll_back(accepted: Accepted, pending: str, rollback: Rollback) -> bool:
+    """Returns whether a rollback from another node is about the active or the pending version."""
+    if pending and pending == rollback.version:
         return True
-    return accepted.now.version == withdrawal.version and bool(accepted.before.version)
+    return accepted.current.version == rollback.version and bool(accepted.previous.version)
 
 
 # ---------------------------------------------------------------- errors
-def rolled_back_error(directory: str, withdrawal: Withdrawal) -> ConfigProblem:
+def rolled_back_error(directory: str, rollback: Rollback) -> ConfigProblem:
     """Returns the error for a configuration that an operator has rolled back."""
-    author = withdrawal.author or "somebody"
+    author = rollback.author or "an operator"
     text = f"{author} has rolled back this configuration with `gslb reload --rollback`"
-    return ConfigProblem(directory, 0, "", text, "change the files, or run `gslb reload --accept`")
+    return ConfigProblem(directory, 0, "", text, "change it, or run `gslb reload --accept`")
 
 
 def servers_lost_error(directory: str) -> ConfigProblem:
@@ -133,5 +133,5 @@ def servers_lost_error(directory: str) -> ConfigProblem:
 
 def no_previous_error(directory: str) -> ConfigProblem:
     """Returns the error for a rollback without a previous configuration."""
-    remedy = "put the old files back, and run `gslb reload --accept`"
-    return ConfigProblem(directory, 0, "", "this node has used no other configuration", remedy)
+    remedy = "restore the previous files, and run `gslb reload --accept`"
+    return ConfigProblem(directory, 0, "", "this node has no previous configuration", remedy)

@@ -41,7 +41,7 @@ class GeoUpdates(Component):
                     continue
                 changed_ms = changed_ms or self._context.now_ms()
                 decision = self._evaluate_canary(changed_ms)
-                if decision.step is CanaryStep.USE:
+                if decision.step is CanaryStep.APPLY:
                     await self._apply()
                 elif decision.step is CanaryStep.REFUSE:
                     geo.refused = decision.reason
@@ -51,11 +51,11 @@ class GeoUpdates(Component):
         context = self._context
         config = self._plans.config
         if context.role == "region" or not config.reload.canary:
-            return CanaryDecision(CanaryStep.USE)
+            return CanaryDecision(CanaryStep.APPLY)
         canary = Canary("", changed_ms, int(config.reload.canary * 1000))
         order = canary_order(config, context.role)
-        uses = self._versions.known()
-        return evaluate_file_canary(canary, context.node, order, uses, context.now_ms())
+        reports = self._versions.running()
+        return evaluate_file_canary(canary, context.node, order, reports, context.now_ms())
 
     async def _apply(self) -> None:
         """Opens the changed databases and makes a new Plan, unless too many clients would move."""
@@ -68,5 +68,7 @@ class GeoUpdates(Component):
         )
         if opened:
             text = "a GeoIP database was replaced, and read again"
-            emit(log, "geo database", str(paths.database or ""), "in use", text, level=logging.INFO)
+            emit(
+                log, "geo database", str(paths.database or ""), "applied", text, level=logging.INFO
+            )
             await plans.use_new_databases()

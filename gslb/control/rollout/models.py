@@ -1,12 +1,14 @@
-"""What a node reports about its configuration, for canaries and rollbacks."""
+"""The state of a node's configuration, in its reports to other nodes and in `GET /status`."""
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from collections.abc import Sequence
+from dataclasses import dataclass, field
 from typing import Annotated
 
 from gslb.common.report_fields import Displayed, ReportField, Row, UnixMilliseconds, declare_field
 from gslb.config.files.accepted import AUTHOR_MAX, VERSION_MAX
+from gslb.model.keys import doc
 
 PROBLEM_MAX = 1000  # characters
 
@@ -32,7 +34,7 @@ class ConfigurationReport:
 
 @dataclass(frozen=True, slots=True)
 class RollbackReport:
-    """The latest rollback that a node knows: `author` has withdrawn `version` at `at_ms`."""
+    """The latest rollback that a node knows: `author` has rolled back `version` at `at_ms`."""
 
     version: Version
     at_ms: UnixMilliseconds
@@ -43,5 +45,37 @@ CONFIGURATION: ReportField[ConfigurationReport | None] = declare_field(
     "configuration", ConfigurationReport, default=None
 )
 ROLLBACK: ReportField[RollbackReport | None] = declare_field(
-    "withdrawn", Row[RollbackReport], default=None
+    "rollback", Row[RollbackReport], default=None
 )
+
+
+# ---------------------------------------------------------------- status
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ConfigurationState:
+    """The active configuration of a node, and the state of a new one."""
+
+    version: Annotated[str, doc("a digest of the active configuration")] = ""
+    refused: Annotated[str, doc("why the configuration on disk was refused; otherwise empty")] = ""
+    pending: Annotated[str, doc("what a new configuration waits for; empty if there is none")] = ""
+    needs_restart: Annotated[
+        Sequence[str], doc("the changed settings that take effect only after a restart")
+    ] = ()
+    reload_due: Annotated[
+        bool, doc("whether the node has just started, and has yet to reload its configuration")
+    ] = False
+
+
+@dataclass(frozen=True, slots=True)
+class ReloadCounts:
+    """The number of reloads since the control process started, by result."""
+
+    ok: int = 0
+    refused: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class RolloutStatus:
+    """The configuration in `GET /status`."""
+
+    configuration: ConfigurationState = field(default_factory=ConfigurationState)
+    reloads: ReloadCounts = field(default_factory=ReloadCounts)

@@ -6,11 +6,11 @@ import asyncio
 from collections.abc import Sequence
 from itertools import islice
 
-from gslb.admin.api import FilesPreview
+from gslb.admin.reload_responses import ReloadPreview
 from gslb.config.files.texts import PackedTexts
 from gslb.config.schema.config import Config
 from gslb.control.plans.component import Plans
-from gslb.control.plans.plan_comparison import compare_files
+from gslb.control.plans.plan_comparison import compare_config
 from gslb.control.rollout.client_precheck import check_clients
 from gslb.control.rollout.decisions import (
     is_rolled_back,
@@ -25,7 +25,7 @@ from gslb.runtime.context import NodeContext
 CHANGES_MAX = 50  # lines in a response
 
 
-class FilePreviews:
+class ReloadPreviews:
     """The dry runs of one node."""
 
     def __init__(self, context: NodeContext, plans: Plans, precheck: ServerPreCheck) -> None:
@@ -35,36 +35,36 @@ class FilePreviews:
         # One at a time: any user of this host may request one, and it takes a second of CPU time.
         self._lock = asyncio.Lock()
 
-    async def files(self, *, accept: bool) -> FilesPreview:
+    async def reload(self, *, accept: bool) -> ReloadPreview:
         """Previews a reload of the files on disk. `accept`: see ReloadRequest."""
         return await self._preview(None, accept=accept)
 
-    async def back(self, waits: str) -> FilesPreview:
+    async def rollback(self, pending: str) -> ReloadPreview:
         """Previews a rollback.
 
         Args:
-            waits: What a pending configuration waits for; "" if there is none. A rollback only
+            pending: What a pending configuration waits for; "" if there is none. A rollback only
                 drops it.
         """
-        if waits:
-            return FilesPreview(
-                allowed=True, changes=[f"the pending configuration is dropped: {waits}"]
+        if pending:
+            return ReloadPreview(
+                allowed=True, changes=[f"the pending configuration is dropped: {pending}"]
             )
-        previous = self._plans.accepted.before
+        previous = self._plans.accepted.previous
         if not previous.version:
             error = no_previous_error(str(self._directory))
-            return FilesPreview(allowed=False, problems=[str(error)])
+            return ReloadPreview(allowed=False, problems=[str(error)])
         return await self._preview(previous, accept=True)
 
-    async def _preview(self, saved: PackedTexts | None, *, accept: bool) -> FilesPreview:
+    async def _preview(self, saved: PackedTexts | None, *, accept: bool) -> ReloadPreview:
         async with self._lock:
             try:
                 config, texts = await self._plans.read(saved)
                 problems = [] if accept else await self._refusals(config, texts)
             except ConfigError as error:
-                return FilesPreview(allowed=False, problems=list(map(str, error.problems)))
+                return ReloadPreview(allowed=False, problems=list(map(str, error.problems)))
             changes = await asyncio.to_thread(self._changes, config)
-        return FilesPreview(
+        return ReloadPreview(
             allowed=not problems, problems=list(map(str, problems)), changes=changes
         )
 
@@ -72,22 +72,22 @@ class FilePreviews:
         restart_keys = self._plans.needs_restart_for(config)
         notes = [f"{key} changed: this needs a restart" for key in restart_keys]
         try:
-            comparison = compare_files(self._plans.plan, config, self._plans.recent.sample())
+            comparison = compare_config(self._plans.plan, config, self._plans.recent.sample())
         except GeoError as error:
-            return [*notes, f"what clients get can't be compared: {error}"]
+            return [*notes, f"the answers for clients can't be compared: {error}"]
         return [*notes, *islice(comparison.texts(), CHANGES_MAX)]
 
     async def _refusals(self, config: Config, texts: PackedTexts) -> Sequence[ConfigProblem]:
         """Returns why a reload would refuse this configuration, or raises it as a ConfigError."""
         accepted = self._plans.accepted
         if is_rolled_back(accepted, texts.version):
-            return [rolled_back_error(str(self._directory), accepted.withdrawn)]
+            return [rolled_back_error(str(self._directory), accepted.rollback)]
         try:
             await check_clients(self._plans, config, self._directory)
         except ConfigError as error:
             return error.problems
-        if texts.version == accepted.now.version:
+        if texts.version == accepted.current.version:
             return []
-        if texts.version == accepted.lost:
+        if texts.version == accepted.auto_rolled_back:
             return [servers_lost_error(str(self._directory))]
         return await self._precheck.check(config)

@@ -32,7 +32,7 @@ from gslb.health.probing.prober import Prober
 from gslb.health.probing.probes import ProbeResult, ProbeTarget
 from gslb.health.tracker import Tracker
 from gslb.http.tls.material import TlsSecrets
-from gslb.model import HealthCheck, Plan, Pool, Server, ServerTls, State
+from gslb.model import HealthCheck, Plan, Pool, Server, ServerKey, ServerTls, State
 from gslb.runtime.context import NodeContext
 from gslb.runtime.publisher import Publisher
 
@@ -147,8 +147,8 @@ class ServerPreCheck:
         """Starts to watch the servers, just before a new configuration is applied.
 
         Args:
-            for_s: How long `lost` compares it with the previous one.
-            confirmed: An operator has confirmed it, so `lost` never reports anything.
+            for_s: How long `lost_servers` compares it with the previous one.
+            confirmed: An operator has confirmed it, so `lost_servers` never reports anything.
         """
         self._watched_until = time.monotonic() + for_s
         self._confirmed = confirmed
@@ -160,7 +160,7 @@ class ServerPreCheck:
         down = set(self._served) & self._dead()
         return f"clients of {', '.join(sorted(down)[:LISTED_MAX])} have no server" if down else ""
 
-    async def lost(self) -> list[ConfigProblem]:
+    async def lost_servers(self) -> list[ConfigProblem]:
         """Returns why clients have lost their last server with the new configuration.
 
         The result is empty if the previous configuration has no server for them either, since then
@@ -169,9 +169,9 @@ class ServerPreCheck:
         Raises:
             ConfigError: The previous configuration can't be loaded.
         """
-        before = self._plans.accepted.before
+        before = self._plans.accepted.previous
         is_over = self._confirmed or time.monotonic() > self._watched_until
-        if is_over or before.version in {"", self._plans.accepted.now.version}:
+        if is_over or before.version in {"", self._plans.accepted.current.version}:
             return []
         dead = self._dead()
         if dead <= set(self._compared):
@@ -215,7 +215,7 @@ class ServerPreCheck:
         }  # successes still needed
         left = {pool.name: len(pool.servers) for pool in checked}  # servers that may still pass
         trackers: dict[Hashable, Tracker] = {
-            f"{pool.name}/{server.id}": Tracker(1, (server.health or health).fall)
+            str(ServerKey(pool.name, server.id)): Tracker(1, (server.health or health).fall)
             for pool in checked
             if (health := pool.health) is not None
             for server in pool.servers
@@ -225,7 +225,7 @@ class ServerPreCheck:
         def on_result(
             key: Hashable, ok: bool, reason: str, _body: bytes | None, now: float
         ) -> None:
-            pool, _, server = str(key).partition("/")
+            pool, server = ServerKey.parse(str(key))
             before = trackers[key].state
             after = trackers[key].observe(ok, now)
             if pool in missing:
@@ -258,7 +258,7 @@ class ServerPreCheck:
     def _dead(self) -> set[str]:
         """Returns the active pools that have no usable server, or too few."""
         states = self._publisher.status.servers
-        affected = {key.partition("/")[0] for key in states}
+        affected = {ServerKey.parse(key).pool for key in states}
         dead = set()
         for pool in _pools(self._plans.plan):
             # The other pools have all their servers.

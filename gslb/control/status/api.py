@@ -12,7 +12,7 @@ from dataclasses import is_dataclass, replace
 from typing import Any, get_type_hints
 
 from gslb import __version__
-from gslb.admin.api import FilesPreview
+from gslb.admin.reload_responses import ReloadPreview, ReloadResult, RestartAccepted
 from gslb.common.events import emit
 from gslb.common.json_documents import json_fields
 from gslb.common.metrics import Labels
@@ -22,10 +22,11 @@ from gslb.control.monitors.region_monitor import RegionMonitor
 from gslb.control.nodes.worker_monitor import WorkerMonitor
 from gslb.control.rollout.component import Reloads
 from gslb.control.rollout.decisions import ReloadRequest
-from gslb.control.rollout.previews import FilePreviews
+from gslb.control.rollout.previews import ReloadPreviews
 from gslb.control.status.explain import CompiledZones, ExplainInput, explain
 from gslb.errors import NodeError
 from gslb.model import RegionStatus, State, World
+from gslb.model.answer_sample import AnswersResponse
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
 from gslb.runtime.process_usage import usage
@@ -65,7 +66,7 @@ class AdminView:
         regions: RegionMonitor,
         components: Sequence[Component],
         past: Mapping[tuple[str, Labels], float],
-        previews: FilePreviews,
+        previews: ReloadPreviews,
     ) -> None:
         self._context = context
         self._plans = reloads.plans
@@ -163,19 +164,19 @@ class AdminView:
         # A worker with a problem may answer differently, so include the state of the workers.
         return {**explanation, **self._workers.describe()}
 
-    async def answers(self) -> dict[str, Any]:
+    async def answers(self) -> AnswersResponse:
         """Return the answers that a sample of clients gets under the current Plan."""
         return await self._plans.answers()
 
-    async def reload(self, *, accept: bool, at_once: bool, author: str) -> dict[str, Any]:
+    async def reload(self, *, accept: bool, skip_canary: bool, author: str) -> ReloadResult:
         """Reload the configuration.
 
         Raises:
             ConfigError: If the configuration is refused. It lists every problem.
         """
-        return await self._reloads.reload(ReloadRequest(accept, at_once, author))
+        return await self._reloads.reload(ReloadRequest(accept, skip_canary, author))
 
-    async def roll_back(self, author: str) -> dict[str, Any]:
+    async def roll_back(self, author: str) -> ReloadResult:
         """Roll back to the previous configuration.
 
         Raises:
@@ -183,21 +184,21 @@ class AdminView:
         """
         return await self._reloads.roll_back(author)
 
-    async def try_reload(self, *, accept: bool) -> FilesPreview:
+    async def preview_reload(self, *, accept: bool) -> ReloadPreview:
         """Preview a reload."""
-        return await self._previews.files(accept=accept)
+        return await self._previews.reload(accept=accept)
 
-    async def preview_rollback(self) -> FilesPreview:
+    async def preview_rollback(self) -> ReloadPreview:
         """Preview a rollback."""
-        return await self._previews.back(self._reloads.describe()["configuration"]["waits"])
+        return await self._previews.rollback(self._reloads.describe().configuration.pending)
 
-    async def try_restart(self) -> FilesPreview:
+    async def preview_restart(self) -> ReloadPreview:
         """Preview a restart, which applies a new configuration however much it changes."""
         if not self._context.workers:
-            return FilesPreview(allowed=False, problems=[NO_WORKERS])
-        return await self._previews.files(accept=True)
+            return ReloadPreview(allowed=False, problems=[NO_WORKERS])
+        return await self._previews.reload(accept=True)
 
-    def restart(self, author: str) -> dict[str, Any]:
+    def restart(self, author: str) -> RestartAccepted:
         """Request a restart in place from the supervisor.
 
         Returns:
@@ -214,7 +215,13 @@ class AdminView:
         )
         os.kill(os.getppid(), signal.SIGUSR2)
         status = self.status()
-        return {key: status[key] for key in ("node", "incarnation", "restarts_refused", "version")}
+        # TRANSITION: read these from NodeStatus.
+        return RestartAccepted(
+            node=node,
+            version=__version__,
+            incarnation=status["incarnation"],
+            restarts_refused=status["restarts_refused"],
+        )
 
     def health(self) -> dict[str, Any]:
         """Return the health of this node. It is healthy if every worker is ready."""

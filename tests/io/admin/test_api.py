@@ -24,7 +24,8 @@ from gslb import __version__
 from gslb.admin import api as admin
 from gslb.admin import operators, unix_socket
 from gslb.admin import server as admin_server
-from gslb.admin.api import FilesPreview, make_app
+from gslb.admin.api import make_app
+from gslb.admin.reload_responses import ReloadPreview
 from gslb.admin.server import AdminServer
 from gslb.control.status import dashboard_feed as page_feed
 from gslb.errors import ConfigError, ConfigProblem, GslbError
@@ -73,8 +74,8 @@ class Node:
         self.orders += 1
         return {"plan_generation": self.reloads}
 
-    async def reload(self, *, accept, at_once, author):
-        self.order = accept, at_once, author
+    async def reload(self, *, accept, skip_canary, author):
+        self.order = accept, skip_canary, author
         self.reloads += 1
         self.orders += 1
         if self.gate is not None:
@@ -89,14 +90,14 @@ class Node:
             raise self.problem
         return {"incarnation": 7}
 
-    async def try_reload(self, *, accept):
-        return FilesPreview(allowed=accept)
+    async def preview_reload(self, *, accept):
+        return ReloadPreview(allowed=accept)
 
     async def preview_rollback(self):
-        return FilesPreview(allowed=False)
+        return ReloadPreview(allowed=False)
 
-    async def try_restart(self):
-        return FilesPreview(allowed=False)
+    async def preview_restart(self):
+        return ReloadPreview(allowed=False)
 
 
 class Served:
@@ -268,7 +269,9 @@ async def test_an_order_for_a_reload_has_its_author(serve):
     assert (await said(api, "/v1/reload", method="POST", headers=TOKEN))[0] == 200
     assert api.node.order == (False, False, "")
     assert (
-        await said(api, "/v1/reload?accept=yes&now=yes&author=ada", method="POST", headers=TOKEN)
+        await said(
+            api, "/v1/reload?accept=yes&skip_canary=yes&author=ada", method="POST", headers=TOKEN
+        )
     )[0] == 200
     assert api.node.order == (True, True, "ada")
 
@@ -703,12 +706,12 @@ async def test_slow_requests_of_others_lock_out_neither_operators_nor_metrics(
 async def test_an_operator_waits_for_one_dry_run_of_others_at_most(guarded, monkeypatch):
     running, gate = [], asyncio.Event()
 
-    async def try_reload(*, accept):
+    async def preview_reload(*, accept):
         running.append(accept)
         await gate.wait()
-        return FilesPreview(allowed=True)
+        return ReloadPreview(allowed=True)
 
-    monkeypatch.setattr(guarded.node, "try_reload", try_reload)
+    monkeypatch.setattr(guarded.node, "preview_reload", preview_reload)
     asked = [
         asyncio.create_task(said(guarded, "/v1/reload?dry_run=yes", method="POST"))
         for _ in range(10)

@@ -62,7 +62,7 @@ def test_a_mistyped_address(tmp_path, region):
         "west: not found at 127.0.0.8 from here: no connection: Connection refused"
         in plan(tmp_path).output
     )
-    assert json.loads(plan(tmp_path, "--json", "--without-secrets").stdout)["silent"] == {}, (
+    assert json.loads(plan(tmp_path, "--json", "--without-secrets").stdout)["unreachable"] == {}, (
         "CI reaches no region"
     )
 

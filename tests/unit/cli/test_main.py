@@ -249,7 +249,7 @@ def test_a_restart_waits_three_minutes_for_a_busy_node(takes_s, code, said, run,
         "processes": [],
         "configuration": {},
     }
-    monkeypatch.setattr("gslb.cli.node.time", clock)
+    monkeypatch.setattr("gslb.cli.reload.time", clock)
     monkeypatch.setattr(
         client, "request_json", lambda *_, **__: status | {"incarnation": int(clock.now > takes_s)}
     )

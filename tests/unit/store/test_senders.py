@@ -30,7 +30,7 @@ SAID = {
     "overrides": ORDERS,
     "silences": [{"rule": "*"}],
     "configuration": {},
-    "withdrawn": [],
+    "rollback": [],
     "updates": "x",
     "drained": True,
     "scaling": {},

@@ -12,14 +12,16 @@ ONE, TWO = (PackedTexts.of({"gslb.yaml": text}) for text in (b"1", b"2"))
 def test_only_another_version_has_one_before_it():
     accepted = Accepted().using(ONE)
     assert accepted.using(ONE) == accepted
-    assert accepted.using(TWO) == Accepted(now=TWO, before=ONE)
+    assert accepted.using(TWO) == Accepted(current=TWO, previous=ONE)
 
 
-@pytest.mark.parametrize("broken", [{}, {"now": 7}, {"now": ["1"]}, {"now": [], "before": []}])
+@pytest.mark.parametrize(
+    "broken", [{}, {"current": 7}, {"current": ["1"]}, {"current": [], "previous": []}]
+)
 def test_the_state_directory_keeps_it_and_a_broken_file_is_nothing(tmp_path, broken):
     directory = StateDirectory(tmp_path, "edge-1")
-    accepted = Accepted(now=TWO, before=ONE)
+    accepted = Accepted(current=TWO, previous=ONE)
     assert directory.save(STATE_FILE, accepted.to_json())
     assert Accepted.saved(directory) == accepted
     directory.save(STATE_FILE, broken)
-    assert not Accepted.saved(directory).before.version
+    assert not Accepted.saved(directory).previous.version

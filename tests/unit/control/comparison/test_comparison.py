@@ -1,14 +1,15 @@
 """What changes between two Plans: who moves where, what loses its answers, and what an operator must accept."""
 
-import json
 from dataclasses import replace
 
 import pytest
 
+from gslb.common.json_documents import from_json, to_json
 from gslb.control.comparison.answers import SampleAnswers, answers
 from gslb.control.comparison.comparison import Comparison, Move, compare, compare_plans
 from gslb.edge.dns.zone_image import pack
 from gslb.model import Location, Plan, Region, Service, SharedBytes, Zone
+from gslb.model.answer_sample import AnswersResponse
 from gslb.steering.geo.locate import Locator
 from gslb.steering.hashing import client_unit
 from gslb.steering.policies.cidr import Cidr
@@ -22,6 +23,10 @@ CLOUD = Region(
     "cloud", Location(39.0, -77.5), (), (), "http://cloud.example:80", names=("lb.cloud.example",)
 )
 WWW, A, TXT, CNAME = "www.example.com", 1, 16, 5
+
+
+def over_the_wire(sample):
+    return SampleAnswers.from_response(from_json(AnswersResponse, to_json(sample.to_response())))
 
 
 def plan(*chain, regions=(EU, US), services=(WWW,), records=None):
@@ -44,7 +49,7 @@ def changes(old, new):
 
 
 def accepted(comparison, moves_max=0.2):
-    return [name for name, _ in comparison.too_much(moves_max)]
+    return [name for name, _ in comparison.large_changes(moves_max)]
 
 
 def test_equal_plans_change_nothing():
@@ -91,13 +96,13 @@ def test_the_clients_of_a_service_are_the_networks_that_asked_lately():
     locators = Locator(None, old.services), Locator(None, new.services)
     found = compare_plans(old, locators[0], new, locators[1], recent)
     assert found.moves == {WWW: (Move("eu", "us", 0.75, {"": 0.75}),)}
-    [(name, reason)] = found.too_much(0.2)
+    [(name, reason)] = found.large_changes(0.2)
     assert name == WWW
     assert reason.startswith(
-        "75% of the 4 networks that asked for it lately move (at most 20% may): eu → us"
+        "75% of the 4 networks that queried it recently move (at most 20% may): eu → us"
     )
     before = answers(old, locators[0], 25, old.services, recent)
-    again = SampleAnswers.from_json(json.loads(json.dumps(before.to_json())))
+    again = over_the_wire(before)
     assert compare(again, answers(new, locators[1], 25, new.services, again.recent)) == found
 
 
@@ -121,7 +126,7 @@ def test_a_renamed_region():
     old, dublin = plan(Weighted({"eu": 3, "us": 1})), replace(EU, name="dublin")
     chain = Weighted({"dublin": 3, "us": 1})
     assert not changes(old, plan(chain, regions=(replace(dublin, was="eu"), US)))
-    told = dict(changes(old, plan(chain, regions=(dublin, US))).too_much(1.0))
+    told = dict(changes(old, plan(chain, regions=(dublin, US))).large_changes(1.0))
     assert "dublin has its addresses" in told["eu"]
     assert "write `was: eu` into its file: else its users have to log in again" in told["eu"]
 
@@ -178,7 +183,7 @@ def test_an_alias_that_no_service_has_any_more_needs_confirmation(old, new, lost
     found = changes(before, replace(plan(services=(WWW, "api.example.com")), aliases={new: WWW}))
     assert (found.aliases, tuple(accepted(found)), bool(found)) == (lost, lost, bool(lost))
     said = answers(before, Locator(None, before.services), 25, before.services, {})
-    assert SampleAnswers.from_json(json.loads(json.dumps(said.to_json()))).hosts == {
+    assert over_the_wire(said).hosts == {
         WWW: WWW,
         old: WWW,
     }
@@ -190,7 +195,7 @@ def test_all_changes_have_a_text_each():
     new = plan(Failover(("us",)), regions=(moved, US), records={b"": [TXT]})
     address, lost, move = changes(old, new).texts()
     assert address == "eu: its clients would get 192.0.2.9 instead of 192.0.2.1"
-    assert lost == "mail.example.com: no answer any more for A"
+    assert lost == "mail.example.com: no longer answered for A"
     assert move.startswith("www.example.com: eu → us 100.0%")
     assert list(changes(old, old).texts()) == []
     assert next(changes(old, plan(regions=(US,))).texts()) == "eu: this region is removed"

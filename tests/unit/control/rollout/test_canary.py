@@ -6,7 +6,7 @@ from gslb.control.rollout.canary import (
     BEGIN_MAX_MS,
     Canary,
     CanaryStep,
-    Use,
+    NodeConfiguration,
     evaluate_canary,
     evaluate_file_canary,
 )
@@ -14,7 +14,7 @@ from gslb.control.rollout.models import CONFIGURATION
 
 EDGES, NEW, MINUTE = ("b", "a", "c"), "new", 60_000  # the files' order counts, not the alphabet
 CANARY = Canary(NEW, 1_000, MINUTE)
-OLD = Use("old", 0)
+OLD = NodeConfiguration("old", 0)
 
 
 def step(own, uses, now_ms, canary=CANARY, edges=EDGES):
@@ -22,35 +22,35 @@ def step(own, uses, now_ms, canary=CANARY, edges=EDGES):
 
 
 def test_the_first_edge_uses_them_at_once_and_the_others_after_its_canary():
-    assert step("b", {"a": OLD, "c": OLD}, 1_000) is CanaryStep.USE
-    tried = {"b": Use(NEW, 2_000), "a": OLD}
+    assert step("b", {"a": OLD, "c": OLD}, 1_000) is CanaryStep.APPLY
+    tried = {"b": NodeConfiguration(NEW, 2_000), "a": OLD}
     for own in ("a", "c"):
         assert step(own, {"b": OLD}, 1_500) is CanaryStep.WAIT
         verdict = evaluate_canary(CANARY, own, EDGES, tried, 2_500)
-        assert (verdict.step, verdict.until_ms, verdict.tried_by) == (
+        assert (verdict.step, verdict.until_ms, verdict.canary_node) == (
             CanaryStep.WAIT,
             2_000 + MINUTE,
             "b",
         )
-        assert step(own, tried, 2_000 + MINUTE) is CanaryStep.USE
+        assert step(own, tried, 2_000 + MINUTE) is CanaryStep.APPLY
 
 
 def test_an_edge_that_is_not_running_keeps_nobody_waiting():
-    assert step("a", {"c": OLD}, 1_000) is CanaryStep.USE
+    assert step("a", {"c": OLD}, 1_000) is CanaryStep.APPLY
     assert step("c", {"a": OLD}, 1_000) is CanaryStep.WAIT
 
 
 @pytest.mark.parametrize(
     ("uses", "reason"),
     [
-        ({"b": Use(NEW, 2_000, "a worker died")}, "a worker died"),
+        ({"b": NodeConfiguration(NEW, 2_000, "a worker died")}, "a worker died"),
         ({"b": OLD}, "no longer uses it"),
-        ({}, "was lost"),
+        ({}, "is unreachable"),
     ],
 )
 def test_a_canary_that_goes_wrong_stops_the_change(uses, reason):
     verdict = evaluate_canary(
-        Canary(NEW, 1_000, MINUTE, tried_by="b"), "a", EDGES, uses, 2_000 + MINUTE
+        Canary(NEW, 1_000, MINUTE, canary_node="b"), "a", EDGES, uses, 2_000 + MINUTE
     )
     assert verdict.step is CanaryStep.REFUSE
     assert reason in verdict.reason
@@ -62,27 +62,30 @@ def test_files_that_the_first_edge_never_gets_are_refused_in_the_end():
 
 
 def test_without_the_store_the_clock_decides():
-    assert step("b", None, 1_000) is CanaryStep.USE
+    assert step("b", None, 1_000) is CanaryStep.APPLY
     assert step("a", None, MINUTE) is CanaryStep.WAIT
-    assert step("a", None, 1_000 + MINUTE) is CanaryStep.USE
+    assert step("a", None, 1_000 + MINUTE) is CanaryStep.APPLY
     # the files name no edges: nobody knows of others
-    assert step("a", None, 1_000, edges=()) is CanaryStep.USE
+    assert step("a", None, 1_000, edges=()) is CanaryStep.APPLY
 
 
 def test_a_file_that_each_edge_finds_is_used_by_the_first_one_first():
     def found(own, uses, now_ms):
         return evaluate_file_canary(CANARY, own, EDGES, uses, now_ms).step
 
-    fine, bad = {"b": Use("any", 0)}, {"b": Use("any", 0, "a worker died")}
-    assert found("b", {}, 1_000) is CanaryStep.USE
+    fine, bad = (
+        {"b": NodeConfiguration("any", 0)},
+        {"b": NodeConfiguration("any", 0, "a worker died")},
+    )
+    assert found("b", {}, 1_000) is CanaryStep.APPLY
     for uses in (fine, bad, None):
         assert found("a", uses, 1_000) is CanaryStep.WAIT
-    assert found("a", fine, 1_000 + MINUTE) is found("a", None, 1_000 + MINUTE) is CanaryStep.USE
+    assert found("a", fine, 1_000 + MINUTE) is found("a", None, 1_000 + MINUTE) is CanaryStep.APPLY
     assert found("a", bad, 1_000 + MINUTE) is CanaryStep.REFUSE
 
 
 def test_edges_that_are_not_in_the_files_go_by_name():
-    assert step("a", {"b": OLD}, 1_000, edges=()) is CanaryStep.USE
+    assert step("a", {"b": OLD}, 1_000, edges=()) is CanaryStep.APPLY
     assert step("b", {"a": OLD}, 1_000, edges=()) is CanaryStep.WAIT
 
 
@@ -113,18 +116,18 @@ def test_the_first_node_of_the_first_region_goes_first_then_that_of_each_other_r
         waiting = [own for own in nodes if uses[own] is OLD]
         steps = {own: region_step(own, uses, now_ms) for own in waiting}
         assert steps == {
-            own: CanaryStep.USE if own in expected else CanaryStep.WAIT for own in waiting
+            own: CanaryStep.APPLY if own in expected else CanaryStep.WAIT for own in waiting
         }
-        uses |= {own: Use(NEW, now_ms) for own in expected}
+        uses |= {own: NodeConfiguration(NEW, now_ms) for own in expected}
 
 
 def test_files_that_the_first_node_refuses_for_its_servers_are_refused_by_all():
-    uses = {"eu/a": Use("old", 0, refused=NEW), "eu/b": OLD, "us/a": OLD}
+    uses = {"eu/a": NodeConfiguration("old", 0, refused=NEW), "eu/b": OLD, "us/a": OLD}
     for own in ("eu/b", "us/a", "us/b"):
         assert region_step(own, uses, 1_000) is CanaryStep.REFUSE
 
 
 def test_without_the_store_the_first_region_goes_first():
-    assert evaluate_canary(CANARY, "eu/b", REGIONS, None, 1_000).step is CanaryStep.USE
+    assert evaluate_canary(CANARY, "eu/b", REGIONS, None, 1_000).step is CanaryStep.APPLY
     assert evaluate_canary(CANARY, "us/a", REGIONS, None, 1_000).step is CanaryStep.WAIT
-    assert evaluate_canary(CANARY, "us/a", REGIONS, None, 1_000 + MINUTE).step is CanaryStep.USE
+    assert evaluate_canary(CANARY, "us/a", REGIONS, None, 1_000 + MINUTE).step is CanaryStep.APPLY

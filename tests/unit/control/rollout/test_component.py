@@ -1,4 +1,4 @@
-"""What an edge says of new files that another edge uses first."""
+"""An edge that follows the canary of a new configuration on another edge."""
 
 import asyncio
 import time
@@ -9,7 +9,7 @@ import pytest
 from gslb.config.files.accepted import Accepted
 from gslb.config.files.texts import PackedTexts
 from gslb.control.rollout import component as reloads
-from gslb.control.rollout import config_versions as file_uses
+from gslb.control.rollout import config_versions
 from gslb.control.rollout.component import Reloads
 from gslb.errors import ConfigError
 from gslb.runtime.shared_memory import HUPS, HUPS_ANSWERED
@@ -37,7 +37,7 @@ class Plans:
     async def in_thread(self, work):
         """Skips the comparison of what clients get."""
 
-    async def remember(self, accepted):
+    async def save_accepted(self, accepted):
         self.accepted = accepted
 
     def needs_restart_for(self, config):
@@ -57,7 +57,7 @@ class Servers:
 @pytest.fixture
 def second(monkeypatch):
     """The reloads of edge-2, which knows the other edges by a Redis."""
-    monkeypatch.setattr(file_uses, "SETTLED_S", 0.0)
+    monkeypatch.setattr(config_versions, "SETTLED_S", 0.0)
     header = {HUPS: 0, HUPS_ANSWERED: 0}
     context = SimpleNamespace(
         role="edge",
@@ -67,11 +67,11 @@ def second(monkeypatch):
         scoreboard=SimpleNamespace(rows=[SimpleNamespace(header=header)]),
         **clock_fields(),
     )
-    others = file_uses.ConfigVersions(context, lambda: [{"up": True, "kind": "single"}])
+    others = config_versions.ConfigVersions(context, lambda: [{"up": True, "kind": "single"}])
     return Reloads(context, Plans(), Servers(), None, None, others)
 
 
-def first_says(second, texts, sequence, problem=""):
+def first_reports(second, texts, sequence, problem=""):
     use = {"version": texts.version, "since_ms": int(time.time() * 1000), "problem": problem}
     second.receive(
         "view", [Report("view", "edge-1", 1, sequence, {"configuration": use})], time.monotonic()
@@ -79,27 +79,27 @@ def first_says(second, texts, sequence, problem=""):
 
 
 async def test_the_report_of_an_edge_that_was_reloaded_just_before_may_still_be_on_its_way(second):
-    first_says(second, OLD, 1)
-    asyncio.get_running_loop().call_later(0.1, first_says, second, NEW, 2)
-    told = await second.reload()
-    assert told["waits"].startswith("edge-1 tries this configuration until "), told
+    first_reports(second, OLD, 1)
+    asyncio.get_running_loop().call_later(0.1, first_reports, second, NEW, 2)
+    result = await second.reload()
+    assert result.pending.startswith("edge-1 is the canary until "), result
 
 
-async def test_files_with_which_the_first_edge_has_a_problem_are_refused(second):
+async def test_a_configuration_with_which_the_canary_has_a_problem_is_refused(second):
     """Also if the problem comes before this edge has seen that the other one uses them."""
-    first_says(second, OLD, 1)
-    asyncio.get_running_loop().call_later(0.1, first_says, second, NEW, 2, "a worker died")
+    first_reports(second, OLD, 1)
+    asyncio.get_running_loop().call_later(0.1, first_reports, second, NEW, 2, "a worker died")
     with pytest.raises(
         ConfigError,
         match="edge-1 has had a problem since it applied this configuration: a worker died",
     ):
         await second.reload()
-    assert "gslb reload --now" in second.refused
-    assert second.plans.accepted.waiting == NEW.version, "a restart would use them"
+    assert "gslb reload --skip-canary" in second.refused
+    assert second.plans.accepted.pending == NEW.version, "a restart would use them"
 
 
 async def test_an_edge_that_was_not_reloaded_is_named_after_a_short_time(second, monkeypatch):
     monkeypatch.setattr(reloads, "REPORT_WAIT_MAX_S", 0.1)
-    first_says(second, OLD, 1)
-    told = await asyncio.wait_for(second.reload(), 60)
-    assert told["waits"] == "edge-1 must apply it first: run `gslb reload` there, too"
+    first_reports(second, OLD, 1)
+    result = await asyncio.wait_for(second.reload(), 60)
+    assert result.pending == "edge-1 must apply it first: run `gslb reload` there, too"

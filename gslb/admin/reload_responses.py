@@ -1,0 +1,44 @@
+"""The responses of `POST /reload`, `/reload/rollback` and `/restart`."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Annotated
+
+from gslb.model.keys import doc
+
+
+@dataclass(frozen=True, slots=True)
+class ReloadResult:
+    """The result of a reload or a rollback."""
+
+    plan_generation: int
+    needs_restart: Annotated[
+        Sequence[str], doc("the changes that take effect only after a restart")
+    ] = ()
+    pending: Annotated[str, doc("what the new configuration waits for; empty if it is applied")] = (
+        ""
+    )
+    canary: Annotated[
+        str, doc("if this node is the canary: until when, and for which nodes; otherwise empty")
+    ] = ""
+
+
+@dataclass(frozen=True, slots=True)
+class ReloadPreview:
+    """The preview of a reload, a rollback or a restart."""
+
+    allowed: Annotated[bool, doc("whether the node would accept it, subject to the canary")]
+    problems: Annotated[Sequence[str], doc("the reasons if it isn't allowed")] = ()
+    changes: Annotated[Sequence[str], doc("the changes for clients, as in `gslb plan`")] = ()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RestartAccepted:
+    """A node just before it restarts. Compare it with `GET /status` to learn the outcome."""
+
+    node: str
+    version: str
+    incarnation: Annotated[int, doc("increases when the restart succeeds")]
+    restarts_refused: Annotated[int, doc("increases when the restart fails")]

@@ -1,0 +1,304 @@
+"""``gslb reload`` and ``gslb restart``."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import threading
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+import click
+from rich.markup import escape
+
+from gslb.admin import client
+from gslb.admin.client import admin_urls
+from gslb.admin.reload_responses import ReloadResult, RestartAccepted
+from gslb.cli import render
+from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, Responses, node_urls
+from gslb.cli.options import node_options
+from gslb.common.json_documents import JsonObject, json_fields
+from gslb.config.files.zone_cache import NoZones
+from gslb.config.load import load
+from gslb.control.rollout.models import ConfigurationState, RolloutStatus
+from gslb.errors import ConfigError, ConfigProblem, GslbError
+
+RESTART_MAX_S = 180.0  # an overloaded node allows its dry run more time
+RESTART_POLL_S = 0.3  # each request takes CPU time from the starting processes
+RELOAD_MAX_S = 120.0
+PROGRESS_S = 5.0
+
+
+@dataclass(frozen=True, slots=True)
+class _Refusal:
+    """The body of an error response. It has problems if the configuration was refused."""
+
+    problems: Sequence[ConfigProblem] = ()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RestartResult:
+    """A node after a successful restart.
+
+    Attributes:
+        uses_previous_configuration: Whether the configuration on disk is pending or was refused.
+    """
+
+    node: str
+    incarnation: int
+    version: str
+    previous_version: str
+    configuration: ConfigurationState
+    uses_previous_configuration: bool
+
+
+@click.command()
+@click.option(
+    "--accept",
+    is_flag=True,
+    help="Accept a configuration with a large impact on clients; see gslb plan.",
+)
+@click.option(
+    "--skip-canary",
+    is_flag=True,
+    help="Don't wait for the canary on another node. This is recorded in the history.",
+)
+@click.option(
+    "--rollback",
+    is_flag=True,
+    help="Roll back to the previous configuration, on all nodes.",
+)
+@node_options
+def reload(
+    accept: bool,
+    skip_canary: bool,
+    rollback: bool,
+    directory: Path,
+    node: str | None,
+    as_json: bool,
+) -> int:
+    """Reload the configuration of the nodes on this host.
+
+    If the new configuration is invalid or has too large an impact on clients, the nodes report this
+    and keep their current one. One edge applies a new configuration first, as a canary; the others
+    follow when the canary has passed.
+    """
+    if not rollback:
+        return reload_nodes(
+            directory, node=node, as_json=as_json, accept=accept, skip_canary=skip_canary
+        )
+    if accept or skip_canary:
+        raise click.UsageError("--rollback can't be combined with --accept or --skip-canary")
+    urls = node_urls(directory, node, as_json=as_json)
+    code = _reload_each(urls, "/reload/rollback", as_json=as_json)
+    if code == EXIT_OK:
+        click.echo("gslb: restore the previous files, too: the next reload reads them", err=True)
+    return code
+
+
+def reload_nodes(
+    directory: Path,
+    *,
+    node: str | None,
+    as_json: bool,
+    accept: bool = False,
+    skip_canary: bool = False,
+) -> int:
+    """Reload the nodes on this host, or only ``node``.
+
+    Returns:
+        The exit code: 0 if all nodes use the new configuration or wait for the canary, 1 if no node
+            is running, 2 if a node refused or didn't respond.
+    """
+    if node:
+        urls = client.named(node, as_json=as_json)
+    else:
+        try:
+            # Zone files are skipped, since the nodes read them anyway.
+            config = load(directory, environment=dict(os.environ), zones=NoZones())
+        except ConfigError as error:
+            click.echo(str(error), err=True)
+            click.echo("gslb: nothing was reloaded: every node keeps its configuration", err=True)
+            return EXIT_ERROR
+        urls = admin_urls(config)
+    return _reload_each(
+        urls,
+        "/reload",
+        as_json=as_json,
+        accept="yes" if accept else "no",
+        skip_canary="yes" if skip_canary else "no",
+    )
+
+
+def _reload_each(urls: Mapping[str, str], path: str, *, as_json: bool, **query: str) -> int:
+    """Send a reload request to each node, print the results, and return the exit code."""
+    responses = Responses[ReloadResult]()
+    problems: list[ConfigProblem] = []
+    has_failed = False
+    for name, url in urls.items():
+        try:
+            responses.add(name, _reload(name, url, path, **query), ReloadResult)
+            if name in responses.failures:  # an invalid response
+                has_failed = True
+        except client.NodeRefused as error:
+            responses.add_failure(name, error)
+            responses.documents[name] |= error.body
+            problems += client.parse(_Refusal, error.body, name).problems
+            has_failed = True
+        except client.NodeUnreachable as error:
+            responses.add_failure(name, error)
+            if error.asked:
+                has_failed = True
+    responses.show(lambda _: _print_reload(responses, problems), as_json=as_json)
+    if has_failed:
+        return EXIT_ERROR
+    return EXIT_OK if responses.received else EXIT_FAILURE
+
+
+def _print_reload(responses: Responses[ReloadResult], problems: Sequence[ConfigProblem]) -> None:
+    console = render.console
+    for name, result in responses.received.items():
+        if result.pending:
+            console.print(f"[green]{escape(name)}[/]: uses the previous configuration")
+            console.print(
+                f"  [yellow]the new configuration is pending[/]: {escape(result.pending)}"
+            )
+        else:
+            console.print(f"[green]{escape(name)}[/]: uses this configuration")
+        if result.canary:
+            console.print(f"  {escape(result.canary)}")
+        when = " after that" if result.pending else ""
+        for key in result.needs_restart:
+            console.print(f"  needs a restart{when}: {escape(key)}")
+    render.print_failures(responses.failures)
+    for text in dict.fromkeys(map(str, problems)):  # the nodes of a host read the same files
+        console.print(f"  {escape(text)}")
+
+
+def _reload(name: str, url: str, path: str, **query: str) -> JsonObject:
+    """Reload a node and wait for the result, retrying if its control process is replaced."""
+    started = time.monotonic()
+    with _progress(name):
+        while (left_s := RELOAD_MAX_S - (time.monotonic() - started)) > 0:
+            try:
+                return client.request_json(
+                    url, path, method="POST", timeout_s=left_s, author=client.operator(), **query
+                )
+            except client.NodeUnreachable as error:
+                if not error.asked:
+                    raise
+                time.sleep(0.1)
+    message = f"no result after {RELOAD_MAX_S:g} s; the node may still be reloading: see its log"
+    raise client.NodeUnreachable(message, asked=True)
+
+
+@contextlib.contextmanager
+def _progress(name: str) -> Iterator[None]:
+    """Print a progress message every few seconds while the block runs."""
+    done = threading.Event()
+    started = time.monotonic()
+
+    def show_waiting() -> None:
+        while not done.wait(PROGRESS_S):
+            click.echo(f"{name}: still waiting after {time.monotonic() - started:.0f} s", err=True)
+
+    threading.Thread(target=show_waiting, daemon=True).start()
+    try:
+        yield
+    finally:
+        done.set()
+
+
+@click.command()
+@node_options
+def restart(directory: Path, node: str | None, as_json: bool) -> int:
+    """Restart the nodes on this host without losing a request.
+
+    Use it to apply a new version, new listening addresses or a different number of workers. The
+    process ID and the sockets stay the same, and the old workers finish their requests. The signal
+    USR2 has the same effect.
+
+    To change environment variables, stop and start the node instead.
+    """
+    urls = node_urls(directory, node, as_json=as_json)
+    code = EXIT_FAILURE
+    responses = Responses[RestartResult]()
+    for name, url in urls.items():
+        try:
+            before = client.request(
+                url, "/restart", RestartAccepted, method="POST", author=client.operator()
+            )
+            click.echo(f"{name}: restarting", err=True)
+            with _progress(name):
+                result = _wait_for_restart(url, before)
+        except client.NodeUnreachable as error:
+            responses.add_failure(name, error)
+        except GslbError as error:
+            responses.add_failure(name, error)
+            code = EXIT_ERROR
+            break  # leave the remaining nodes as they are
+        else:
+            responses.received[name] = result
+            responses.documents[name] = json_fields(result)
+            code = EXIT_OK
+    responses.show(_print_restart, as_json=as_json)
+    return code
+
+
+def _wait_for_restart(url: str, before: RestartAccepted) -> RestartResult:
+    """Wait until a node has restarted.
+
+    Args:
+        url: The node's admin URL.
+        before: Its response to the restart request.
+
+    Raises:
+        GslbError: If the restart fails, or takes too long.
+    """
+    deadline = time.monotonic() + RESTART_MAX_S
+    while time.monotonic() < deadline:
+        time.sleep(RESTART_POLL_S)
+        try:
+            status = client.request_json(url, "/status")
+        except client.NodeUnreachable:
+            continue  # the old control process has exited, and the new one isn't ready
+        # TRANSITION: parse NodeStatus for these keys.
+        incarnation = status["incarnation"]
+        restarts_refused = status["restarts_refused"]
+        is_ready = all(process["ready"] for process in status["processes"])
+        version = status["version"]
+
+        if restarts_refused > before.restarts_refused and incarnation == before.incarnation:
+            raise GslbError(
+                "the new program does not start with this configuration; see the node's log"
+            )
+        configuration = client.parse(RolloutStatus, status, url).configuration
+        if incarnation > before.incarnation and is_ready and not configuration.reload_due:
+            return RestartResult(
+                node=status["node"],
+                incarnation=incarnation,
+                version=version,
+                previous_version=before.version,
+                configuration=configuration,
+                uses_previous_configuration=bool(configuration.pending or configuration.refused),
+            )
+    raise GslbError(
+        f"not done within {RESTART_MAX_S:g} s; the old workers serve until the new ones are ready"
+    )
+
+
+def _print_restart(responses: Responses[RestartResult]) -> None:
+    for name, result in responses.received.items():
+        text = f"{result.previous_version} → {result.version}, all workers are ready"
+        if result.uses_previous_configuration:
+            text += ", with the previous configuration"
+        render.console.print(f"[green]{escape(name)}[/]: {text}")
+        render.print_configuration_state(result.node, result.configuration)
+    render.print_failures(responses.failures, "not restarted: ")
+    if responses.received:
+        render.console.print(
+            "Environment variables are unchanged: to change them, use `systemctl restart` or a "
+            "new container."
+        )
