@@ -400,8 +400,8 @@ def _wait_for_drain(urls: Mapping[str, str], target: str, timeout_s: float) -> i
                 ends_in_s = _dns_ends_in_s(urls, target)
                 if ends_in_s is None:
                     _progress.print(
-                        f"no node on this host has a drain of {escape(target)}: there is nothing to "
-                        "wait for"
+                        f"no node on this host has a drain of {escape(target)}: there is nothing "
+                        "to wait for"
                     )
                     return EXIT_FAILURE
                 text = escape(_describe_dns_drain(target, ends_in_s))

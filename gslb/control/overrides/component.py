@@ -159,7 +159,7 @@ class OverrideControl(Component):
                 expires_ms=drain.expires_ms,
             )
         except ValueError as error:
-            text = f"{target} gets its clients back at once, because its failback drain failed: {error}"
+            text = f"{target} gets its clients back at once, despite its failback: {error}"
             emit(log, "failback", target, "refused", text, level=logging.ERROR)
             return False
         text = f"{target} has recovered, and gets no new clients until its failback"

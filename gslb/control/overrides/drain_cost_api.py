@@ -26,7 +26,7 @@ class DrainCosts(Component):
     def __init__(self, plans: Plans, publisher: Publisher) -> None:
         self._plans = plans
         self._publisher = publisher
-        # One at a time: any user of this host may request one, and it may take a second of CPU time.
+        # One at a time: any user of this host may request one, and it takes a second of CPU time.
         self._lock = asyncio.Lock()
 
     def add_routes(self, api: Operations) -> None:
