@@ -198,7 +198,7 @@ const errorMessage = (error) => h("p", {}, icon("down"), ` ${error.message}.`);
 // Shows in `container` how many requests the target still gets, and a button to undo the override.
 function showProgress(form, container, onUndone) {
   if (form.action === "auto") {
-    container.replaceChildren(h("p", {}, h("b", {}, "The override is removed.")));
+    container.replaceChildren(h("p", {}, h("b", {}, "The override has ended.")));
     return;
   }
   const regionName = form.target.split("@").at(-1);
