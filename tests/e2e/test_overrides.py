@@ -99,8 +99,8 @@ def test_a_region_drains_everywhere_and_comes_back(whole):
     assert any("new disks" in note for note in notes)
     assert box.metric('gslb_overrides{action="drain"}', "9470") == 1
     for wrong, says in (
-        ("eu-wst", "there is ap-south, eu-west, us-east"),
-        ("eu-*", "but drain eu-west: write it"),
+        ("eu-wst", "known: ap-south, eu-west, us-east"),
+        ("eu-*", "but drain eu-west: use the exact target"),
     ):
         refused = box.gslb("undrain", wrong)
         assert refused.returncode == 1

@@ -14,6 +14,7 @@ from gslb.admin import client
 from gslb.common import linux
 from gslb.config.compile.plan import compile_plan
 from gslb.config.schema.config import Config
+from gslb.control.overrides.models import OverridesStatus
 from gslb.errors import GslbError, NodeError
 from gslb.tools.demo.clients import NoAnswer
 from gslb.tools.drill.clients import ClientSimulator
@@ -120,9 +121,8 @@ def _reasons_against(status: Mapping[str, Any], target: DrillTarget, spec: Drill
     ]
     reasons += [f"the node is {name}" for name in ("stale", "isolated") if status.get(name)]
     reasons += [
-        f"an override is in force: {override['action']} {override['target']} by "
-        f"{override['author']}"
-        for override in status.get("overrides", ())
+        f"an override is in force: {override.action} {override.target} by {override.author}"
+        for override in client.parse(OverridesStatus, dict(status), "the node").overrides
     ]
     if not target.live:
         return reasons
