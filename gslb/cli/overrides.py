@@ -20,6 +20,7 @@ from gslb.cli.options import duration, node_options, together
 from gslb.cli.terminal import new_console
 from gslb.common.json_documents import json_fields
 from gslb.config.schema.config import Config
+from gslb.control.nodes.models import NodeStatus
 from gslb.control.overrides.models import (
     DrainCost,
     DrainReport,
@@ -27,6 +28,7 @@ from gslb.control.overrides.models import (
     LostLogins,
     OverrideList,
 )
+from gslb.control.sync.models import StoreStatus
 from gslb.errors import GslbError
 from gslb.health.overrides import PERCENT_MAX
 from gslb.model import NodeId, OverrideTarget
@@ -338,20 +340,22 @@ def _unreached_warning(config: Config, accepted: Iterable[str]) -> str:
         config: The configuration, which lists all nodes.
         accepted: The admin URLs of the nodes that accepted the override.
     """
+    nodes = []
+    shared = []
     try:
-        statuses = [client.request_json(url, "/status") for url in accepted]
-    except (client.NodeUnreachable, client.NodeRefused):
+        for url in accepted:
+            status = client.request_json(url, "/status")
+            nodes.append(client.parse(NodeStatus, status, url).node)
+            endpoints = client.parse(StoreStatus, status, url).store
+            shared += [endpoint for endpoint in endpoints if endpoint.is_shared]
+    except GslbError:
         return ""
-    # TRANSITION: parse NodeStatus and the section of the store.
-    shared = [
-        store for status in statuses for store in status["store"] if store["kind"] != "memory"
-    ]
     # The node of a renamed region keeps its old name until it is stopped and started.
     renamed = {region.was: name for name, region in config.regions.items()}
-    names = [NodeId.parse(status["node"]).name for status in statuses]
+    names = [NodeId.parse(node).name for node in nodes]
     reached = {renamed.get(name, name) for name in names}
     others = sorted({*config.edges, *config.balancers} - reached)
-    if not statuses or not others or any(store["up"] for store in shared):
+    if not others or any(endpoint.up for endpoint in shared):
         return ""
     reason = "The shared Redis can't be reached" if shared else "The nodes share no Redis"
     return f"{reason}: run this command on the hosts of {', '.join(others)}, too."

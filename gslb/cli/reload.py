@@ -16,26 +16,22 @@ from rich.markup import escape
 from gslb.admin import client
 from gslb.admin.client import admin_urls
 from gslb.admin.reload_responses import ReloadResult, RestartAccepted
+from gslb.admin.responses import ErrorResponse
 from gslb.cli import render
 from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, Responses, node_urls
 from gslb.cli.options import node_options
 from gslb.common.json_documents import JsonObject, json_fields
 from gslb.config.files.zone_cache import NoZones
 from gslb.config.load import load
+from gslb.control.nodes.models import NodeStatus
 from gslb.control.rollout.models import ConfigurationState, RolloutStatus
-from gslb.errors import ConfigError, ConfigProblem, GslbError
+from gslb.control.sync.models import StoreStatus
+from gslb.errors import ConfigError, GslbError
 
 RESTART_MAX_S = 180.0  # an overloaded node allows its dry run more time
 RESTART_POLL_S = 0.3  # each request takes CPU time from the starting processes
 RELOAD_MAX_S = 120.0
 PROGRESS_S = 5.0
-
-
-@dataclass(frozen=True, slots=True)
-class _Refusal:
-    """The body of an error response. It has problems if the configuration was refused."""
-
-    problems: Sequence[ConfigProblem] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -135,7 +131,7 @@ def reload_nodes(
 def _reload_each(urls: Mapping[str, str], path: str, *, as_json: bool, **query: str) -> int:
     """Send a reload request to each node, print the results, and return the exit code."""
     responses = Responses[ReloadResult]()
-    problems: list[ConfigProblem] = []
+    problems: list[str] = []
     has_failed = False
     for name, url in urls.items():
         try:
@@ -145,7 +141,7 @@ def _reload_each(urls: Mapping[str, str], path: str, *, as_json: bool, **query: 
         except client.NodeRefused as error:
             responses.add_failure(name, error)
             responses.documents[name] |= error.body
-            problems += client.parse(_Refusal, error.body, name).problems
+            problems += _problems_of(error)
             has_failed = True
         except client.NodeUnreachable as error:
             responses.add_failure(name, error)
@@ -157,7 +153,16 @@ def _reload_each(urls: Mapping[str, str], path: str, *, as_json: bool, **query: 
     return EXIT_OK if responses.received else EXIT_FAILURE
 
 
-def _print_reload(responses: Responses[ReloadResult], problems: Sequence[ConfigProblem]) -> None:
+def _problems_of(error: client.NodeRefused) -> list[str]:
+    """Return the errors in the configuration that an error response lists, if any."""
+    try:
+        response = client.parse(ErrorResponse, error.body, "the node")
+    except client.InvalidResponse:
+        return []  # for example the response of a proxy
+    return [problem.text for problem in response.problems]
+
+
+def _print_reload(responses: Responses[ReloadResult], problems: Sequence[str]) -> None:
     console = render.console
     for name, result in responses.received.items():
         if result.pending:
@@ -173,7 +178,7 @@ def _print_reload(responses: Responses[ReloadResult], problems: Sequence[ConfigP
         for key in result.needs_restart:
             console.print(f"  needs a restart{when}: {escape(key)}")
     render.print_failures(responses.failures)
-    for text in dict.fromkeys(map(str, problems)):  # the nodes of a host read the same files
+    for text in dict.fromkeys(problems):  # the nodes of a host read the same files
         console.print(f"  {escape(text)}")
 
 
@@ -264,22 +269,19 @@ def _wait_for_restart(url: str, before: RestartAccepted) -> RestartResult:
             status = client.request_json(url, "/status")
         except client.NodeUnreachable:
             continue  # the old control process has exited, and the new one isn't ready
-        # TRANSITION: parse NodeStatus for these keys.
-        incarnation = status["incarnation"]
-        restarts_refused = status["restarts_refused"]
-        is_ready = all(process["ready"] for process in status["processes"])
-        version = status["version"]
-
-        if restarts_refused > before.restarts_refused and incarnation == before.incarnation:
+        node = client.parse(NodeStatus, status, url)
+        incarnation = client.parse(StoreStatus, status, url).incarnation
+        if node.restarts_refused > before.restarts_refused and incarnation == before.incarnation:
             raise GslbError(
                 "the new program does not start with this configuration; see the node's log"
             )
         configuration = client.parse(RolloutStatus, status, url).configuration
+        is_ready = all(process.ready for process in node.processes)
         if incarnation > before.incarnation and is_ready and not configuration.reload_due:
             return RestartResult(
-                node=status["node"],
+                node=node.node,
                 incarnation=incarnation,
-                version=version,
+                version=node.version,
                 previous_version=before.version,
                 configuration=configuration,
                 uses_previous_configuration=bool(configuration.pending or configuration.refused),

@@ -352,7 +352,7 @@ class Reloads(Component):
         """Drops the pending configuration, or rolls back the active one. Raises ConfigError."""
         author = rollback.author or "an operator"
         text = f"{author} rolls back the configuration {rollback.version}"
-        emit(log, "configuration", self._directory, "rolled back", text, by=rollback.author)
+        emit(log, "configuration", self._directory, "rolled back", text, author=rollback.author)
         accepted = replace(self.plans.accepted, rollback=rollback, auto_rolled_back="")
         self.refused = str(decisions.rolled_back_error(self._directory, rollback))
         if self._pending is not None and self._pending.texts.version == rollback.version:

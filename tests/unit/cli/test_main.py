@@ -199,7 +199,7 @@ def test_an_override_that_other_nodes_do_not_get_names_them(
         if not url.endswith(":9470"):
             raise client.NodeUnreachable("nothing listens there", silent=True)
         answers = {"/drain-cost": {"lost_logins": []}, "/overrides": {"overrides": []}}
-        return answers.get(path, {"node": "edge-1", "store": store})
+        return answers.get(path, {"node": "edge-1", "role": "edge", "store": store})
 
     monkeypatch.setattr(client, "request_json", ask)
     done = run(cli, [*order, "--config", str(write(tmp_path, FILES))])
@@ -245,6 +245,7 @@ def test_a_restart_waits_three_minutes_for_a_busy_node(takes_s, code, said, run,
     status = {
         "node": "edge-1",
         "version": "1",
+        "role": "edge",
         "restarts_refused": 0,
         "processes": [],
         "configuration": {},
@@ -284,7 +285,7 @@ def test_a_drain_reports_its_cost_first_and_does_not_depend_on_it(run, tmp_path,
         if path == "/drain-cost" and costs[0] is None:  # a node that refuses the request
             raise client.NodeRefused("there is no /drain-cost", 404, {})
         return {"/drain-cost": costs[0], "/overrides": {"overrides": []}}.get(
-            path, {"node": "edge-1", "store": []}
+            path, {"node": "edge-1", "role": "edge", "store": []}
         )
 
     monkeypatch.setattr(client, "request_json", ask)

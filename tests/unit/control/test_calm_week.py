@@ -21,7 +21,12 @@ from gslb.common.metrics import TIMES
 from gslb.config.compile.plan import alert_rules
 from gslb.config.schema.alerts import AlertsSection
 from gslb.control.alerts.rules import Alerts
-from gslb.control.history.problems import RegionTraffic, ServiceTraffic, find_unusual, problem_of
+from gslb.control.history.problems import (
+    RegionTraffic,
+    ServiceTraffic,
+    find_unusual,
+    unusual_traffic_problems,
+)
 from gslb.control.monitors.problems.checks import servers_down
 from gslb.control.monitors.region_monitor import RegionMonitor
 from gslb.control.monitors.server_monitor import ServerMonitor
@@ -197,7 +202,7 @@ class RegionNode:
         yield from self.traffic.find_problems(snapshot)
         for pool, down in self.down.items():
             yield servers_down(self.name, pool, len(pools[pool].servers), down, enough)
-        yield from problem_of(self.name, self.unusual)
+        yield from unusual_traffic_problems(self.name, self.unusual)
 
     def configure(self, replaced):
         self.replaced = replaced
@@ -411,14 +416,14 @@ class Shop:
                 self.lost.compare("view", {"edge-1", "edge-3"}, now - STEP)
             else:
                 health.take_view(edge, region_report({"regions": view(edge)}), now)
-                self.lost.hear("view", edge, now)
+                self.lost.record("view", edge, now)
         for name in REGIONS.keys() - {dead}:
             health.take_self_report(
                 f"{name}/a",
                 region_report({"region": name, "state": "up", "regions": view(name)}),
                 now,
             )
-            self.lost.hear("region", f"{name}/a", now)
+            self.lost.record("region", f"{name}/a", now)
         self.publisher.status = Status(regions=health.judge(now, self.out))
 
 
