@@ -24,10 +24,9 @@ from gslb.control.overrides.failback import FailbackDrain, failback_drains
 from gslb.control.overrides.models import OVERRIDES, OverrideChange, OverridesStatus
 from gslb.control.overrides.problems import forced_up, forgotten_overrides, ready_to_return
 from gslb.control.plans.component import Plans
-from gslb.control.plans.pools import ServerKey
 from gslb.errors import ChangeRefused
 from gslb.health.overrides import FAILBACK, STATES, Override, Overrides
-from gslb.model import OverrideTarget, RegionStatus, State
+from gslb.model import OverrideTarget, RegionStatus, ServerKey, State
 from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
@@ -228,7 +227,7 @@ class OverrideControl(Component):
         """Returns the forced states of a region node's servers, by `pool/server id`."""
         overrides = self._by_server("states", self.overrides.states(self._context.now_ms()))
         return {
-            "/".join(key): (STATES[override.action], override.text)
+            str(key): (STATES[override.action], override.text)
             for key, override in overrides.items()
         }
 
@@ -306,8 +305,8 @@ class OverrideControl(Component):
             return []
         targets = {name: (override, name) for name, override in self._by_region().items()}
         by_server = self._by_server("states", self.overrides.states(now_ms))
-        for (pool, server), override in by_server.items():
-            targets[f"{pool}/{server}"] = (override, f"{server} in {self._context.region}")
+        for key, override in by_server.items():
+            targets[str(key)] = (override, f"{key.server} in {self._context.region}")
         return [(*targets[key], error) for key, error in errors.items() if key in targets]
 
     def describe(self) -> OverridesStatus:

@@ -27,12 +27,12 @@ from gslb.config.schema.config import Config
 from gslb.control.plans.geo_database_copy import GeoDatabaseCopies
 from gslb.control.plans.models import PlanStatus
 from gslb.control.plans.plan_comparison import sample_answers
-from gslb.control.plans.pools import Rows, ServerKey, merge, with_discovered, with_weights
+from gslb.control.plans.pools import Rows, merge, with_discovered, with_weights
 from gslb.control.plans.problems import geo_database_unusable, restart_needed
 from gslb.control.plans.recent_networks import RecentNetworkCollector
 from gslb.errors import ConfigError, ConfigProblem, UnknownName
 from gslb.http.probe_token import probe_tokens
-from gslb.model import UNIX, Balancer, GeoSource, Plan, Pool, Server
+from gslb.model import UNIX, Balancer, GeoSource, Plan, Pool, Server, ServerKey
 from gslb.model.answer_sample import AnswersResponse
 from gslb.model.problems import Problem
 from gslb.model.units import host_port
@@ -156,7 +156,7 @@ class Plans(Component):
     def servers(self) -> Iterable[ServerKey]:
         """Returns every configured, discovered and registered server, once."""
         pools = self.declared.values()
-        declared = [(pool.name, server.id) for pool in pools for server in pool.servers]
+        declared = [ServerKey(pool.name, server.id) for pool in pools for server in pool.servers]
         return dict.fromkeys([*declared, *self.rows])
 
     async def in_thread(self, work: Callable[[], T]) -> T:
@@ -246,7 +246,7 @@ class Plans(Component):
 
         workers = self._context.scoreboard.workers
         oldest_generation = min(row.header[PLAN_GENERATION] for row in workers)
-        keys = map("/".join, self.servers())
+        keys = map(str, self.servers())
         for first_cell in self.series.assign_servers(keys, plan.generation, oldest_generation):
             for row in workers:
                 row.cells[first_cell : first_cell + SERVER_CELLS] = _ZEROS
