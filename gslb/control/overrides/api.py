@@ -7,13 +7,8 @@ from collections.abc import Callable, Mapping, Sequence
 from gslb.admin.handlers import Operations
 from gslb.config.compile.plan import safety_rules
 from gslb.control.overrides.component import OverrideControl
-from gslb.control.overrides.models import (
-    OverrideChange,
-    OverrideList,
-    OverridePreview,
-    OverrideRequest,
-)
-from gslb.control.overrides.previews import OverridePreviews
+from gslb.control.overrides.models import OverrideChange, OverrideList, OverrideRequest
+from gslb.control.overrides.previews import OverridePreview, OverridePreviews
 from gslb.control.overrides.safety import SafetyCheck
 from gslb.control.overrides.validation import OverrideValidator
 from gslb.control.plans.component import Plans

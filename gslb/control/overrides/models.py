@@ -124,37 +124,6 @@ class DrainCost:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class RegionLoadChange:
-    """A region's share of all clients and its load, before and after an override."""
-
-    name: str
-    share: float
-    share_after: float
-    load: Annotated[float | None, doc("the share of its capacity in use; null if unknown")]
-    load_after: float | None
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class OverridePreview:
-    """The effects that an override would have."""
-
-    target: Annotated[str, doc("the target, with an alias replaced by its service")]
-    action: str
-    allowed: Annotated[bool, doc("whether it can be set without `break_glass`")]
-    violation: Annotated[str, doc("the safety rule that it would violate; empty if none")]
-    moved_share: Annotated[
-        float | None,
-        doc("the share of all clients that would change regions; null for a pool or a server"),
-    ] = None
-    # TRANSITION: the rows of control/status/client_map.py.
-    locations: Annotated[
-        Sequence[Sequence[object]], doc("the locations of clients, as in `GET /clients`")
-    ] = ()
-    regions: Sequence[RegionLoadChange] = ()
-    lost_logins: Sequence[LostLogins] = ()
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
 class DrainReport:
     """The progress of a region node's drain."""
 

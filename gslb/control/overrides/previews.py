@@ -3,21 +3,48 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
+from typing import Annotated
 
 from gslb.control.comparison.statuses import after_override
 from gslb.control.overrides.drain_cost_api import DrainCosts
-from gslb.control.overrides.models import (
-    LostLogins,
-    OverrideChange,
-    OverridePreview,
-    RegionLoadChange,
-)
+from gslb.control.overrides.models import LostLogins, OverrideChange
 from gslb.control.plans.component import Plans
-from gslb.control.status.client_map import moved, shares_by_region, to_json
+from gslb.control.status.client_map import ClientGroup, moved, rounded, shares_by_region
 from gslb.control.status.client_map_api import ClientMap
 from gslb.control.status.component import ClusterMonitor
 from gslb.model import OverrideTarget, service_key
+from gslb.model.keys import doc
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RegionLoadChange:
+    """A region's share of all clients and its load, before and after an override."""
+
+    name: str
+    share: float
+    share_after: float
+    load: Annotated[float | None, doc("the share of its capacity in use; null if unknown")]
+    load_after: float | None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class OverridePreview:
+    """The effects that an override would have."""
+
+    target: Annotated[str, doc("the target, with an alias replaced by its service")]
+    action: str
+    allowed: Annotated[bool, doc("whether it can be set without `break_glass`")]
+    violation: Annotated[str, doc("the safety rule that it would violate; empty if none")]
+    moved_share: Annotated[
+        float | None,
+        doc("the share of all clients that would change regions; null for a pool or a server"),
+    ] = None
+    locations: Annotated[
+        Sequence[ClientGroup], doc("the locations of clients, as in `GET /clients`")
+    ] = ()
+    regions: Sequence[RegionLoadChange] = ()
+    lost_logins: Sequence[LostLogins] = ()
 
 
 class OverridePreviews:
@@ -62,7 +89,7 @@ class OverridePreviews:
         return replace(
             preview,
             moved_share=round(moved(locations), 5),
-            locations=to_json(locations),
+            locations=rounded(locations),
             regions=regions,
             lost_logins=lost_logins,
         )
