@@ -208,7 +208,10 @@ def check_cluster(machine: Machine, token: str) -> None:
     with step("all five nodes answer, and each hears the others"):
         ports = [*admin_ports, *REGION_PORTS]
         wait_for(
-            "five nodes", lambda: all(api(port, "/cluster")["nodes"] == [5, 5] for port in ports)
+            "five nodes",
+            lambda: all(
+                api(port, "/cluster")["nodes"] == {"reporting": 5, "expected": 5} for port in ports
+            ),
         )
         wait_for("Berlin gets eu-west", lambda: all(berlin_gets_eu_west()))
 

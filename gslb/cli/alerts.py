@@ -2,22 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from pathlib import Path
 
 import click
+from rich.markup import escape
 
 from gslb.admin import client
 from gslb.cli import render
-from gslb.cli.answers import (
-    EXIT_ERROR,
-    EXIT_FAILURE,
-    EXIT_OK,
-    any_answered,
-    node_urls,
-    query_all,
-    show,
-)
+from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, Responses, node_urls, request_all
 from gslb.cli.options import duration, node_options
+from gslb.control.alerts.api import SilenceResponse
+from gslb.control.alerts.models import AlertsResponse, ReceiverCounters
 
 
 @click.group(invoke_without_command=True)
@@ -32,12 +28,58 @@ def alerts(
     """
     if context.invoked_subcommand is not None:
         return None
-    answers = query_all(node_urls(directory, node, as_json=as_json), "/alerts")
-    show(answers, render.print_alerts, as_json=as_json)
-    for answer in answers.values():
-        if "error" not in answer and any(alert["state"] != "pending" for alert in answer["alerts"]):
+    responses = request_all(node_urls(directory, node, as_json=as_json), "/alerts", AlertsResponse)
+    responses.show(print_alerts, as_json=as_json)
+    for response in responses.received.values():
+        if any(alert.has_fired for alert in response.alerts):
             return EXIT_FAILURE
-    return EXIT_OK if any_answered(answers) else EXIT_FAILURE
+    return EXIT_OK if responses.received else EXIT_FAILURE
+
+
+def print_alerts(responses: Responses[AlertsResponse]) -> None:
+    """Print the alerts, silences and receivers of all nodes in one table."""
+    render.print_failures(responses.failures)
+    reports = list(responses.received.values())
+    rows = render.table("alert", "state", "level", "duration", "description")
+    alerts_by_key = {
+        (alert.rule, alert.subject): alert
+        for report in reversed(reports)
+        for alert in report.alerts
+    }
+    for alert in alerts_by_key.values():
+        colour = "red" if alert.has_fired else "yellow"
+        rows.add_row(
+            escape(alert.rule),
+            f"[{colour}]{alert.state}[/]",
+            alert.level,
+            f"{alert.duration_s:.0f} s",
+            escape(alert.text),
+        )
+    silences = {entry.rule: entry for report in reports for entry in report.silences}
+    for rule, entry in silences.items():
+        reason = f"{entry.reason} ({entry.author})".strip()
+        remaining = f"{entry.ends_in_s:.0f} s"
+        rows.add_row(escape(rule), "[cyan]silenced[/]", "", remaining, escape(reason))
+    receivers: dict[str, list[ReceiverCounters]] = {}
+    for report in reports:
+        for name, counters in report.receivers.items():
+            receivers.setdefault(name, []).append(counters)
+    for name, by_node in receivers.items():
+        rows.add_row(f"to {escape(name)}", "", "", "", escape(_describe_receiver(by_node)))
+    if reports and not alerts_by_key:
+        render.console.print("[green]No alerts are firing.[/]")
+    if rows.row_count:
+        render.console.print(rows)
+
+
+def _describe_receiver(by_node: Sequence[ReceiverCounters]) -> str:
+    """Sum a receiver's notification counters over all nodes, and add its first error."""
+    sent = sum(counters.sent for counters in by_node)
+    failed = sum(counters.failed for counters in by_node)
+    queued = sum(counters.queued for counters in by_node)
+    totals = f"sent {sent}, failed {failed}, queued {queued}"
+    errors = [counters.error for counters in by_node if counters.error]
+    return f"{totals}; {errors[0]}" if errors else totals
 
 
 @alerts.command()
@@ -84,10 +126,15 @@ def _send_silence(
             refuses.
     """
     request = {"rule": rule, "for_s": for_s, "reason": reason, "author": client.operator()}
-    answers = query_all(
-        node_urls(directory, node, as_json=as_json), "/silence", method="POST", body=request
-    )
-    show(answers, lambda _: render.print_silence(answers, request), as_json=as_json)
-    if any("error" in answer and not answer.get("silent") for answer in answers.values()):
+    urls = node_urls(directory, node, as_json=as_json)
+    responses = request_all(urls, "/silence", SilenceResponse, method="POST", body=request)
+    responses.show(lambda _: _print_silence(responses, rule, for_s), as_json=as_json)
+    if not all(failure.is_not_running for failure in responses.failures.values()):
         return EXIT_ERROR
-    return EXIT_OK if any_answered(answers) else EXIT_FAILURE
+    return EXIT_OK if responses.received else EXIT_FAILURE
+
+
+def _print_silence(responses: Responses[SilenceResponse], rule: str, for_s: float) -> None:
+    render.print_failures(responses.failures)
+    result = f"silenced for {for_s:.0f} s" if for_s else "no longer silenced"
+    render.print_grouped(dict.fromkeys(responses.received, f"{escape(rule)} is {result}"))

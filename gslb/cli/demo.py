@@ -13,6 +13,7 @@ from dataclasses import asdict
 from pathlib import Path
 
 import click
+from pydantic import ValidationError
 
 from gslb.admin import client, unix_socket
 from gslb.admin.operators import fingerprint
@@ -20,10 +21,12 @@ from gslb.cli.answers import EXIT_FAILURE, EXIT_OK
 from gslb.cli.keys import new_token
 from gslb.cli.options import config_option, exit_on_signals, json_option
 from gslb.cli.terminal import new_console
+from gslb.common.json_documents import from_json
 from gslb.config.compile.plan import compile_plan, edge_settings
 from gslb.config.load import load
+from gslb.control.status.cluster_responses import ClusterResponse
 from gslb.errors import NodeError
-from gslb.model import Region, host_of
+from gslb.model import Region, State, host_of
 from gslb.runtime.sockets import split
 from gslb.tools.demo.buttons import RegionButtons
 from gslb.tools.demo.clients import LOCATIONS, NoAnswer, get
@@ -184,11 +187,11 @@ def _wait_until_ready(cluster: Cluster, signals: _Signals) -> None:
         for name, member in cluster.members.items():
             if not member.running:
                 raise NodeError(f"{name} doesn't start: {cluster.log_tail(name) or 'no output'}")
-        with contextlib.suppress(NoAnswer, KeyError):
+        with contextlib.suppress(NoAnswer, KeyError, ValidationError):
             _require_own_node(url, cluster.folder)
-            view = get(f"{url}/v1/cluster").json()
-            all_up = all(region["state"] == "up" for region in view["regions"])
-            if view["nodes"][0] == node_count and all_up:
+            view = from_json(ClusterResponse, get(f"{url}/v1/cluster").json())
+            all_up = all(region.state is State.UP for region in view.regions)
+            if view.nodes.reporting == node_count and all_up:
                 return
             if not has_answered:
                 deadline = time.monotonic() + HEALTHY_MAX_S

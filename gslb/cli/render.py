@@ -11,8 +11,10 @@ from typing import Any
 from rich.markup import escape
 from rich.table import Table
 
+from gslb.admin import client
 from gslb.cli.answers import Failure
 from gslb.cli.terminal import new_console
+from gslb.control.alerts.models import AlertsStatus
 
 COLOURS = {
     "up": "green",
@@ -26,8 +28,6 @@ COLOURS = {
     "half_open": "yellow",
     "panic": "red",
 }
-# The notification counters of a receiver: the label, and its key in the response.
-_NOTIFICATION_COUNTERS = {"sent": "told", "failed": "failed", "waiting": "waiting"}
 EXPLAIN_WIDTH = 120  # two columns of sentences are hard to read if they are wider
 
 console = new_console()
@@ -261,10 +261,10 @@ def _alert_rows(answer: Mapping[str, Any]) -> _Rows:
     regions = answer.get("regions", {})
     held = answer.get("held", {})
     reasons = [*held.values(), *(region["reason"] for region in regions.values())]
-    for alert in answer.get("alerts", []):
-        level = f"[red]{escape(alert['level'])}[/]"
-        yield f"alert {alert['rule']}", level, _strip_reason(alert["text"], reasons)
-    alert_texts = {alert["text"] for alert in answer.get("alerts", [])}
+    alerts = client.parse(AlertsStatus, dict(answer), answer["node"]).alerts
+    for alert in alerts:
+        yield f"alert {alert.rule}", f"[red]{alert.level}[/]", _strip_reason(alert.text, reasons)
+    alert_texts = {alert.text for alert in alerts}
     for text in answer.get("node_problems", []):
         if text not in alert_texts:  # its alert fires only later
             yield "nodes", "[yellow]problem[/]", text
@@ -535,60 +535,6 @@ def _describe_override(override: Mapping[str, Any]) -> str:
         details.append("against a safety rule")
     reason = f"{override['reason']} " if override["reason"] else ""
     return f"{reason}({', '.join(details)})"
-
-
-def print_alerts(answers: Mapping[str, Any]) -> None:
-    """Print the result of ``gslb alerts``, merging what the nodes report into one table."""
-    reports = [answer for _, answer in _answered(answers)]
-    rows = table("alert", "state", "level", "for", "what")
-    alerts = {
-        (alert["rule"], alert["subject"]): alert
-        for report in reversed(reports)
-        for alert in report["alerts"]
-    }
-    for alert in alerts.values():
-        colour = "yellow" if alert["state"] == "pending" else "red"
-        rows.add_row(
-            escape(alert["rule"]),
-            f"[{colour}]{alert['state']}[/]",
-            alert["level"],
-            f"{alert['for_s']:.0f} s",
-            escape(alert["text"]),
-        )
-    silences = {silence["rule"]: silence for report in reports for silence in report["silences"]}
-    for rule, silence in silences.items():
-        reason = f"{silence['reason']} ({silence['author']})".strip()
-        remaining = f"{silence['ends_in_s']:.0f} s"
-        rows.add_row(escape(rule), "[cyan]silenced[/]", "", remaining, escape(reason))
-    receivers: dict[str, list[Mapping[str, Any]]] = {}
-    for report in reports:
-        for name, counters in report["receivers"].items():
-            receivers.setdefault(name, []).append(counters)
-    for name, by_node in receivers.items():
-        rows.add_row(f"to {escape(name)}", "", "", "", escape(_describe_receiver(by_node)))
-    if reports and not alerts:
-        console.print("[green]No alerts are firing.[/]")
-    if rows.row_count:
-        console.print(rows)
-
-
-def _describe_receiver(by_node: list[Mapping[str, Any]]) -> str:
-    """Sum a receiver's notification counters over all nodes, and add its first problem."""
-    totals = ", ".join(
-        f"{label} {sum(counters[key] for counters in by_node)}"
-        for label, key in _NOTIFICATION_COUNTERS.items()
-    )
-    for counters in by_node:
-        if counters["problem"]:
-            return f"{totals}; {counters['problem']}"
-    return totals
-
-
-def print_silence(answers: Mapping[str, Any], silence: Mapping[str, Any]) -> None:
-    """Print the result of ``gslb alerts silence`` or ``unsilence``."""
-    result = f"silenced for {silence['for_s']:.0f} s" if silence["for_s"] else "no longer silenced"
-    text = f"{escape(silence['rule'])} is {result}"
-    print_grouped({name: text for name, _ in _answered(answers)})
 
 
 def print_scaling(answers: Mapping[str, Any]) -> None:

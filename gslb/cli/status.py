@@ -8,7 +8,6 @@ import time
 from collections.abc import Mapping
 from functools import partial
 from pathlib import Path
-from typing import Any
 
 import click
 from rich.live import Live
@@ -19,14 +18,16 @@ from gslb.cli.answers import (
     EXIT_ERROR,
     EXIT_FAILURE,
     EXIT_OK,
-    any_answered,
+    Responses,
     node_urls,
-    query_all,
-    query_first,
+    request_all,
+    request_first,
     show,
 )
 from gslb.cli.options import exit_on_signals, node_options
 from gslb.cli.status_screen import LINES_MAX, WARNING, StatusScreen, change_key
+from gslb.common.json_documents import JsonObject
+from gslb.control.status.cluster_responses import ClusterResponse
 
 FOLLOW_S = 2.0  # the refresh interval of --follow
 DEFAULT_WIDTH = 80
@@ -54,38 +55,41 @@ def status(follow: bool, show_all: bool, directory: Path, node: str | None, as_j
     if node:
         if follow or show_all:
             raise click.UsageError("--node can't be combined with --follow or --all")
-        answers = query_all(urls, "/status", strict=True)
-        show(answers, render.status, as_json=as_json)
-        return EXIT_OK if any_answered(answers) else EXIT_ERROR
+        statuses = request_all(urls, "/status", JsonObject, strict=True)
+        statuses.show(_print_node_status, as_json=as_json)
+        return EXIT_OK if statuses.received else EXIT_ERROR
     if follow:
         with exit_on_signals():
             return _follow(urls, show_all=show_all, as_json=as_json)
-    answers = query_first(urls, "/cluster")
-    answer = _first_success(answers)
-    if answer is None:
-        render.status(answers)  # shows why no node responded
+    responses = request_first(urls, "/cluster", ClusterResponse)
+    cluster = next(iter(responses.received.values()), None)
+    if cluster is None:
+        render.print_failures(responses.failures)
         return EXIT_ERROR
     show(
-        answer, lambda _: render.console.print(_screen(answer, show_all=show_all)), as_json=as_json
+        cluster,
+        lambda _: render.console.print(_screen(cluster, show_all=show_all)),
+        as_json=as_json,
     )
-    return EXIT_OK if answer["ok"] else EXIT_FAILURE
+    return EXIT_OK if cluster.ok else EXIT_FAILURE
+
+
+def _print_node_status(statuses: Responses[JsonObject]) -> None:
+    render.status(statuses.received)
+    render.print_failures(statuses.failures)
 
 
 def _print(text: Text, _: object) -> None:
     render.console.print(text, end="\n\n")
 
 
-def _first_success(answers: Mapping[str, Any]) -> dict[str, Any] | None:
-    return next((answer for answer in answers.values() if "error" not in answer), None)
-
-
-def _screen(answer: Mapping[str, Any], *, show_all: bool = False) -> Text:
+def _screen(cluster: ClusterResponse, *, show_all: bool = False) -> Text:
     """Render the status for the current size of the terminal."""
     size = shutil.get_terminal_size((DEFAULT_WIDTH, LINES_MAX))
     height = LINES_MAX
     if render.console.is_terminal:
         height = max(HEIGHT_MIN, min(LINES_MAX, size.lines - 1))
-    lines = StatusScreen(answer, min(size.columns, WIDTH_MAX), height).lines(show_all=show_all)
+    lines = StatusScreen(cluster, min(size.columns, WIDTH_MAX), height).lines(show_all=show_all)
     return Text("\n").join(Text.assemble((styled, style), rest) for style, styled, rest in lines)
 
 
@@ -100,19 +104,20 @@ def _follow(urls: Mapping[str, str], *, show_all: bool, as_json: bool) -> int:
     live = Live(console=render.console, auto_refresh=False, vertical_overflow="crop")
     with contextlib.suppress(KeyboardInterrupt), live if in_place else contextlib.nullcontext():
         while True:
-            answer = _first_success(query_first(urls, "/cluster"))
-            if answer is None:
+            responses = request_first(urls, "/cluster", ClusterResponse)
+            cluster = next(iter(responses.received.values()), None)
+            if cluster is None:
                 code = EXIT_ERROR
-                text = Text("No node answers.", WARNING)
+                text = Text("No node responds.", WARNING)
             else:
-                code = EXIT_OK if answer["ok"] else EXIT_FAILURE
-                text = _screen(answer, show_all=show_all)
+                code = EXIT_OK if cluster.ok else EXIT_FAILURE
+                text = _screen(cluster, show_all=show_all)
             if in_place:
                 live.update(text, refresh=True)
             else:
-                key = change_key(answer) if answer else "unreachable"
+                key = change_key(cluster) if cluster else "unreachable"
                 if key != previous_key:
                     previous_key = key
-                    show(answer, partial(_print, text), as_json=as_json)
+                    show(cluster, partial(_print, text), as_json=as_json)
             time.sleep(FOLLOW_S)
     return code

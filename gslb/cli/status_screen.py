@@ -1,18 +1,19 @@
 """Lays out the response of ``GET /cluster`` to fit one screen, for any size of cluster. Core.
 
-If it doesn't fit, the longest sections lose rows. The impact on clients and the list of responding
+If it doesn't fit, the longest sections lose rows. The impact on clients and the list of reporting
 nodes are always shown.
 """
 
 from __future__ import annotations
 
 import textwrap
-from collections.abc import Callable, Hashable, Mapping
+from collections.abc import Callable, Hashable
 from dataclasses import dataclass, field
 from datetime import datetime, tzinfo
-from typing import Any
 
+from gslb.common.json_documents import JsonObject
 from gslb.control.history.entries import SHARED_KINDS
+from gslb.control.status.cluster_responses import ClusterOutlier, ClusterResponse, TrafficAnomaly
 from gslb.control.status.cluster_view import names, percent
 from gslb.health.overrides import WEIGHT
 from gslb.model.units import rough_duration
@@ -64,7 +65,7 @@ class StatusScreen:
     """The layout of one response.
 
     Args:
-        answer: The response of ``GET /cluster``.
+        cluster: The response of ``GET /cluster``.
         width: The number of columns of the screen.
         height: The number of lines of the screen.
         zone: The time zone for displayed times, or None for the local one.
@@ -72,20 +73,20 @@ class StatusScreen:
 
     def __init__(
         self,
-        answer: Mapping[str, Any],
+        cluster: ClusterResponse,
         width: int = 80,
         height: int = LINES_MAX,
         zone: tzinfo | None = None,
     ) -> None:
-        self._answer = answer
+        self._cluster = cluster
         self._width = width
         self._height = height
         self._zone = zone
 
     def lines(self, *, show_all: bool = False) -> list[Line]:
         """Return the lines of the screen. With ``show_all``, no rows are dropped to fit."""
-        header = [*self._verdict(), ("", "", "")]
-        footer = self._answered()
+        header = [*self._impact(), ("", "", "")]
+        footer = self._reporting_nodes()
         sections = [
             self._problems(),
             self._overrides(),
@@ -100,34 +101,35 @@ class StatusScreen:
         return [*header, *(line for section in sections for line in section.lines()), *footer]
 
     # ------------------------------------------------------------ header and footer
-    def _verdict(self) -> list[Line]:
+    def _impact(self) -> list[Line]:
         """Return the impact on clients. Only its first sentence is styled."""
-        verdict = self._answer["verdict"]
-        since = f", since {self._time(verdict['since_unix_s'])}" if verdict["since_unix_s"] else ""
-        more = f"; and {verdict['others']} more" if verdict["others"] else ""
-        sentences = [f"{verdict['text']}{since}{more}."] if verdict["text"] else []
-        sentences += [f"{text}." for text in verdict["unknown"]]
-        style = {"page": CRITICAL, "unknown": WARNING}.get(verdict["level"], TITLE)
+        impact = self._cluster.impact
+        since = f", since {self._time(impact.since_unix_s)}" if impact.since_unix_s else ""
+        more = f"; and {impact.others} more" if impact.others else ""
+        sentences = [f"{impact.text}{since}{more}."] if impact.text else []
+        sentences += [f"{text}." for text in impact.unknown]
+        style = {"page": CRITICAL, "unknown": WARNING}.get(impact.level, TITLE)
         lines: list[Line] = []
         for sentence in sentences:
             lines += [(style, line, "") for line in self._wrap(sentence)]
             style = ""
         return lines
 
-    def _answered(self) -> list[Line]:
-        """Return which nodes responded, which shows how complete the rest is."""
-        at = self._local_time(self._answer["at"])
-        if reason := self._answer["alone"]:
-            text = (
-                f"{self._answer['node']} reports only its own view at {at:%H:%M:%S %Z}: {reason}."
-            )
+    def _reporting_nodes(self) -> list[Line]:
+        """Return which nodes are reporting, which shows how complete the rest is."""
+        at = self._local_time(self._cluster.at)
+        if reason := self._cluster.isolation_reason:
+            text = f"{self._cluster.node} reports only its own view at {at:%H:%M:%S %Z}: {reason}."
             return [(WARNING, line, "") for line in self._wrap(text)]
-        responding, expected = self._answer["nodes"]
+        counts = self._cluster.nodes
         missing: dict[str, list[str]] = {}
-        for node in self._answer["missing"]:
-            since = f" since {self._time(node['since_unix_s'])}" if node["since_unix_s"] else ""
-            missing.setdefault(f"{node['reason']}{since}", []).append(node["node"])
-        text = f"{responding} of {expected} nodes answered at {at:%H:%M:%S %Z}"
+        for node in self._cluster.missing:
+            if node.last_seen_unix_s:
+                reason = f"{node.state} since {self._time(node.last_seen_unix_s)}"
+            else:
+                reason = "no report"
+            missing.setdefault(reason, []).append(node.node)
+        text = f"{counts.reporting} of {counts.expected} nodes reporting at {at:%H:%M:%S %Z}"
         if missing:
             groups = [f"{names(nodes)} ({reason})" for reason, nodes in missing.items()]
             text += f"; missing: {names(groups)}"
@@ -136,43 +138,43 @@ class StatusScreen:
     # ------------------------------------------------------------ sections
     def _problems(self) -> _Section:
         rows = []
-        for problem in self._answer["problems"]:
-            impact = f"{problem['clients']}: " if problem["clients"] else ""
-            text = f"{impact}{problem['text']}; since {self._time(problem['since_unix_s'])}"
-            if problem.get("stale"):
-                text += "; it may be over, as the nodes that saw it are silent"
-            style = CRITICAL if problem["clients"] else WARNING
-            rows.append(self._row(text, problem["level"], style, problem["command"]))
+        for problem in self._cluster.problems:
+            impact = f"{problem.clients}: " if problem.clients else ""
+            text = f"{impact}{problem.text}; since {self._time(problem.since_unix_s)}"
+            if problem.stale:
+                text += "; may be resolved: the nodes that reported it are unreachable"
+            style = CRITICAL if problem.clients else WARNING
+            rows.append(self._row(text, problem.level, style, problem.command))
         return _Section("Problems", rows, weight=4)
 
     def _overrides(self) -> _Section:
         rows = []
-        for override in self._answer["orders"]:
-            action = override["action"]
+        for override in self._cluster.overrides:
+            action = override.action
             if action in {"up", "down"}:
-                text = f"force {action} {override['target']}"
+                text = f"force {action} {override.target}"
             elif action.startswith(WEIGHT):
-                text = f"weight {override['target']} {action.removeprefix(WEIGHT)}%"
+                text = f"weight {override.target} {action.removeprefix(WEIGHT)}%"
             else:
-                text = f"{action} {override['target']}"
-            text += f" by {override['who']}"
-            if override["reason"]:
-                text += f": {override['reason']}"
-            text += f", since {self._time(override['since_unix_s'])}"
-            until = override["until_unix_s"]
+                text = f"{action} {override.target}"
+            text += f" by {override.author}"
+            if override.reason:
+                text += f": {override.reason}"
+            text += f", since {self._time(override.since_unix_s)}"
+            until = override.until_unix_s
             if until is None:
                 text += ", without expiry"
             else:
-                text += f", for another {rough_duration(until - self._answer['at'])}"
-            if override["without"]:
-                text += f"; {override['without']}"
+                text += f", for another {rough_duration(until - self._cluster.at)}"
+            if override.health:
+                text += f"; {override.health}"
             rows.append(self._row(text))
         return _Section("Active overrides", rows, weight=2)
 
     def _services(self) -> _Section:
-        count = self._answer["services"]["count"]
-        unusual = self._answer["services"]["unusual"]
-        affected = {row["service"] for row in (*unusual, *self._answer["failing"])}
+        count = self._cluster.services.count
+        unusual = self._cluster.services.unusual
+        affected = {row.service for row in unusual} | {row.service for row in self._cluster.failing}
         # A pool stands for several services, and their number isn't reported.
         has_pools = any(name.startswith("pool ") for name in affected)
         usual = "" if has_pools else _as_usual(count - len(affected), "service")
@@ -181,21 +183,19 @@ class StatusScreen:
         )
 
     def _servers(self) -> _Section:
-        servers = self._answer["servers"]
-        rows = [self._row(_describe_server(server)) for server in servers["worst"]]
-        usual = servers["count"] - len(rows) - servers["others_not_up"]
-        return _Section("Worst servers", rows, _as_usual(usual, "server"))
+        servers = self._cluster.servers
+        rows = [self._row(_describe_server(server)) for server in servers.outliers]
+        usual = servers.count - len(rows) - servers.others_not_up
+        return _Section("Outlier servers", rows, _as_usual(usual, "server"))
 
     def _events(self) -> _Section:
-        if self._answer["events"] is None:
-            return _Section(
-                "", [], "The last events are not known: this node can't read its history."
-            )
+        if self._cluster.events is None:
+            return _Section("", [], "Recent events are unknown: this node can't read its history.")
         return _Section(
-            "Last events", [[("", "", self._event(event))] for event in self._answer["events"]]
+            "Recent events", [[("", "", self._event(event))] for event in self._cluster.events]
         )
 
-    def _event(self, row: Mapping[str, Any]) -> str:
+    def _event(self, row: JsonObject) -> str:  # TRANSITION: history's EventResponse
         """Describe an event on one line, with its author and as much of the reason as fits."""
         node = "" if row["kind"] in SHARED_KINDS else f"{row['node']}: "
         author = f" by {row['by']}" if row["by"] else ""
@@ -236,7 +236,7 @@ class StatusScreen:
     def _time(self, at_s: float, *, seconds: bool = False) -> str:
         """Format a time like ``03:02``, with the day unless it is today."""
         at = self._local_time(at_s)
-        now = self._local_time(self._answer["at"])
+        now = self._local_time(self._cluster.at)
         clock = f"{at:%H:%M:%S}" if seconds else f"{at:%H:%M}"
         days = (now.date() - at.date()).days
         if days == 0:
@@ -258,17 +258,17 @@ def _shrink(sections: list[_Section], height: int) -> None:
         longest.shown -= 1
 
 
-def change_key(answer: Mapping[str, Any]) -> Hashable:
+def change_key(cluster: ClusterResponse) -> Hashable:
     """Return a value that changes when the state does, ignoring measurements, which always do."""
     return (
-        answer["verdict"]["level"],
-        tuple(answer["verdict"]["unknown"]),
-        answer["alone"],
-        tuple(sorted(row["service"] for row in answer["failing"])),
-        tuple((row["rule"], row["place"], row["level"]) for row in answer["problems"]),
-        tuple((row["target"], row["action"], row["who"]) for row in answer["orders"]),
-        tuple((row["at"], row["text"]) for row in answer["events"] or ()),
-        tuple(row["node"] for row in answer["missing"]),
+        cluster.impact.level,
+        tuple(cluster.impact.unknown),
+        cluster.isolation_reason,
+        tuple(sorted(row.service for row in cluster.failing)),
+        tuple((problem.key, problem.level) for problem in cluster.problems),
+        tuple((row.target, row.action, row.author) for row in cluster.overrides),
+        tuple((row["at"], row["text"]) for row in cluster.events or ()),
+        tuple(row.node for row in cluster.missing),
     )
 
 
@@ -303,24 +303,20 @@ _SERVER_FORMATS = {
 }
 
 
-def _describe_traffic(row: Mapping[str, Any]) -> str:
+def _describe_traffic(anomaly: TrafficAnomaly) -> str:
     """Return a line like ``www in eu-west: 120 requests/s, 1 h ago 800, 7 days ago 790``."""
-    format_value, unit = _TRAFFIC_FORMATS.get(
-        row["what"], (lambda value: f"{value:.3g}", row["what"])
-    )
-    before = [
-        f", {when} {format_value(row[key])}"
-        for key, when in (("hour_ago", "1 h ago"), ("week_ago", "7 days ago"))
-        if row[key] is not None
-    ]
-    return (
-        f"{row['service']} in {row['region']}: {format_value(row['now'])} {unit}{''.join(before)}"
-    )
+    fallback = (lambda value: f"{value:.3g}", anomaly.metric)
+    format_value, unit = _TRAFFIC_FORMATS.get(anomaly.metric, fallback)
+    text = f"{anomaly.service} in {anomaly.region}: {format_value(anomaly.now)} {unit}"
+    for when, value in (("1 h ago", anomaly.hour_ago), ("7 days ago", anomaly.week_ago)):
+        if value is not None:
+            text += f", {when} {format_value(value)}"
+    return text
 
 
-def _describe_server(row: Mapping[str, Any]) -> str:
+def _describe_server(outlier: ClusterOutlier) -> str:
     """Return a line like ``eu-west/web/web-1 takes 3.1 s, its peers 42 ms``."""
-    fallback = row["what"].replace("{", "").replace("}", "") + " {}"
-    template, format_value = _SERVER_FORMATS.get(row["what"], (fallback, str))
-    peers = f", its peers {format_value(row['median'])}" if row["median"] is not None else ""
-    return f"{row['server']} {template.format(format_value(row['value']))}{peers}"
+    fallback = outlier.kind.replace("{", "").replace("}", "") + " {}"
+    template, format_value = _SERVER_FORMATS.get(outlier.kind, (fallback, str))
+    peers = f", its peers {format_value(outlier.median)}" if outlier.median is not None else ""
+    return f"{outlier.server} {template.format(format_value(outlier.value))}{peers}"

@@ -757,7 +757,7 @@ _ALL = (
         "counter",
         "Notifications of alerts.",
         ("receiver", "result"),
-        ("told", "failed", "dropped"),
+        ("sent", "failed", "dropped"),
     ),
     _control(
         "gslb_suspect_observers",

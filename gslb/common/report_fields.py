@@ -41,6 +41,7 @@ from pydantic import (
 from pydantic_core import CoreSchema, PydanticUseDefault, core_schema
 
 from gslb.common.lww_map import COUNT_MAX, TIME_MAX_MS
+from gslb.common.text import one_line
 
 NAME_MAX = 255  # characters
 QUANTITY_MAX = 1e12
@@ -217,10 +218,7 @@ class Displayed:
         )
 
     def _repair(self, text: str) -> str:
-        text = text[: self.limit]
-        if text.isprintable():
-            return text
-        return "".join(character if character.isprintable() else " " for character in text)
+        return one_line(text[: self.limit])
 
 
 PRINTABLE = Predicate(str.isprintable)

@@ -14,6 +14,7 @@ from gslb.model.units import Duration, DurationRange
 
 RECEIVERS_MAX = 32
 
+AlertLevel = Literal["page", "ticket"]
 Wait = Annotated[Duration, DurationRange("0s", "7d")]
 
 
@@ -30,7 +31,7 @@ class AlertRule:
         Wait, doc("how long the condition must be gone before the alert is resolved")
     ] = 30.0
     level: Annotated[
-        Literal["page", "ticket"],
+        AlertLevel,
         doc(
             "`page` if clients are affected or the next fault would affect them; a `ticket` can "
             "wait"
@@ -40,6 +41,6 @@ class AlertRule:
         tuple[Name, ...],
         Strict(False),
         MaxLen(RECEIVERS_MAX),
-        doc("who gets the alert; default: all receivers"),
+        doc("the receivers of the alert; default: all"),
     ] = ()
-    enabled: Annotated[bool, doc("false switches the rule off")] = True
+    enabled: Annotated[bool, doc("false disables the rule")] = True

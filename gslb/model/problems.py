@@ -14,19 +14,19 @@ class Problem:
 
     Attributes:
         rule: Its alert rule, which has a section of the same name in docs/problems.md.
-        place: A region, a pool, a server, a service or a node. Problems with the same rule and
-            place are merged, so a place names the node that sees it only if it is about that node.
+        component: A region, a pool, a server, a service or a node. Problems with the same rule and
+            component are merged, so it names the reporting node only if that node is affected.
         text: What is wrong, with the evidence, in one sentence. `{nodes}` is replaced by the nodes
             that see it.
-        level: "page" if clients suffer or the next fault would hurt them, "ticket" if it can wait,
-            "" for the level of the rule.
-        clients: What clients notice, as a sentence; "" if nothing.
+        level: "page" if clients are affected or the next failure would affect them, "ticket" if it
+            can wait, "" for the level of the rule.
+        clients: The impact on clients, as a sentence; "" if there is none.
         command: The gslb command to run next; "" if there is none.
-        since: When it began, on the monotonic clock of its node; 0 for when it was first found.
+        since: When it began, on the monotonic clock of its node; 0 for when it was first detected.
     """
 
     rule: str
-    place: str
+    component: str
     text: str
     level: Level = ""
     clients: str = ""

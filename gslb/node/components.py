@@ -270,7 +270,7 @@ class Components:
             publisher,
             self.all,
             sync.lost,
-            taken_out=lambda: self.overrides.taken_out() | self.presence.stopped(),
+            out_of_service=lambda: self.overrides.taken_out() | self.presence.stopped(),
         )
         self._alerts = AlertManager(context, plans, self._problems)
 
@@ -294,12 +294,12 @@ class Components:
             signer,
             traffic=registry.traffic if registry else None,
             events=events,
-            recent_traffic=self._cluster.lately,
-            alert_ends=self._alerts.over,
+            recent_traffic=self._cluster.recent_traffic,
+            alert_ends=self._alerts.end_times,
         )
         self._clients = ClientMap(context, plans, publisher, self.leaders.known)
         self._tables = ServerTables(
-            context, plans, self.regions, registry, sync, self._cluster.is_heard
+            context, plans, self.regions, registry, sync, self._cluster.is_reporting
         )
 
         self._drain_costs = DrainCosts(plans, publisher)

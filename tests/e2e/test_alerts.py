@@ -27,7 +27,7 @@ def manager(tmp_path_factory):
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory, manager):
     hook, box = Hook(), SmallSandbox(tmp_path_factory.mktemp("alerts"))
-    box.constants["control.alerts.rules.MEET_S"] = 5
+    box.constants["control.alerts.rules.STARTUP_GRACE_S"] = 5
     box.edit(
         "gslb.yaml",
         "\nservices:",
@@ -123,7 +123,7 @@ def test_a_silence_of_a_rule_that_is_none_is_refused(cluster):
     box, _, _ = cluster
     done = box.gslb("alerts", "silence", "regoin_lost", "--node", box.admin)
     assert done.returncode == 2
-    assert "known: region_lost" in done.stdout
+    assert "one of: region_lost" in done.stdout
 
 
 @pytest.mark.needs("redis-server")

@@ -394,7 +394,7 @@ async def test_a_region_dies_and_comes_back_while_the_browsers_clock_is_wrong(de
     out = (sandbox.folder / "out").read_text()
     logs = Path(re.search(r"Logs are in (\S+)", out)[1])
     async with opened(browser, address, OTHER_YEAR) as page:
-        await page.shows("Clients notice nothing", 40)
+        await page.shows("No client impact", 40)
         assert "web-1" in await page.show("region/ap-south")
         os.killpg(int((logs / "ap-south.pid").read_text()), signal.SIGKILL)
         await page.shows("Region ap-south is down", 15)
@@ -406,7 +406,7 @@ async def test_a_region_dies_and_comes_back_while_the_browsers_clock_is_wrong(de
         await page.assert_fits(PHONE, "the alarm")
         assert re.search(r"Since \d\d:\d\d:\d\d, \d+\ss ago", await page.show("overview"))
         os.kill(int((logs / "demo.pid").read_text()), signal.SIGUSR1)
-        text = await page.shows("Clients notice nothing", 60)
+        text = await page.shows("No client impact", 60)
         assert "2001" not in text
         assert page.browser.errors == []
 

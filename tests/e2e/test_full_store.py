@@ -32,7 +32,7 @@ def largest(node):
     }
     payload = {
         "regions": {f"{node}-{number}": "down" for number in range(300)},
-        "told": [f"{node} {number} {'x' * 100}" for number in range(100)],
+        "notifications": [f"{node} {number} {'x' * 100}" for number in range(100)],
         "overrides": [override | {"stamp": [number, 0, "n1"]} for number in range(60)],
         "rest": "",
     }

@@ -24,7 +24,7 @@ def problems(box):
     return {
         one["rule"]: one
         for one in get(f"{box.admin}/v1/cluster").json()["problems"]
-        if one["place"] == "edge-2"
+        if one["component"] == "edge-2"
     }
 
 
@@ -97,8 +97,8 @@ def test_after_redis_was_added_the_edge_that_still_runs_without_it_is_named(smal
             "edge-2: needs a restart: state.redis"
             in small.gslb(*found["command"].split()[1:]).stdout
         )
-        alone = json.loads(get(f"{other}/v1/cluster").body)["alone"]
-        assert alone == "it uses the Redis in its files only after a restart"
+        reason = json.loads(get(f"{other}/v1/cluster").body)["isolation_reason"]
+        assert reason == "the configured Redis is used only after a restart"
         start_again("edge-2")
         until(lambda: "node_missing" not in problems(small), 20, "edge-2 to join the cluster")
 

@@ -276,7 +276,7 @@ GUARDS = [
     Guard(
         10,
         "gslb/control/alerts/deduplication.py",
-        "if len(self._sent) > TOLD_MAX:",
+        "if len(self._sent) > SENT_MAX:",
         "if False:",
         "tests/unit/control/alerts/test_deduplication.py",
     ),

@@ -2,18 +2,22 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Any
 
+from gslb.control.problems.merge import ClusterProblem
+from gslb.control.status.cluster_responses import ClusterNodeState, ClusterOverride
 from gslb.control.status.cluster_view import ClusterFacts, NodeFacts, RegionFacts
 from gslb.control.status.component import node_report
 from gslb.model import State
+from gslb.model.alerts import AlertLevel
 from tests.support.reports import report_with
 
 NOW_S = 1_798_085_577.0  # 2026-12-24 04:12:57 UTC
 FAILS = ["www", 100.0, 0.04, NOW_S - 4200, [["GB", 0.7], ["IE", 0.2]]]
 
 
-def node(region: str = "", gone: str = "", *, at_s: float = NOW_S, **report: Any) -> NodeFacts:
+def node(region: str = "", state: str = "up", *, at_s: float = NOW_S, **report: Any) -> NodeFacts:
     """A region node reports its requests unless `traffic` is None."""
     traffic = report.pop(
         "traffic", {"requests_per_s": 100.0, "servers": 10, "failing": [], "worst": []}
@@ -21,22 +25,17 @@ def node(region: str = "", gone: str = "", *, at_s: float = NOW_S, **report: Any
     return NodeFacts(
         region,
         at_s,
-        gone,
+        ClusterNodeState(state),
         node_report(report_with(report | {"traffic": traffic if region else None})),
     )
 
 
 def problem(
-    text: str, level: str = "ticket", clients: str = "", command: str = "", **more: Any
-) -> dict[str, Any]:
-    found = {
-        "rule": "node_lost",
-        "place": "edge-1",
-        "text": text,
-        "level": level,
-        "clients": clients,
-    }
-    return {**found, "command": command, "since_unix_s": NOW_S - 600, "nodes": ["edge-1"], **more}
+    text: str, level: AlertLevel = "ticket", clients: str = "", command: str = ""
+) -> ClusterProblem:
+    return ClusterProblem(
+        "node_lost", "edge-1", level, NOW_S - 600, text, clients, command, ("edge-1",)
+    )
 
 
 def event(at_s: float = NOW_S, kind: str = "region", **more: Any) -> dict[str, Any]:
@@ -50,38 +49,40 @@ def event(at_s: float = NOW_S, kind: str = "region", **more: Any) -> dict[str, A
     return {"at": at_s, "kind": kind, **row, "details": {"reason": "3 of 3 see it down"}, **more}
 
 
-def order(**changes: Any) -> dict[str, Any]:
-    row = {
-        "target": "eu-west",
-        "action": "drain",
-        "author": "ada",
-        "reason": "new disks",
-        "age_s": 7377.0,
-    }
-    return {**row, "ends_in_s": 2400.0, "without": "healthy", **changes}
+def override(**changes: Any) -> ClusterOverride:
+    drain = ClusterOverride(
+        target="eu-west",
+        action="drain",
+        author="ada",
+        reason="new disks",
+        since_unix_s=NOW_S - 7377,
+        until_unix_s=NOW_S + 2400,
+        health="healthy",
+    )
+    return replace(drain, **changes)
 
 
 def facts(**changes: Any) -> ClusterFacts:
     """Two regions, an edge, and nothing wrong."""
     nodes = {"edge-1": node(), "eu-west/a": node("eu-west"), "us-east/a": node("us-east")}
-    regions = {name: RegionFacts(State.UP, is_ours=True) for name in ("eu-west", "us-east")}
+    regions = {name: RegionFacts(State.UP, is_managed=True) for name in ("eu-west", "us-east")}
     given: dict[str, Any] = {
         "node": "edge-1",
         "now_s": NOW_S,
-        "alone": "",
+        "isolation_reason": "",
         "nodes": nodes,
         "edges": ["edge-1"],
         "regions": regions,
         "services": 3,
         "problems": [],
-        "orders": [],
+        "overrides": [],
         "events": [],
     }
     return ClusterFacts(**given | changes)
 
 
-def large(nodes: int = 73, silent_each: int = 10) -> ClusterFacts:
-    """24 regions, 300 services and 5,000 servers; much is wrong everywhere, and every tenth node is silent."""
+def large(nodes: int = 73, unreachable_each: int = 10) -> ClusterFacts:
+    """24 regions, 300 services and 5,000 servers; much is wrong everywhere, and every tenth node is unreachable."""
     regions = 24
     names = [f"region-{number}" for number in range(regions)]
     traffic = {
@@ -103,15 +104,15 @@ def large(nodes: int = 73, silent_each: int = 10) -> ClusterFacts:
         [f"service-{number}.example.com", "requests_per_s", 12.0, 800.0, 790.0]
         for number in range(10)
     ]
-    heard = {"edge-1": node()}
+    reports = {"edge-1": node()}
     for number in range(nodes - 1):
         region = names[number % regions]
-        gone = "silent" if number % silent_each == silent_each - 1 else ""
-        heard[f"{region}/node-{number}"] = node(region, gone, traffic=traffic, unusual=unusual)
+        state = "unreachable" if number % unreachable_each == unreachable_each - 1 else "up"
+        reports[f"{region}/node-{number}"] = node(region, state, traffic=traffic, unusual=unusual)
     text = "web-{} in region-1 takes 3 s, its peers 0.01 s; nearly all of them are for /checkout"
     return facts(
-        nodes=heard,
-        regions={name: RegionFacts(State.UP, is_ours=True) for name in names},
+        nodes=reports,
+        regions={name: RegionFacts(State.UP, is_managed=True) for name in names},
         services=300,
         problems=[
             problem(
@@ -122,7 +123,7 @@ def large(nodes: int = 73, silent_each: int = 10) -> ClusterFacts:
             )
             for number in range(nodes)
         ],
-        orders=[order(target=f"region-{number}") for number in range(nodes // 4)],
+        overrides=[override(target=f"region-{number}") for number in range(nodes // 4)],
         events=[
             event(NOW_S - number, "server", node=f"region-{number}/a")
             for number in range(10 * nodes)

@@ -105,7 +105,7 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
                 "gslb status",
             ]
         ],
-        "told": [["ops 0123456789abcdef", "page", unix_s]],
+        "notifications": [["ops 0123456789abcdef", "page", unix_s]],
         "silences": [
             {
                 "rule": "latency",
@@ -128,7 +128,7 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
                 "since_ms": now_ms,
             }
         ],
-        "ordered": {region: "healthy"},
+        "overridden_health": {region: "healthy"},
         "traffic": {
             "requests_per_s": 100.0,
             "failed_share": 0.04,

@@ -66,7 +66,9 @@ class SmallSandbox(Sandbox):
 def wait_for_nodes(count: int, *admin_urls: str) -> None:
     """Waits until each of these nodes hears so many, itself included."""
     until(
-        lambda: all(get(f"{url}/v1/cluster").json()["nodes"][0] == count for url in admin_urls),
+        lambda: all(
+            get(f"{url}/v1/cluster").json()["nodes"]["reporting"] == count for url in admin_urls
+        ),
         30,
         f"{count} nodes",
     )

@@ -68,7 +68,7 @@ function notify(change) {
 const steeringKey = (cluster) =>
   JSON.stringify([
     cluster.regions.map((region) => [region.name, region.state, region.weight]),
-    cluster.orders.length,
+    cluster.overrides.length,
   ]);
 
 function setCluster(cluster) {
@@ -291,7 +291,7 @@ export function countries(service = "") {
 
 /** Whether a problem is in a region: `eu-west/web/web-1`, `api@eu-west` and `eu-west` all are. */
 export const isInRegion = (problem, region) =>
-  problem.place === region || problem.place.split(/[/@ ]/).includes(region);
+  problem.component === region || problem.component.split(/[/@ ]/).includes(region);
 
 /** The regions with their share of a service's clients, their load, worst problem and override. */
 export function regions(service = "") {
@@ -307,7 +307,7 @@ export function regions(service = "") {
       previousShare: previous[region.name] || 0,
       load: hasLoad ? region.requests_per_s / region.capacity : null,
       problem: state.cluster.problems.find((problem) => isInRegion(problem, region.name)),
-      override: state.cluster.orders.find((override) => override.target === region.name),
+      override: state.cluster.overrides.find((override) => override.target === region.name),
     };
   });
 }

@@ -166,13 +166,13 @@ function overrideItem(override) {
       {},
       h("b", {}, override.target),
       ` ${actionLabel(override.action)}`,
-      h("p", {}, h("strong", {}, override.who), override.reason && `: ${override.reason}`),
+      h("p", {}, h("strong", {}, override.author), override.reason && `: ${override.reason}`),
       h(
         "small",
         {},
         `since ${timestamp(override.since_unix_s)}, `,
         expiry,
-        override.without && `; health checks: ${override.without}`,
+        override.health && `; health checks: ${override.health}`,
       ),
     ),
     link(overrideUrl("auto", override.target), "End…", ".button"),
@@ -180,7 +180,7 @@ function overrideItem(override) {
 }
 
 export function activeOverrides(aside = null) {
-  const overrides = state.cluster.orders;
+  const overrides = state.cluster.overrides;
   const content = overrides.length
     ? h("ul", {}, overrides.map(overrideItem))
     : h("p.empty", {}, "No active overrides.");
@@ -222,16 +222,17 @@ export function eventList(events, title, { aside = null, withSeconds = false } =
 
 /** How many nodes are reporting. Without this, a healthy status would mean little. */
 export function nodeCount() {
-  const { nodes, node, alone } = state.cluster;
-  const [reporting, total] = nodes;
+  const { nodes, node, isolation_reason } = state.cluster;
   const missing = state.cluster.missing.map((entry) => entry.node);
-  const text = alone ? `only ${node}: ${alone}` : `${reporting} of ${total} nodes report`;
+  const text = isolation_reason
+    ? `only ${node}: ${isolation_reason}`
+    : `${nodes.reporting} of ${nodes.expected} nodes report`;
   const missingNames =
     missing.length > 2 ? `${missing[0]} and ${missing.length - 1} more` : missing.join(" and ");
   return h(
     "a.node-count",
     { href: "#nodes", title: missing.length ? `Missing: ${missing.join(", ")}` : null },
-    icon(missing.length > 0 || alone ? "ticket" : "up", { decorative: true }),
+    icon(missing.length > 0 || isolation_reason ? "ticket" : "up", { decorative: true }),
     text,
     missing.length > 0 && h("span.large-only", {}, `, not ${missingNames}`),
   );

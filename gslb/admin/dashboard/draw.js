@@ -97,7 +97,7 @@ export function duration(milliseconds) {
 // The API's states and levels are names in this table.
 const ICONS = {
   up: ["up", "M8 3a5 5 0 1 0 .01 0z"],
-  well: ["healthy", "M8 1a7 7 0 1 0 .01 0zM4.6 8.2l2.3 2.3 4.6-4.8"],
+  healthy: ["healthy", "M8 1a7 7 0 1 0 .01 0zM4.6 8.2l2.3 2.3 4.6-4.8"],
   down: ["down", "M2 2h12v12H2zM5.2 5.2l5.6 5.6M10.8 5.2l-5.6 5.6"],
   page: ["clients are affected", "M8 .8L15.2 8 8 15.2.8 8zM8 4.6v3.8M8 11v.1"],
   ticket: ["needs attention", "M8 1.6L15 14H1zM8 6.2v3.6M8 11.9v.1"],

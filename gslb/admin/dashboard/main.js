@@ -99,11 +99,11 @@ function replaceIfChanged(parent, element) {
   else if (!element.isEqualNode(parent.firstChild)) parent.replaceChildren(element);
 }
 
-const clientsAffected = (level) => !["well", "unknown"].includes(level);
+const clientsAffected = (level) => !["ok", "unknown"].includes(level);
 
 function titleStatus({ level, text }) {
   if (clientsAffected(level)) return `✕ ${text}`;
-  return level === "well" ? "✓ healthy" : "? unknown";
+  return level === "ok" ? "✓ healthy" : "? unknown";
 }
 
 // The banner above the view, or null. The overview has the same information in its heading.
@@ -116,7 +116,7 @@ function alarm(viewName) {
       `${state.cluster.node} is not responding: showing data from ${clock(state.unreachableSince)}`,
     );
   }
-  const { level, text, since_unix_s } = state.cluster.verdict;
+  const { level, text, since_unix_s } = state.cluster.impact;
   if (!clientsAffected(level) || viewName === "overview") return null;
   const since = since_unix_s ? `, since ${clock(since_unix_s * 1000)}` : "";
   return h(`a.alarm.is-${level}`, { href: "#overview" }, icon(level), `${text}${since}`);
@@ -124,7 +124,7 @@ function alarm(viewName) {
 
 function updateHeader() {
   const { name } = currentRoute();
-  document.title = `${titleStatus(state.cluster.verdict)} – gslb`;
+  document.title = `${titleStatus(state.cluster.impact)} – gslb`;
   for (const link of document.querySelectorAll("#head nav a")) {
     link.ariaCurrent = link.hash === `#${name}` ? "page" : null;
   }

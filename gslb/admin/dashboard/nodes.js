@@ -3,7 +3,7 @@ import { count, h, icon, latency, percent } from "/page/draw.js";
 import { get, state } from "/page/api.js";
 import { link, notice, section, table, timestamp } from "/page/components.js";
 
-const STATE_ICONS = { up: "up", silent: "down", stopped: "unknown", "not heard": "unknown" };
+const STATE_ICONS = { up: "up", unreachable: "down", stopped: "unknown", unknown: "unknown" };
 
 const nameCell = (node) => [
   icon(STATE_ICONS[node.state]),
@@ -11,8 +11,8 @@ const nameCell = (node) => [
 ];
 
 function stateCell(node) {
-  if (node.state === "up" || !node.heard_unix_s) return node.state;
-  return `${node.state} since ${timestamp(node.heard_unix_s)}`;
+  if (node.state === "up" || !node.last_seen_unix_s) return node.state;
+  return `${node.state} since ${timestamp(node.last_seen_unix_s)}`;
 }
 
 const COMMON_COLUMNS = [
@@ -46,11 +46,11 @@ function versionSummary(nodes) {
 // #nodes
 async function render() {
   const { nodes } = await get("/nodes");
-  const { alone } = state.cluster;
+  const { isolation_reason } = state.cluster;
   const withRole = (role) => nodes.filter((node) => node.role === role);
   return [
     h("header.title", {}, h("h1", {}, "Nodes"), h("p", {}, versionSummary(nodes))),
-    alone && notice("ticket", `Other nodes aren't known: ${alone}.`),
+    isolation_reason && notice("ticket", `Other nodes aren't known: ${isolation_reason}.`),
     h(
       "div.columns.even",
       {},

@@ -40,7 +40,7 @@ const NEGLIGIBLE_SHARE = 0.0005;
 const isServerTarget = (target) => target.includes("/");
 
 const hasWeightOverride = (target) =>
-  state.cluster.orders.some(
+  state.cluster.overrides.some(
     (override) => override.target === target && override.action.startsWith("weight"),
   );
 
@@ -260,7 +260,7 @@ function formControls(form, onInput, onChange) {
   const targets = new Set([
     ...state.cluster.regions.map((region) => region.name),
     form.target,
-    ...state.cluster.orders.map((override) => override.target),
+    ...state.cluster.overrides.map((override) => override.target),
   ]);
   return h(
     "p.sentence.big",

@@ -66,7 +66,8 @@ function totals() {
 }
 
 function summary() {
-  const { level, text, since_unix_s, others, unknown } = state.cluster.verdict;
+  const { level, text, since_unix_s, others, unknown } = state.cluster.impact;
+  const iconName = level === "ok" ? "healthy" : level;
   let since = null;
   if (since_unix_s) {
     const since_ms = since_unix_s * 1000;
@@ -78,7 +79,7 @@ function summary() {
     h(
       "div",
       {},
-      h("h1", {}, icon(text ? level : "unknown"), `${text || "Not known"}.`),
+      h("h1", {}, icon(text ? iconName : "unknown"), `${text || "Not known"}.`),
       h("p", {}, since, others > 0 && `${others} more like this. `, unknown.join(". ")),
     ),
   );
@@ -100,7 +101,13 @@ function problemItem(problem) {
   return h(
     "li",
     {},
-    h("h3", {}, icon(problem.level), h("span", {}, problem.place), elapsed(problem.since_unix_s)),
+    h(
+      "h3",
+      {},
+      icon(problem.level),
+      h("span", {}, problem.component),
+      elapsed(problem.since_unix_s),
+    ),
     h("p", {}, sentence(problem.text)),
     problem.clients && h("p.impact", {}, sentence(problem.clients)),
     problem.stale &&
@@ -297,7 +304,7 @@ function requestsByService() {
   const wrap = (...content) =>
     section("busiest", "Requests by service", link("#service", "All services"), content);
   if (!busiest) {
-    const reason = state.cluster.alone || "not every region reports them";
+    const reason = state.cluster.isolation_reason || "not every region reports them";
     return wrap(h("p.empty", {}, `Not known: ${reason}.`));
   }
   if (!busiest.length) {
@@ -326,7 +333,7 @@ const METRICS = {
 function unusualServices() {
   const { count: total, unusual } = state.cluster.services;
   if (!unusual.length) return null;
-  const metric = (row) => METRICS[row.what] ?? { label: row.what, format: String };
+  const metric = (row) => METRICS[row.metric] ?? { label: row.metric, format: String };
   const format = (row, value) => (value === null ? "–" : metric(row).format(value));
   const nameCell = (row) => [
     link(`#service/${row.service}`, row.service),
@@ -348,24 +355,24 @@ function unusualServices() {
 }
 
 function outlierServers() {
-  const { count: total, worst, others_not_up } = state.cluster.servers;
-  if (!worst.length) return null;
-  const format = (row, value) => (row.what === "slow" ? latency(value) : percent(value));
+  const { count: total, outliers, others_not_up } = state.cluster.servers;
+  if (!outliers.length) return null;
+  const format = (row, value) => (row.kind === "slow" ? latency(value) : percent(value));
   const nameCell = ({ server }) => [
     icon("outlier"),
     link(`#region/${server.split("/")[0]}`, server),
   ];
   const columns = [
     ["Server", nameCell],
-    ["~Value", (row) => [format(row, row.value), row.what !== "slow" && " errors"], "number"],
+    ["~Value", (row) => [format(row, row.value), row.kind !== "slow" && " errors"], "number"],
     ["Peers", (row) => format(row, row.median), "number.muted"],
   ];
-  const normal = Math.max(0, total - worst.length - others_not_up);
+  const normal = Math.max(0, total - outliers.length - others_not_up);
   return section(
     "outliers",
     "Outlier servers",
     null,
-    table("Outlier servers", columns, worst, { limit: 4 }),
+    table("Outlier servers", columns, outliers, { limit: 4 }),
     h("p.empty", {}, `${count(normal)} other servers are normal.`),
   );
 }

@@ -8,7 +8,7 @@ from typing import Annotated, Any, Literal
 from annotated_types import Ge, Le, MaxLen, MinLen
 from pydantic import AfterValidator, BeforeValidator, Field, Strict, model_validator
 
-from gslb.model.alerts import RECEIVERS_MAX, AlertRule
+from gslb.model.alerts import RECEIVERS_MAX, AlertLevel, AlertRule
 from gslb.model.keys import Hint, Section, doc, refusal
 from gslb.model.types import (
     FilePath,
@@ -119,7 +119,7 @@ class ReceiverSection(Section):
             "cluster, the URLs of all members"
         ),
     )
-    level: Literal["page", "ticket"] | None = Field(
+    level: AlertLevel | None = Field(
         None, description="gets only alerts of this level; default: both"
     )
     timeout: ShortTime = Field(10.0, description="the timeout of one attempt; there are three")
@@ -403,12 +403,12 @@ class RulesSection(Section):
 
 
 class AlertsSection(Section):
-    """Alert rules, and who gets notifications: see docs/alerts.md."""
+    """Alert rules and receivers: see docs/alerts.md."""
 
     receivers: Annotated[dict[Name, ReceiverSection], MaxLen(RECEIVERS_MAX)] = Field(
         {},
         description=(
-            "who gets notifications; without any, alerts appear only in `gslb alerts`, the status "
+            "the receivers of notifications; without any, alerts appear only in `gslb alerts`, the status "
             "and the metrics"
         ),
     )

@@ -17,22 +17,28 @@ class SilenceRequest(StrictModel):
     """A request to silence alerts."""
 
     rule: Annotated[
-        str, MinLen(1), MaxLen(64), doc("the rule of the alerts; `*` is part of a name, or all")
+        str, MinLen(1), MaxLen(64), doc("the name of a rule; may contain `*` and `?`")
     ] = "*"
     for_s: Annotated[
-        float, Strict(False), Ge(0), Le(7 * 86_400), doc("seconds; 0 ends this silence")
+        float,
+        Strict(False),
+        Ge(0),
+        Le(7 * 86_400),
+        doc("the duration in seconds; 0 ends this silence"),
     ] = 3600.0
-    reason: Annotated[str, MaxLen(TEXT_MAX), doc("the reason, for others")] = ""
+    reason: Annotated[str, MaxLen(TEXT_MAX), doc("the reason, which is shown with the silence")] = (
+        ""
+    )
     author: Annotated[
         str,
         MaxLen(TEXT_MAX),
-        doc("who wants it, if the token doesn't say that"),
+        doc("the author, if the token doesn't identify one"),
     ] = "somebody"
 
 
 @dataclass(frozen=True, slots=True)
-class SilenceAnswer:
-    """A silence."""
+class SilenceResponse:
+    """The result of setting or ending a silence."""
 
     silenced_until_ms: Annotated[int, doc("Unix time; 0 if the silence has ended")]
-    rules: Annotated[Sequence[str], doc("the rules that it concerns")]
+    rules: Annotated[Sequence[str], doc("the rules that it matches")]

@@ -7,27 +7,36 @@ which are silenced, and deduplication.py which node sends them. notifications.py
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import logging
 import time
 from collections.abc import Callable, Mapping, Sequence
 from copy import deepcopy
-from dataclasses import asdict
+from dataclasses import replace
 from functools import partial
-from typing import Any
+from typing import Annotated
 
 from gslb.admin.handlers import Operations
 from gslb.common.events import emit
+from gslb.common.json_documents import JsonObject, to_json
 from gslb.common.patterns import wildcard_matcher
+from gslb.common.report_fields import Entries, ReportType
 from gslb.common.tasks import keep_running
 from gslb.config.compile.plan import alert_rules
 from gslb.config.schema.alerts import RulesSection
-from gslb.control.alerts.api import SilenceAnswer, SilenceRequest
+from gslb.control.alerts.api import SilenceRequest, SilenceResponse
 from gslb.control.alerts.deduplication import AlertDeduplicator
 from gslb.control.alerts.formats import link
-from gslb.control.alerts.models import NOTIFICATIONS, SILENCES
+from gslb.control.alerts.models import (
+    NOTIFICATIONS,
+    SILENCES,
+    AlertEvent,
+    AlertsResponse,
+    AlertsStatus,
+    Notification,
+    SilenceSummary,
+)
 from gslb.control.alerts.notifications import AlertReceiver
-from gslb.control.alerts.rules import AlertEvent, Alerts, headline
+from gslb.control.alerts.rules import Alerts, headline
 from gslb.control.alerts.silences import Silences
 from gslb.control.plans.component import Plans
 from gslb.control.problems.component import ProblemList
@@ -41,13 +50,16 @@ from gslb.store.store import Report
 
 TICK_S = 1.0
 REMIND_S = 60.0  # Alertmanager forgets an alert after its `resolve_timeout`, 5 min
-MEET_TICKS = 5  # a node that has just started waits to learn what the others have sent
+STARTUP_TICKS = 5  # a node that has just started waits to learn what the others have sent
 # A resolved alert is kept for this time, and longer if a receiver hasn't been notified.
 ENDING_S = 3600.0
-KEEP_EVERY_TICKS = 60  # ticks between two saves of the alerts, which keep their ages
+SAVE_EVERY_TICKS = 60  # ticks between two saves of the alerts, which keep their ages
 ENDED_MAX = 1000
 SILENCES_MAX_BYTES = 8192  # size of the silences in one report, the newest first
-VERSION = 1  # version of the message
+
+_SAVED_EVENTS = ReportType[tuple[AlertEvent, ...]](
+    Annotated[tuple[AlertEvent, ...], Entries(ENDED_MAX)], default=()
+)
 
 log = logging.getLogger("gslb.alerts")
 
@@ -70,14 +82,15 @@ class AlertManager(Component):
         self._ticks = 0
         context.directory.restore("alerts", self._restore)
 
-    def _restore(self, saved: Mapping[str, Any]) -> None:
+    def _restore(self, saved: JsonObject) -> None:
+        """Passes each part of the state file to its owner, which validates it."""
         self._alerts.restore(saved.get("alerts"), time.monotonic())
         self._silences.restore(saved.get("silences", ()), *self._context.clock.resume(saved))
         self._deduplicator.restore(saved.get("sent"))
-        self._problems.restore(saved.get("begins"), time.monotonic())
-        for row in saved.get("ended", ())[:ENDED_MAX]:
-            with contextlib.suppress(TypeError):  # another version has other fields
-                self._ended[row["fingerprint"]] = AlertEvent(**row)
+        self._problems.restore(saved.get("problems"), time.monotonic())
+        self._ended = {
+            event.fingerprint: event for event in _SAVED_EVENTS.parse(saved.get("ended"))
+        }
 
     async def run(self) -> None:
         while True:
@@ -96,7 +109,7 @@ class AlertManager(Component):
         events = self._alerts.update(self._problems.update(now), rules, now, unix_s)
         if self._alerts.ignored and not self._ignored:
             log.error(
-                "there are too many alerts: %d problems have none of their own",
+                "the limit of alerts is reached: %d problems are ignored",
                 self._alerts.ignored,
             )
         self._ignored = self._alerts.ignored
@@ -104,7 +117,7 @@ class AlertManager(Component):
             level = logging.WARNING if event.status == "resolved" else logging.ERROR
             text = f"alert {event.status}: {event.text}"
             # The problem ended earlier than the alert.
-            extra = {"over": iso_time(event.over_unix_s)} if event.over_unix_s else {}
+            extra = {"ended_at": iso_time(event.ended_unix_s)} if event.ended_unix_s else {}
             emit(
                 log,
                 "alert",
@@ -122,17 +135,20 @@ class AlertManager(Component):
             key: event
             for key, event in [*self._ended.items()][-ENDED_MAX:]
             if key in resolved
-            and (unix_s - event.over_unix_s < ENDING_S or self._deduplicator.expects_end(event))
+            and (
+                unix_s - event.ended_unix_s < ENDING_S
+                or self._deduplicator.awaits_resolution(event)
+            )
         }
-        if self._ticks >= MEET_TICKS or not self._plans.config.state.redis:
+        if self._ticks >= STARTUP_TICKS or not self._plans.config.state.redis:
             self._notify(firing, rules, now, unix_s)
         self._ticks += 1
-        if events or self._ticks % KEEP_EVERY_TICKS == 0:
+        if events or self._ticks % SAVE_EVERY_TICKS == 0:
             self._save()
 
-    def over(self) -> Mapping[Key, float]:
+    def end_times(self) -> Mapping[Key, float]:
         """Returns when the problems of the ending alerts ended, in Unix time."""
-        return self._alerts.over(time.monotonic(), self._context.unix_s())
+        return self._alerts.end_times(time.monotonic(), self._context.unix_s())
 
     def _notify(
         self,
@@ -160,7 +176,7 @@ class AlertManager(Component):
             unsilenced = [event for event in (*matching, *ended) if event.rule not in silenced]
             repeat_s = REMIND_S if receiver.is_alertmanager else self._plans.config.alerts.repeat
             if due := self._deduplicator.due(name, unsilenced, repeat_s, now, unix_s):
-                receiver.take(self._notification(due))
+                receiver.enqueue(self._notification(due))
 
     def _update_receivers(self) -> None:
         """Starts and stops receivers as configured. Unchanged ones keep their queue."""
@@ -177,24 +193,22 @@ class AlertManager(Component):
                 )
                 self._tasks[name] = keep_running(f"receiver {name}", self._receivers[name].run)
 
-    def _notification(self, events: Sequence[AlertEvent]) -> dict[str, Any]:
-        """Returns the JSON for receivers, which docs/alerts.md describes."""
+    def _notification(self, events: Sequence[AlertEvent]) -> Notification:
         dashboard_url = self._plans.config.admin.url or ""
-        return {
-            "version": VERSION,
-            "cluster": self._plans.config.cluster,
-            "node": self._context.node,
-            "subject": headline(events),
-            "alerts": [asdict(event) | {"link": link(dashboard_url, event)} for event in events],
-        }
+        return Notification(
+            cluster=self._plans.config.cluster,
+            node=self._context.node,
+            subject=headline(events),
+            alerts=[replace(event, link=link(dashboard_url, event)) for event in events],
+        )
 
     # ------------------------------------------------------------ reports between nodes
-    def _on_sent(self, receiver: str, message: Mapping[str, Any]) -> None:
+    def _on_sent(self, receiver: str, notification: Notification) -> None:
         """Records that a receiver has accepted a notification."""
-        self._deduplicator.mark_sent(receiver, message["alerts"], self._context.unix_s())
+        self._deduplicator.mark_sent(receiver, notification.alerts, self._context.unix_s())
         self._save()
 
-    def report(self) -> Mapping[str, Any]:
+    def report(self) -> Mapping[str, object]:
         sent = self._deduplicator.report(time.monotonic(), self._context.unix_s())
         parts = {SILENCES.name: self._silences.rows(SILENCES_MAX_BYTES), NOTIFICATIONS.name: sent}
         return {name: part for name, part in parts.items() if part}
@@ -205,7 +219,7 @@ class AlertManager(Component):
         for report in reports:
             if report.node == self._context.node:
                 continue
-            self._deduplicator.take_report(
+            self._deduplicator.receive_report(
                 report.node, report.get(NOTIFICATIONS), now, unix_s, is_edge=kind == "view"
             )
             if silences := report.get(SILENCES):
@@ -220,21 +234,21 @@ class AlertManager(Component):
             self._save()
 
     # ------------------------------------------------------------ silence
-    def silence(self, body: SilenceRequest) -> SilenceAnswer:
+    def silence(self, body: SilenceRequest) -> SilenceResponse:
         """Starts a silence, or ends those of exactly this rule. Raises ChangeRefused."""
-        answer = self._set_silence(self._silences, body)
+        response = self._set_silence(self._silences, body)
         change = f"silenced for {body.for_s:g} s" if body.for_s else "no longer silenced"
         text = f"alerts {body.rule} are {change} by {body.author}"
         state = "silenced" if body.for_s else "ended"
         emit(log, "silence", body.rule, state, text, by=body.author, reason=body.reason)
         self._save()
-        return answer
+        return response
 
-    def _preview_silence(self, body: SilenceRequest) -> SilenceAnswer:
+    def _preview_silence(self, body: SilenceRequest) -> SilenceResponse:
         """Returns what `silence` would return, without changing anything."""
         return self._set_silence(deepcopy(self._silences), body)
 
-    def _set_silence(self, silences: Silences, request: SilenceRequest) -> SilenceAnswer:
+    def _set_silence(self, silences: Silences, request: SilenceRequest) -> SilenceResponse:
         """Applies a request to `silences`.
 
         Raises:
@@ -250,7 +264,7 @@ class AlertManager(Component):
         if not rules:
             rule_names = ", ".join(RulesSection.model_fields)
             raise ChangeRefused(
-                f"no rule is called {rule!r}; known: {rule_names}, and * for all", 404, "rule"
+                f"unknown rule {rule!r}; use * or one of: {rule_names}", 404, "rule"
             )
         now_ms = self._context.now_ms()
         until_ms = now_ms + int(request.for_s * 1000) if request.for_s else 0
@@ -260,7 +274,7 @@ class AlertManager(Component):
             )
         except ValueError as error:
             raise ChangeRefused(str(error), 409, "rule") from None
-        return SilenceAnswer(
+        return SilenceResponse(
             int(self._context.unix_s(until_ms) * 1000) if request.for_s else 0, rules
         )
 
@@ -268,56 +282,42 @@ class AlertManager(Component):
         state = {
             "alerts": self._alerts.dump(time.monotonic()),
             "silences": self._silences.rows(),
-            "ended": [asdict(event) for event in self._ended.values()],
+            "ended": list(self._ended.values()),
             "sent": self._deduplicator.dump(),
-            "begins": self._problems.begins(),
+            "problems": self._problems.dump(),
         }
-        self._context.directory.save("alerts", state | self._context.clock.mark())
+        self._context.directory.save("alerts", to_json(state) | self._context.clock.mark())
 
     # ------------------------------------------------------------ status and metrics
-    def describe(self) -> Mapping[str, Any]:
-        """Returns the alerts that aren't pending."""
-        return {
-            "alerts": [alert for alert in self.listing()["alerts"] if alert["state"] != "pending"]
-        }
+    def describe(self) -> AlertsStatus:
+        alerts = self._alerts.describe(time.monotonic())
+        return AlertsStatus([alert for alert in alerts if alert.has_fired])
 
     def add_routes(self, api: Operations) -> None:
-        api.get("/alerts", "The alerts, the silences and the receivers", self.listing)
-        api.change(
-            "POST", "/silence", "Silences alerts for a while", self.silence, self._preview_silence
-        )
+        api.get("/alerts", "List the alerts, silences and receivers", self._list_alerts)
+        api.change("POST", "/silence", "Set or end a silence", self.silence, self._preview_silence)
 
-    def listing(self) -> dict[str, Any]:
-        """For `/alerts`: alerts, silences, receivers."""
+    def _list_alerts(self) -> AlertsResponse:
         now_ms = self._context.now_ms()
-        return {
-            "alerts": self._alerts.describe(time.monotonic()),
-            "silences": [
-                {
-                    "rule": silence.rule,
-                    "ends_in_s": round((silence.until_ms - now_ms) / 1000, 1),
-                    "reason": silence.reason,
-                    "author": silence.author,
-                }
+        return AlertsResponse(
+            alerts=self._alerts.describe(time.monotonic()),
+            silences=[
+                SilenceSummary(
+                    rule=silence.rule,
+                    ends_in_s=round((silence.until_ms - now_ms) / 1000, 1),
+                    reason=silence.reason,
+                    author=silence.author,
+                )
                 for silence in self._silences.active(now_ms)
             ],
-            "receivers": {name: receiver.describe() for name, receiver in self._receivers.items()},
-        }
+            receivers={name: receiver.describe() for name, receiver in self._receivers.items()},
+        )
 
     def gauge(self, put: Callable[..., None]) -> None:
         for alert in self._alerts.describe(time.monotonic()):
-            put(
-                "gslb_alert_firing",
-                alert["state"] != "pending",
-                rule=alert["rule"],
-                subject=alert["subject"],
-            )
+            put("gslb_alert_firing", alert.has_fired, rule=alert.rule, subject=alert.subject)
         put("gslb_alerts_silenced", len(self._silences.active(self._context.now_ms())))
         for name, receiver in self._receivers.items():
-            for result in ("told", "failed", "dropped"):
-                put(
-                    "gslb_alert_notifications_total",
-                    getattr(receiver, result),
-                    receiver=name,
-                    result=result,
-                )
+            counts = {"sent": receiver.sent, "failed": receiver.failed, "dropped": receiver.dropped}
+            for result, count in counts.items():
+                put("gslb_alert_notifications_total", count, receiver=name, result=result)

@@ -12,12 +12,17 @@ region can't suppress its alerts.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from dataclasses import dataclass, replace
-from typing import Any
+from typing import Annotated, Final
 
-from gslb.control.alerts.models import NOTIFICATIONS_MAX, SentNotification
-from gslb.control.alerts.rules import AlertEvent
+from gslb.common.report_fields import Entries, ReportType, Row
+from gslb.control.alerts.models import (
+    NOTIFICATIONS_MAX,
+    AlertEvent,
+    NotifiedState,
+    SentNotification,
+)
 from gslb.control.problems.merge import LEVELS
 
 # Each node waits this much longer than the previous one: a notification and two rounds of reports.
@@ -26,19 +31,23 @@ FRESH_S = 10.0  # a node that has sent no report for this time is ignored
 # If the store is lost, all nodes detect it, but no reports arrive. So they wait longer for each
 # other.
 WITHOUT_STORE_STEP_S = 600.0
-REMEMBERED_S = 3600.0
+PEER_RETENTION_S = 3600.0
 RETRY_S = 600.0  # the time until this node resends a notification that has failed
-FORGOTTEN_S = 3 * 86_400.0  # longer than `alerts.repeat`
+SENT_RETENTION_S = 3 * 86_400.0  # longer than `alerts.repeat`
 PEERS_MAX = 4096
-TOLD_MAX = 2000
-OVER = "over"
+SENT_MAX = 2000
+RESOLVED: Final = "resolved"
+
+_SAVED_NOTIFICATIONS = ReportType[tuple[SentNotification, ...]](
+    Annotated[tuple[Row[SentNotification], ...], Entries(SENT_MAX)], default=()
+)
 
 
 @dataclass(frozen=True, slots=True)
 class _Sent:
     """The last notification that a receiver got about an alert."""
 
-    state: str  # the level of the alert, or OVER
+    state: NotifiedState
     at_s: float  # Unix time
     own: bool  # whether this node has sent it
 
@@ -57,7 +66,7 @@ class AlertDeduplicator:
         self._waiting: dict[str, dict[str, float]] = {}
         self._tried: dict[str, float] = {}  # this node's attempts that aren't confirmed yet
 
-    def take_report(
+    def receive_report(
         self,
         node: str,
         rows: Iterable[SentNotification],
@@ -80,7 +89,7 @@ class AlertDeduplicator:
         if previous is None or previous.at_s < sent.at_s:
             self._sent.pop(key, None)
             self._sent[key] = sent
-            if len(self._sent) > TOLD_MAX:
+            if len(self._sent) > SENT_MAX:
                 del self._sent[next(iter(self._sent))]
 
     # ------------------------------------------------------------ sending
@@ -91,7 +100,7 @@ class AlertDeduplicator:
     def _wait_s(self, event: AlertEvent, now: float) -> float:
         """Returns how long this node waits for the nodes before it to send an alert."""
         if event.rule == "store_lost":
-            return self._rank(now, REMEMBERED_S) * WITHOUT_STORE_STEP_S
+            return self._rank(now, PEER_RETENTION_S) * WITHOUT_STORE_STEP_S
         return self._rank(now) * STEP_S
 
     def due(
@@ -116,7 +125,7 @@ class AlertDeduplicator:
         due = []
         for event in events:
             key = f"{receiver} {event.fingerprint}"
-            state = _alert_state(event.status, event.level)
+            state = _notified_state(event)
             last = self._sent.get(key)
             if not _needs_notification(event, last, repeat_s, unix_s):
                 continue
@@ -128,65 +137,68 @@ class AlertDeduplicator:
                 and now - self._tried.get(notification, -math.inf) >= RETRY_S
             ):
                 self._tried[notification] = now
-                due.append(replace(event, again=last is not None and last.state == state))
+                due.append(replace(event, repeated=last is not None and last.state == state))
         self._waiting[receiver] = waiting
         return due
 
-    def mark_sent(self, receiver: str, alerts: Iterable[Mapping[str, Any]], unix_s: float) -> None:
+    def mark_sent(self, receiver: str, alerts: Iterable[AlertEvent], unix_s: float) -> None:
         """Records that a receiver has accepted the `alerts` of a notification."""
         for alert in alerts:
-            key = f"{receiver} {alert['fingerprint']}"
-            state = _alert_state(alert["status"], alert["level"])
+            key = f"{receiver} {alert.fingerprint}"
+            state = _notified_state(alert)
             last = self._sent.get(key)
             # The clocks of nodes differ slightly.
             at_s = max(unix_s, last.at_s + 0.001) if last else unix_s
             self._record(key, _Sent(state, round(at_s, 3), own=True))
             self._tried.pop(f"{key} {state}", None)
 
-    def expects_end(self, event: AlertEvent) -> bool:
+    def awaits_resolution(self, event: AlertEvent) -> bool:
         """Returns whether a receiver still considers this alert to be firing."""
         return any(
-            key.endswith(f" {event.fingerprint}") and sent.state != OVER
+            key.endswith(f" {event.fingerprint}") and sent.state != RESOLVED
             for key, sent in self._sent.items()
         )
 
     # ------------------------------------------------------------ reports and persistence
-    def report(self, now: float, unix_s: float) -> list[list[Any]]:
+    def report(self, now: float, unix_s: float) -> list[SentNotification]:
         """Drops expired entries, and returns the notifications that this node has sent.
 
         The first node reports those of all nodes, for nodes that start later.
         """
-        for key in [key for key, sent in self._sent.items() if unix_s - sent.at_s > FORGOTTEN_S]:
+        for key in [
+            key for key, sent in self._sent.items() if unix_s - sent.at_s > SENT_RETENTION_S
+        ]:
             del self._sent[key]
         for key in [key for key, at in self._tried.items() if now - at > RETRY_S]:
             del self._tried[key]
         is_first = not self._rank(now)
         rows = [
-            [key, sent.state, sent.at_s] for key, sent in self._sent.items() if is_first or sent.own
+            SentNotification(key, sent.state, sent.at_s)
+            for key, sent in self._sent.items()
+            if is_first or sent.own
         ]
         return rows[-NOTIFICATIONS_MAX:]
 
-    def dump(self) -> list[list[Any]]:
+    def dump(self) -> list[SentNotification]:
         """Returns all known notifications, for `restore` after a restart."""
-        return [[key, sent.state, sent.at_s] for key, sent in self._sent.items()]
+        return [SentNotification(key, sent.state, sent.at_s) for key, sent in self._sent.items()]
 
-    def restore(self, rows: Any) -> None:
-        """Restores the rows of `dump`. Raises TypeError or ValueError for invalid rows."""
-        for row in rows if isinstance(rows, list) else ():
-            key, state, at_s = row
-            self._record(str(key), _Sent(str(state), float(at_s), own=True))
+    def restore(self, rows: object) -> None:
+        """Restores the rows of `dump`. Invalid rows are skipped."""
+        for row in _SAVED_NOTIFICATIONS.parse(rows):
+            self._record(row.key, _Sent(row.state, row.at_s, own=True))
 
 
-def _alert_state(status: str, level: str) -> str:
-    return OVER if status == "resolved" else level
+def _notified_state(event: AlertEvent) -> NotifiedState:
+    return RESOLVED if event.status == "resolved" else event.level
 
 
 def _needs_notification(
     event: AlertEvent, last: _Sent | None, repeat_s: float, unix_s: float
 ) -> bool:
     """Returns whether a receiver must be sent `event`, given the `last` notification it got."""
-    if last is None or last.state == OVER:
-        return not event.over_unix_s  # don't announce a problem that has already ended
+    if last is None or last.state == RESOLVED:
+        return not event.ended_unix_s  # don't announce a problem that has already ended
     if event.status == "resolved" or LEVELS.index(event.level) < LEVELS.index(last.state):
         return True
     return unix_s - last.at_s >= repeat_s

@@ -1,16 +1,14 @@
 """Formats notifications for Slack, PagerDuty and Alertmanager. Pure.
 
-The results stay within the limits of these services, and contain no markup. `message` is the
-notification that docs/alerts.md describes. Its texts may come from a hostile server.
+The results stay within the limits of these services, and contain no markup. The texts of a
+notification may come from a hostile server.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any
-
-from gslb.control.alerts.rules import AlertEvent
-from gslb.control.problems.text import one_line
+from gslb.common.json_documents import JsonObject
+from gslb.common.text import one_line
+from gslb.control.alerts.models import AlertEvent, Notification
 from gslb.model.units import iso_time
 
 # The severity of each level in PagerDuty and Alertmanager.
@@ -29,18 +27,18 @@ def link(dashboard_url: str, alert: AlertEvent) -> str:
         dashboard_url: `admin.url`. If it is "", so is the result.
         alert: The alert.
     """
-    began = iso_time(alert.began_unix_s)[:19]
+    began = iso_time(alert.started_unix_s)[:19]
     return f"{dashboard_url.rstrip('/')}/#time/{began}/{LINK_S}" if dashboard_url else ""
 
 
-def slack(message: Mapping[str, Any]) -> dict[str, Any]:
+def slack(notification: Notification) -> JsonObject:
     """Returns the body for an incoming webhook: a line for each alert, as many as fit.
 
     Slack's control sequences, such as <!channel>, need a "<", which is escaped. Links are shown,
     but Slack doesn't open them.
     """
-    lines = [f"gslb {message['cluster']}, from {message['node']}"]
-    lines += [line(alert) for alert in message["alerts"]]
+    lines = [f"gslb {notification.cluster}, from {notification.node}"]
+    lines += [line(alert) for alert in notification.alerts]
     text = ""
     remaining = len(lines)
     for text_line in lines:
@@ -53,38 +51,38 @@ def slack(message: Mapping[str, Any]) -> dict[str, Any]:
     return {"text": text.rstrip(), "mrkdwn": False, "unfurl_links": False, "unfurl_media": False}
 
 
-def pagerduty(message: Mapping[str, Any], key: str) -> list[dict[str, Any]]:
+def pagerduty(notification: Notification, key: str) -> list[JsonObject]:
     """Returns the events for the Events API v2, which takes one alert at a time.
 
     Args:
-        message: The notification.
+        notification: The notification.
         key: The integration key.
     """
     return [
         {
             "routing_key": key,
-            "event_action": "trigger" if alert["status"] == "firing" else "resolve",
-            "dedup_key": alert["fingerprint"],
+            "event_action": "trigger" if alert.status == "firing" else "resolve",
+            "dedup_key": alert.fingerprint,
             "client": "gslb",
-            **({"client_url": alert["link"]} if alert.get("link") else {}),
+            **({"client_url": alert.link} if alert.link else {}),
             "payload": {
-                "summary": one_line(f"{message['cluster']}: {alert['text']}")[:SUMMARY_MAX],
-                "source": one_line(alert["subject"])[:DETAIL_MAX].strip() or message["node"],
-                "severity": SEVERITIES[alert["level"]],
-                "class": alert["rule"],
-                "group": message["cluster"],
+                "summary": one_line(f"{notification.cluster}: {alert.text}")[:SUMMARY_MAX],
+                "source": one_line(alert.subject)[:DETAIL_MAX].strip() or notification.node,
+                "severity": SEVERITIES[alert.level],
+                "class": alert.rule,
+                "group": notification.cluster,
                 "custom_details": {
-                    "sent by": message["node"],
-                    "since": iso_time(alert["began_unix_s"]),
+                    "sent by": notification.node,
+                    "since": iso_time(alert.started_unix_s),
                 }
                 | _details(alert),
             },
         }
-        for alert in message["alerts"]
+        for alert in notification.alerts
     ]
 
 
-def alertmanager(message: Mapping[str, Any]) -> list[dict[str, Any]]:
+def alertmanager(notification: Notification) -> list[JsonObject]:
     """Returns the body for /api/v2/alerts.
 
     The labels are the same on every node, so Alertmanager merges the alerts of several nodes.
@@ -96,34 +94,35 @@ def alertmanager(message: Mapping[str, Any]) -> list[dict[str, Any]]:
     return [
         {
             "labels": {
-                "alertname": alert["rule"],
-                "severity": SEVERITIES[alert["level"]],
-                "subject": one_line(alert["subject"]),
-                "cluster": message["cluster"],
+                "alertname": alert.rule,
+                "severity": SEVERITIES[alert.level],
+                "subject": one_line(alert.subject),
+                "cluster": notification.cluster,
                 "job": "gslb",
             },
-            "annotations": {"summary": alert["text"], "since": iso_time(alert["began_unix_s"])}
+            "annotations": {"summary": alert.text, "since": iso_time(alert.started_unix_s)}
             | _details(alert),
-            **({"endsAt": iso_time(alert["over_unix_s"])} if alert["status"] == "resolved" else {}),
-            **({"generatorURL": alert["link"]} if alert.get("link") else {}),
+            **({"endsAt": iso_time(alert.ended_unix_s)} if alert.status == "resolved" else {}),
+            **({"generatorURL": alert.link} if alert.link else {}),
         }
-        for alert in message["alerts"]
+        for alert in notification.alerts
     ]
 
 
-def line(alert: Mapping[str, Any]) -> str:
-    """Formats an alert as one line: the problem, its effect on clients, and the next command."""
-    status = "still firing" if alert["again"] else alert["status"]
-    text = f"{status} ({alert['level']}): {alert['text']}"
-    if clients := alert.get("clients"):
-        text += f". {clients[:1].upper()}{clients[1:]}"
-    if command := alert.get("command"):
-        text += f". Next: {command}"
-    if url := alert.get("link"):
-        text += f" {url}"
+def line(alert: AlertEvent) -> str:
+    """Formats an alert as one line: the problem, its impact on clients, and the next command."""
+    status = "still firing" if alert.repeated else alert.status
+    text = f"{status} ({alert.level}): {alert.text}"
+    if alert.clients:
+        text += f". {alert.clients[:1].upper()}{alert.clients[1:]}"
+    if alert.command:
+        text += f". Next: {alert.command}"
+    if alert.link:
+        text += f" {alert.link}"
     return one_line(text)
 
 
-def _details(alert: Mapping[str, Any]) -> dict[str, str]:
+def _details(alert: AlertEvent) -> dict[str, str]:
     """Returns the optional fields of an alert that aren't empty."""
-    return {name: alert[name] for name in ("clients", "command") if alert[name]}
+    details = {"clients": alert.clients, "command": alert.command}
+    return {name: text for name, text in details.items() if text}

@@ -1,7 +1,10 @@
-"""What a node reports about alerts: its silences, and the notifications that were sent."""
+"""The types of alerts: notifications, responses of the admin API, and fields of reports."""
 
 from __future__ import annotations
 
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from enum import StrEnum
 from typing import Annotated, Literal, NamedTuple
 
 from annotated_types import MaxLen
@@ -10,27 +13,153 @@ from pydantic import Strict
 from gslb.common.lww_map import TOMBSTONES_PER_ENTRY
 from gslb.common.report_fields import Entries, Quantity, ReportField, Row, declare_field
 from gslb.control.alerts.silences import SILENCES_MAX, Silence
+from gslb.model.alerts import AlertLevel
+from gslb.model.keys import doc
 
 NOTIFICATIONS_MAX = 100  # in one report
 KEY_MAX = 100
+NOTIFICATION_VERSION = 1
+
+EventStatus = Literal["firing", "resolved"]
+NotifiedState = Literal[AlertLevel, "resolved"]
 
 
+class AlertState(StrEnum):
+    """The state of an alert. It is `ending` for the time `keep` after its problem has ended."""
+
+    PENDING = "pending"
+    FIRING = "firing"
+    ENDING = "ending"
+
+
+# ---------------------------------------------------------------- notifications
+@dataclass(frozen=True, slots=True)
+class AlertEvent:
+    """The state of an alert, as receivers get it.
+
+    Attributes:
+        status: Whether the alert is firing or resolved.
+        rule: The name of the rule.
+        subject: The component that has the problem.
+        text: The description of the problem.
+        level: The worst level with which it has fired.
+        fingerprint: The alert's identity, the same on every node.
+        duration_s: How long the problem has lasted.
+        repeated: Whether this is a reminder of an alert that is still firing.
+        started_unix_s: When the problem began.
+        ended_unix_s: When the problem ended; 0 while it lasts.
+        clients: The impact on clients, as in Problem.
+        command: The command to run next, as in Problem.
+        link: The URL of the problem's start on the dashboard; "" without `admin.url`.
+    """
+
+    status: EventStatus
+    rule: str
+    subject: str
+    text: str
+    level: AlertLevel
+    fingerprint: str
+    duration_s: float
+    repeated: bool = False
+    started_unix_s: float = 0.0
+    ended_unix_s: float = 0.0
+    clients: str = ""
+    command: str = ""
+    link: str = ""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Notification:
+    """A message to a receiver. Webhooks and programs get it as JSON: see docs/alerts.md.
+
+    Attributes:
+        node: The sender.
+        subject: A summary of the alerts in one line.
+    """
+
+    version: int = NOTIFICATION_VERSION
+    cluster: str
+    node: str
+    subject: str
+    alerts: Sequence[AlertEvent]
+
+
+# ---------------------------------------------------------------- admin API
+@dataclass(frozen=True, slots=True, kw_only=True)
+class AlertSummary:
+    """An alert that is pending, firing or ending."""
+
+    state: AlertState
+    rule: str
+    subject: Annotated[str, doc("the component that has the problem")]
+    text: str
+    level: AlertLevel
+    duration_s: Annotated[float, doc("the time since the problem began")]
+    clients: Annotated[str, doc("the impact on clients; empty if there is none")]
+    command: Annotated[str, doc("the command to run next; empty if there is none")]
+    fingerprint: Annotated[str, doc("the alert's identity, the same on every node")]
+
+    @property
+    def has_fired(self) -> bool:
+        return self.state is not AlertState.PENDING
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SilenceSummary:
+    """An active silence."""
+
+    rule: Annotated[str, doc("the name of a rule; may contain `*` and `?`")]
+    ends_in_s: float
+    reason: str
+    author: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ReceiverCounters:
+    """The notifications from this node to one receiver."""
+
+    sent: int
+    failed: Annotated[int, doc("given up after three attempts")]
+    dropped: Annotated[int, doc("discarded because the queue was full")]
+    queued: int
+    error: Annotated[str, doc("the error of the last attempt; empty if there was none")]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class AlertsResponse:
+    """The alerts, silences and receivers at one node."""
+
+    alerts: Annotated[Sequence[AlertSummary], doc("firing, ending, then pending; oldest first")]
+    silences: Sequence[SilenceSummary]
+    receivers: Annotated[Mapping[str, ReceiverCounters], doc("by name")]
+
+
+@dataclass(frozen=True, slots=True)
+class AlertsStatus:
+    """The alerts in the status of a node."""
+
+    alerts: Annotated[Sequence[AlertSummary], doc("the alerts that are firing or ending")] = ()
+
+
+# ---------------------------------------------------------------- reports
 class SentNotification(NamedTuple):
     """The last notification that a receiver got about an alert.
 
     Attributes:
         key: The name of the receiver, a space, and the fingerprint of the alert.
-        state: The level of the alert, or "over".
+        state: The level of the alert, or "resolved".
         at_s: When it was sent, in Unix time. The reader moves a future time to the present.
     """
 
     key: Annotated[str, Strict(), MaxLen(KEY_MAX)]
-    state: Literal["page", "ticket", "over"]
+    state: NotifiedState
     at_s: Quantity
 
 
 NOTIFICATIONS: ReportField[tuple[SentNotification, ...]] = declare_field(
-    "told", Annotated[tuple[Row[SentNotification], ...], Entries(NOTIFICATIONS_MAX)], default=()
+    "notifications",
+    Annotated[tuple[Row[SentNotification], ...], Entries(NOTIFICATIONS_MAX)],
+    default=(),
 )
 SILENCES: ReportField[tuple[Silence, ...]] = declare_field(
     "silences",

@@ -3,21 +3,22 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import logging
 import re
 import smtplib
 import ssl
 from base64 import b64encode
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from email.message import EmailMessage
+from email.notification import EmailMessage
 from functools import partial
 from pathlib import Path
-from typing import Any
 
+from gslb.common import json_documents
+from gslb.common.json_documents import JsonObject
 from gslb.config.schema.alerts import EmailSection, ReceiverSection
 from gslb.control.alerts import formats
+from gslb.control.alerts.models import Notification, ReceiverCounters
 from gslb.control.hooks import HookFailed, call
 from gslb.model import ScalingDriver
 
@@ -40,77 +41,79 @@ class AlertReceiver:
         name: str,
         settings: ReceiverSection,
         folder: Path,
-        on_sent: Callable[[Mapping[str, Any]], None],
+        on_sent: Callable[[Notification], None],
     ) -> None:
         """`on_sent` is called with every notification that the receiver has accepted."""
         self.name = name
         self.settings = settings
         self._on_sent = on_sent
-        self.told = 0
+        self.sent = 0
         self.failed = 0
         self.dropped = 0
-        self.problem = ""
+        self.error = ""
         self.is_alertmanager = settings.alertmanager is not None
         self._folder = folder
         # A slow mail server would otherwise occupy the event loop's default threads.
         self._mailer = ThreadPoolExecutor(1, "mail")
-        self._queue: asyncio.Queue[Mapping[str, Any]] = asyncio.Queue(QUEUE_MAX)
+        self._queue: asyncio.Queue[Notification] = asyncio.Queue(QUEUE_MAX)
 
-    def take(self, message: Mapping[str, Any]) -> None:
+    def enqueue(self, notification: Notification) -> None:
         """Queues a notification; never waits."""
         if self._queue.full():
             self._queue.get_nowait()
             self.dropped += 1
-        self._queue.put_nowait(message)
+        self._queue.put_nowait(notification)
 
     async def run(self) -> None:
         """Sends the queued notifications in order, until it is cancelled."""
         while True:
-            message = await self._queue.get()
-            for send in self._requests(message):
+            notification = await self._queue.get()
+            for send in self._requests(notification):
                 if not await self._send_with_retries(send):
                     self.failed += 1
                     log.error(
-                        "receiver %s did not get the notification: %s",
+                        "failed to notify receiver %s: %s",
                         self.name,
-                        message["subject"],
-                        extra={"reason": self.problem},
+                        notification.subject,
+                        extra={"reason": self.error},
                     )
                     break
             else:
-                self.told += 1
-                self._on_sent(message)
+                self.sent += 1
+                self._on_sent(notification)
 
     async def _send_with_retries(self, send: Request) -> bool:
         """Tries a request up to three times; returns whether it succeeded."""
         for pause_s in (*PAUSES_S, None):
             try:
-                self.problem = self._without_secrets(await send())
+                self.error = self._without_secrets(await send())
             except Exception as error:  # noqa: BLE001 - only this notification fails
                 # `/alerts` shows the error.
                 prefix = "" if isinstance(error, HookFailed) else f"{type(error).__name__}: "
-                self.problem = self._without_secrets(f"{prefix}{error}")
+                self.error = self._without_secrets(f"{prefix}{error}")
                 if pause_s is not None:
                     await asyncio.sleep(max(pause_s, getattr(error, "retry_after_s", 0.0)))
             else:
                 return True
         return False
 
-    def _requests(self, message: Mapping[str, Any]) -> list[Request]:
+    def _requests(self, notification: Notification) -> list[Request]:
         """Returns the requests for a notification: one, or for PagerDuty one for each alert."""
         settings = self.settings
         if settings.email is not None:
-            return [partial(self._mail, settings.email, message)]
+            return [partial(self._mail, settings.email, notification)]
         if settings.slack is not None:
-            return [partial(self._call, settings.slack, formats.slack(message))]
+            return [partial(self._call, settings.slack, formats.slack(notification))]
         if settings.pagerduty is not None:
-            events = formats.pagerduty(message, settings.pagerduty)
+            events = formats.pagerduty(notification, settings.pagerduty)
             return [partial(self._call, settings.pagerduty_url, event) for event in events]
         if settings.alertmanager is not None:
-            return [partial(self._call_all, settings.alertmanager, formats.alertmanager(message))]
-        return [partial(self._call, settings.webhook or "", message)]
+            return [
+                partial(self._call_all, settings.alertmanager, formats.alertmanager(notification))
+            ]
+        return [partial(self._call, settings.webhook or "", json_documents.to_json(notification))]
 
-    async def _call(self, url: str, body: Mapping[str, Any] | Sequence[Any]) -> str:
+    async def _call(self, url: str, body: JsonObject | Sequence[JsonObject]) -> str:
         settings = self.settings
         driver = ScalingDriver(
             url, settings.token or "", settings.exec or (), settings.timeout, settings.ca or ""
@@ -118,7 +121,7 @@ class AlertReceiver:
         await call(driver, body, self._folder, wants_answer=False)
         return ""
 
-    async def _call_all(self, urls: Sequence[str], body: Sequence[Any]) -> str:
+    async def _call_all(self, urls: Sequence[str], body: Sequence[JsonObject]) -> str:
         """Sends to every Alertmanager of a cluster, and returns the errors of those that failed.
 
         One success is enough, because the next reminder reaches the others.
@@ -130,29 +133,29 @@ class AlertReceiver:
         results = await asyncio.gather(
             *(self._call(path, body) for path in paths), return_exceptions=True
         )
-        problems = [
+        errors = [
             f"{url}: {result}"
             for url, result in zip(urls, results, strict=True)
             if isinstance(result, Exception)
         ]
-        if len(problems) == len(urls):
-            raise HookFailed("; ".join(problems))
-        return "; ".join(problems)
+        if len(errors) == len(urls):
+            raise HookFailed("; ".join(errors))
+        return "; ".join(errors)
 
-    async def _mail(self, settings: EmailSection, message: Mapping[str, Any]) -> str:
+    async def _mail(self, settings: EmailSection, notification: Notification) -> str:
         timeout_s = self.settings.timeout
         try:
             async with asyncio.timeout(timeout_s):
-                mail = partial(_mail, settings, message, timeout_s)
+                mail = partial(_mail, settings, notification, timeout_s)
                 await asyncio.get_running_loop().run_in_executor(self._mailer, mail)
         except TimeoutError:
-            raise HookFailed(f"not done within {timeout_s:g} s") from None
+            raise HookFailed(f"timed out after {timeout_s:g} s") from None
         except (smtplib.SMTPException, OSError) as error:
             text = " ".join(str(error).split())[:200] or type(error).__name__
-            raise HookFailed(f"mail by {settings.server}: {text}") from error
+            raise HookFailed(f"mail server {settings.server}: {text}") from error
         return ""
 
-    def _without_secrets(self, problem: str) -> str:
+    def _without_secrets(self, text: str) -> str:
         """Redacts secrets: a response may echo the request, and errors contain URLs."""
         settings = self.settings
         # The parts after the host, one by one, because JSON may have escaped the slashes.
@@ -164,33 +167,32 @@ class AlertReceiver:
             *slack,
         ):
             if secret and len(secret) >= SECRET_MIN:
-                problem = problem.replace(secret, "…")
+                text = text.replace(secret, "…")
                 # A long response may have been truncated in the middle of the secret.
                 sizes = range(len(secret), SECRET_MIN - 1, -1)
-                if cut := next((size for size in sizes if problem.endswith(secret[:size])), 0):
-                    problem = f"{problem[:-cut]}…"
-        return problem
+                if cut := next((size for size in sizes if text.endswith(secret[:size])), 0):
+                    text = f"{text[:-cut]}…"
+        return text
 
-    def describe(self) -> dict[str, Any]:
-        return {
-            "told": self.told,
-            "failed": self.failed,
-            "dropped": self.dropped,
-            "waiting": self._queue.qsize(),
-            "problem": self.problem,
-        }
+    def describe(self) -> ReceiverCounters:
+        return ReceiverCounters(
+            sent=self.sent,
+            failed=self.failed,
+            dropped=self.dropped,
+            queued=self._queue.qsize(),
+            error=self.error,
+        )
 
 
-def _mail(settings: EmailSection, message: Mapping[str, Any], timeout_s: float) -> None:
+def _mail(settings: EmailSection, notification: Notification, timeout_s: float) -> None:
     """Sends one email. Runs in a thread. Raises smtplib.SMTPException or OSError."""
     mail = EmailMessage()
-    mail["Subject"] = f"[gslb {message['cluster']}] {message['subject']}"
+    mail["Subject"] = f"[gslb {notification.cluster}] {notification.subject}"
     mail["From"] = settings.sender
     mail["To"] = ", ".join(settings.to)
-    lines = [formats.line(alert) for alert in message["alerts"]]
-    mail.set_content(
-        "\n".join((*lines, "", f"sent by {message['node']}", json.dumps(message, indent=1)))
-    )
+    lines = [formats.line(alert) for alert in notification.alerts]
+    lines += ["", f"sent by {notification.node}", json_documents.dumps(notification, indent=1)]
+    mail.set_content("\n".join(lines))
     host, _, port = settings.server.rpartition(":")
     host = host.strip("[]")
     if settings.tls == "tls":

@@ -24,72 +24,51 @@ import hashlib
 import math
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
-from enum import StrEnum
-from typing import Any
+from typing import Annotated
 
-from gslb.control.problems.merge import LEVELS, ClusterProblem, Key
-from gslb.control.problems.text import one_line
-from gslb.model.alerts import AlertRule
+from gslb.common.report_fields import Displayed, Entries, Quantity, ReportType
+from gslb.common.text import one_line
+from gslb.control.alerts.models import AlertEvent, AlertState, AlertSummary, EventStatus
+from gslb.control.problems.merge import ClusterProblem, Key, worst_level
+from gslb.model.alerts import AlertLevel, AlertRule
 from gslb.model.units import iso_time, rough_duration
 
 ALERTS_MAX = 1000  # alerts at the same time; further problems are ignored
 PAGES_MAX = 200  # the part of ALERTS_MAX that is reserved for pages
-MEET_S = 10.0  # after a start, a node receives the reports of the others within this time
+STARTUP_GRACE_S = 10.0  # a node that starts receives the reports of the others within this time
 TEXT_MAX = 300
 # A problem whose start moves forward by more than this is a new one: a rolling deployment restarts
 # one server after another.
-ANEW_S = 2.0
+START_TOLERANCE_S = 2.0
 _HEADLINE_MAX = 160
 
 
-class Stage(StrEnum):
-    """The state of an alert."""
-
-    PENDING = "pending"
-    FIRING = "firing"
-    ENDING = "ending"  # its problem has been gone for less than `keep_s`
-
-
 @dataclass(frozen=True, slots=True)
-class AlertEvent:
-    """The state of an alert, as receivers get it.
+class SavedAlert:
+    """A firing alert in the state directory.
 
-    Attributes:
-        status: "firing" or "resolved".
-        rule: The name of the rule.
-        subject: The component that has the problem.
-        text: The description of the problem.
-        level: "page" or "ticket".
-        fingerprint: The alert's identity, the same on every node.
-        lasted_s: How long the problem has lasted.
-        again: Whether this is a reminder of an alert that is still firing.
-        began_unix_s: When the problem began.
-        over_unix_s: When the problem ended; 0 while it holds.
-        clients: The effect on clients, as in Problem.
-        command: The command to run next, as in Problem.
+    It has an age instead of a time, because the monotonic clock restarts with the machine.
     """
 
-    status: str
     rule: str
     subject: str
-    text: str
-    level: str
-    fingerprint: str
-    lasted_s: float
-    again: bool = False
-    began_unix_s: float = 0.0
-    over_unix_s: float = 0.0
-    clients: str = ""
-    command: str = ""
+    text: Annotated[str, Displayed(TEXT_MAX)]
+    level: AlertLevel
+    age_s: Quantity
+
+
+_SAVED_ALERTS = ReportType[tuple[SavedAlert, ...]](
+    Annotated[tuple[SavedAlert, ...], Entries(ALERTS_MAX)], default=()
+)
 
 
 @dataclass(slots=True)
 class _Alert:
-    stage: Stage
-    since: float  # when this stage began
+    state: AlertState
+    since: float  # when this state began
     began: float  # when the problem began
     text: str
-    level: str = "ticket"  # the worst one with which it has fired
+    level: AlertLevel = "ticket"  # the worst one with which it has fired
     clients: str = ""
     command: str = ""
     explained_at: float = -math.inf  # when it was last a symptom of another problem
@@ -103,7 +82,8 @@ class Alerts:
     def __init__(self, cluster: str) -> None:
         self._cluster = cluster
         self._alerts: dict[Key, _Alert] = {}
-        self._resolves_after = self._updated_at = -math.inf
+        self._resolves_after = -math.inf
+        self._updated_at = -math.inf
         self.ignored = 0  # problems of the last update that exceeded ALERTS_MAX
 
     def update(
@@ -129,14 +109,14 @@ class Alerts:
             del self._alerts[key]
 
         # The problems with symptoms that would fire, and the worst level of those symptoms.
-        urgent: dict[Key, str] = {}
+        urgent: dict[Key, AlertLevel] = {}
         for key, problem in active.items():
             alert = self._track(key, problem, now, unix_s)
             if problem.symptom_of in active:
                 alert.explained_at = now
                 alert.explained_by = problem.symptom_of
                 if (
-                    alert.stage is Stage.PENDING
+                    alert.state is AlertState.PENDING
                     and now - alert.since >= rules[key[0]].for_s
                     and not problem.stale
                 ):
@@ -148,15 +128,15 @@ class Alerts:
         for key, problem in active.items():
             alert = self._alerts[key]
             level = _worst(problem.level, urgent.get(key))
-            if alert.stage is Stage.PENDING:
+            if alert.state is AlertState.PENDING:
                 must_wait = (
                     now - max(alert.since, alert.explained_at) < rules[key[0]].for_s
                     or alert.explained_at == now
                 )
-                # A stale problem was reported only by nodes that are now silent, and may be over.
+                # A stale problem was reported only by unreachable nodes, and may have ended.
                 if problem.stale or (must_wait and key not in urgent):
                     continue
-                alert.stage = Stage.FIRING
+                alert.state = AlertState.FIRING
                 alert.since = now
             elif _worst(level, alert.level) == alert.level:
                 continue
@@ -168,19 +148,19 @@ class Alerts:
         """Creates or updates the alert of an active problem, and returns it."""
         if key not in self._alerts:
             self._alerts[key] = _Alert(
-                Stage.PENDING, now, now - max(0.0, unix_s - problem.since_unix_s), ""
+                AlertState.PENDING, now, now - max(0.0, unix_s - problem.since_unix_s), ""
             )
         alert = self._alerts[key]
         alert.text = one_line(problem.text)[:TEXT_MAX]
         alert.clients = problem.clients
         alert.command = problem.command
-        if alert.stage is Stage.PENDING:
+        if alert.state is AlertState.PENDING:
             alert.level = problem.level
-            if problem.since_unix_s > alert.since_unix_s + ANEW_S:
+            if problem.since_unix_s > alert.since_unix_s + START_TOLERANCE_S:
                 alert.since = now
             alert.since_unix_s = problem.since_unix_s
-        elif alert.stage is Stage.ENDING:
-            alert.stage = Stage.FIRING
+        elif alert.state is AlertState.ENDING:
+            alert.state = AlertState.FIRING
             alert.since = now
         return alert
 
@@ -191,13 +171,13 @@ class Alerts:
         events = []
         for key in [key for key in self._alerts if key not in active]:
             alert = self._alerts[key]
-            if alert.stage is Stage.PENDING:
+            if alert.state is AlertState.PENDING:
                 del self._alerts[key]
                 continue
             if now < self._resolves_after:
                 continue
-            if alert.stage is Stage.FIRING:
-                alert.stage = Stage.ENDING
+            if alert.state is AlertState.FIRING:
+                alert.state = AlertState.ENDING
                 alert.since = now
             if now - alert.since >= rules[key[0]].keep_s:
                 events.append(self._event("resolved", key, alert, now, unix_s))
@@ -219,12 +199,12 @@ class Alerts:
         self.ignored = len(problems) - len(admitted)
         return admitted
 
-    def over(self, now: float, unix_s: float) -> dict[Key, float]:
+    def end_times(self, now: float, unix_s: float) -> dict[Key, float]:
         """Returns when the problems of the ending alerts ended, in Unix time."""
         return {
             key: unix_s - (now - alert.since)
             for key, alert in self._alerts.items()
-            if alert.stage is Stage.ENDING
+            if alert.state is AlertState.ENDING
         }
 
     def firing(self, now: float, unix_s: float) -> list[AlertEvent]:
@@ -232,18 +212,22 @@ class Alerts:
         return [
             self._event("firing", key, alert, now, unix_s)
             for key, alert in self._alerts.items()
-            if alert.stage is not Stage.PENDING and alert.explained_at != now
+            if alert.state is not AlertState.PENDING and alert.explained_at != now
         ]
 
-    def _event(self, status: str, key: Key, alert: _Alert, now: float, unix_s: float) -> AlertEvent:
+    def _event(
+        self, status: EventStatus, key: Key, alert: _Alert, now: float, unix_s: float
+    ) -> AlertEvent:
         is_resolved = status == "resolved"
-        lasted_s = (alert.since if is_resolved else now) - alert.began
-        over_unix_s = round(unix_s - (now - alert.since), 1) if alert.stage is Stage.ENDING else 0.0
+        duration_s = (alert.since if is_resolved else now) - alert.began
+        ended_unix_s = 0.0
+        if alert.state is AlertState.ENDING:
+            ended_unix_s = round(unix_s - (now - alert.since), 1)
         text = alert.text
         if is_resolved:  # the last error would read as if the problem continued
-            clock = iso_time(over_unix_s)[11:16]
+            clock = iso_time(ended_unix_s)[11:16]
             text = one_line(
-                f"{' '.join(key)}: over since {clock} UTC, after {rough_duration(lasted_s)}"
+                f"{' '.join(key)}: ended at {clock} UTC, after {rough_duration(duration_s)}"
             )
         return AlertEvent(
             status,
@@ -251,9 +235,9 @@ class Alerts:
             text,
             alert.level,
             self.fingerprint(*key),
-            round(lasted_s, 1),
-            began_unix_s=round(unix_s - (now - alert.began), 1),
-            over_unix_s=over_unix_s,
+            round(duration_s, 1),
+            started_unix_s=round(unix_s - (now - alert.began), 1),
+            ended_unix_s=ended_unix_s,
             clients="" if is_resolved else alert.clients,
             command="" if is_resolved else alert.command,
         )
@@ -264,72 +248,56 @@ class Alerts:
             f"{self._cluster}\n{rule}\n{subject}".encode(), digest_size=8
         ).hexdigest()
 
-    def describe(self, now: float) -> list[dict[str, Any]]:
+    def describe(self, now: float) -> list[AlertSummary]:
         """Returns every alert for display: firing, ending, then pending, each oldest first."""
-        rank = {Stage.FIRING: 0, Stage.ENDING: 1, Stage.PENDING: 2}
-        alerts = sorted(self._alerts.items(), key=lambda item: (rank[item[1].stage], item[1].began))
-        rows = []
+        rank = {AlertState.FIRING: 0, AlertState.ENDING: 1, AlertState.PENDING: 2}
+        alerts = sorted(self._alerts.items(), key=lambda item: (rank[item[1].state], item[1].began))
+        summaries = []
         for (rule, subject), alert in alerts:
             text = alert.text
-            if alert.stage is Stage.ENDING:
-                text = f"over for {now - alert.since:.0f} s; it was: " + text
+            if alert.state is AlertState.ENDING:
+                text = f"ended {now - alert.since:.0f} s ago: {text}"
             if alert.explained_at == self._updated_at:
-                text += f" ({' '.join(alert.explained_by)} explains it)"
-            rows.append(
-                {
-                    "state": alert.stage.value,
-                    "rule": rule,
-                    "subject": subject,
-                    "text": text,
-                    "level": alert.level,
-                    "for_s": round(now - alert.began, 1),
-                    "clients": alert.clients,
-                    "command": alert.command,
-                    "fingerprint": self.fingerprint(rule, subject),
-                }
+                text += f" (inhibited by {' '.join(alert.explained_by)})"
+            summaries.append(
+                AlertSummary(
+                    state=alert.state,
+                    rule=rule,
+                    subject=subject,
+                    text=text,
+                    level=alert.level,
+                    duration_s=round(now - alert.began, 1),
+                    clients=alert.clients,
+                    command=alert.command,
+                    fingerprint=self.fingerprint(rule, subject),
+                )
             )
-        return rows
+        return summaries
 
     # ------------------------------------------------------------ persistence
-    def dump(self, now: float) -> list[dict[str, Any]]:
-        """Returns the firing alerts as rows to save.
-
-        The rows have ages instead of times, because the monotonic clock restarts with the machine.
-        """
+    def dump(self, now: float) -> list[SavedAlert]:
+        """Returns the alerts that have fired, for `restore` after a restart."""
         return [
-            {
-                "rule": rule,
-                "subject": subject,
-                "text": alert.text,
-                "level": alert.level,
-                "age_s": now - alert.began,
-            }
+            SavedAlert(rule, subject, alert.text, alert.level, age_s=now - alert.began)
             for (rule, subject), alert in self._alerts.items()
-            if alert.stage is not Stage.PENDING
+            if alert.state is not AlertState.PENDING
         ]
 
-    def restore(self, rows: Any, now: float) -> None:
+    def restore(self, rows: object, now: float) -> None:
         """Restores the rows of `dump` after a restart. Invalid rows are skipped.
 
         No alert is resolved until this node has had time to receive the reports of the others.
         """
-        self._resolves_after = now + MEET_S
-        for row in rows if isinstance(rows, list) else ():
-            try:
-                rule, subject, text = (str(row[name]) for name in ("rule", "subject", "text"))
-                age_s = float(row["age_s"])
-            except (KeyError, TypeError, ValueError):
-                continue
-            level = row.get("level")
-            if len(self._alerts) < ALERTS_MAX and age_s >= 0 and level in LEVELS:
-                self._alerts[rule, subject] = _Alert(
-                    Stage.FIRING, now, now - age_s, text[:TEXT_MAX], level
-                )
+        self._resolves_after = now + STARTUP_GRACE_S
+        for saved in _SAVED_ALERTS.parse(rows):
+            self._alerts[saved.rule, saved.subject] = _Alert(
+                AlertState.FIRING, now, now - saved.age_s, saved.text, saved.level
+            )
 
 
-def _worst(level: str, other: str | None) -> str:
+def _worst(level: AlertLevel, other: AlertLevel | None) -> AlertLevel:
     """Returns the more severe of two levels."""
-    return min((level, other or level), key=LEVELS.index)
+    return worst_level((level, other or level))
 
 
 def headline(events: Iterable[AlertEvent]) -> str:

@@ -66,7 +66,7 @@ class Silences(LwwMap[Silence]):
             rule, max(until_ms, now_ms), reason[:TEXT_MAX], author[:TEXT_MAX], self.tick(now_ms)
         )
         if not self.put(silence, now_ms):
-            raise ValueError(f"there are {SILENCES_MAX} silences already: end some")
+            raise ValueError(f"the limit of {SILENCES_MAX} silences is reached: end one first")
 
     def purge(self, now_ms: int) -> None:
         """Drops silences that ended more than a day ago."""

@@ -19,7 +19,7 @@ from typing import Any
 
 from gslb.common.events import TEXT_MAX_CHARACTERS, Event
 from gslb.common.lww_map import HybridClock
-from gslb.control.problems.text import one_line
+from gslb.common.text import one_line
 from gslb.store.senders import Senders, name_of
 from gslb.store.signatures import Signer
 from gslb.store.store import EVENTS, NODE_NAME, NUMBER_MAX

@@ -148,7 +148,7 @@ def problems(
         if event.state == "resolved":
             nodes.pop(event.node, None)
             if key in latest and not nodes and latest[key]["to"] is None:
-                latest[key]["to"] = _unix_s(event.details.get("over", "")) or at_s
+                latest[key]["to"] = _unix_s(event.details.get("ended_at", "")) or at_s
         else:
             if not nodes:
                 latest[key] = {"rule": key[0], "place": event.subject, "from": at_s, "to": None}

@@ -20,9 +20,9 @@ from hashlib import blake2b
 from types import MappingProxyType
 from typing import Any, NamedTuple
 
+from gslb.common.text import one_line
 from gslb.control.history.entries import AHEAD_MAX_MS, BATCH_MAX_BYTES, NAME_MAX
 from gslb.control.history.problems import RegionTraffic, ServiceTraffic
-from gslb.control.problems.text import one_line
 from gslb.control.traffic.latency import (
     BUCKETS,
     Histogram,

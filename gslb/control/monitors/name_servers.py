@@ -20,7 +20,7 @@ from gslb.control.monitors.problems.name_servers import (
     silent_name_servers,
 )
 from gslb.control.plans.component import Plans
-from gslb.control.problems.component import HEARD_S
+from gslb.control.problems.component import REPORT_TIMEOUT_S
 from gslb.health.name_server_check import NameServerCheck
 from gslb.health.probing.probes import ProbeTarget
 from gslb.health.tracker import Tracker
@@ -120,7 +120,7 @@ class NameServerMonitor(Component):
         views = {
             node: self._views_in(rows)
             for node, (at, rows) in self._peer_reports.items()
-            if now - at <= HEARD_S
+            if now - at <= REPORT_TIMEOUT_S
         }
         if not self._isolated():
             views[self._context.node] = self._own_views
@@ -139,7 +139,7 @@ class NameServerMonitor(Component):
         self._peer_reports = {
             node: (at, rows)
             for node, (at, rows) in self._peer_reports.items()
-            if now - at <= HEARD_S
+            if now - at <= REPORT_TIMEOUT_S
         }
 
     def _views_in(self, rows: Iterable[NameServerRow]) -> dict[NameServerAddress, NameServerView]:

@@ -64,7 +64,7 @@ class OverridePreviews:
         self, before: Mapping[str, float], after: Mapping[str, float]
     ) -> list[dict[str, Any]]:
         """Returns each region's share of the clients and its load; None for an unknown load."""
-        moments = self._cluster.lately()
+        moments = self._cluster.recent_traffic()
         rows = []
         for name, region in self._plans.plan.regions.items():
             share = before.get(name, 0.0)

@@ -4,39 +4,40 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
-from dataclasses import asdict, replace
-from typing import Any, NamedTuple
+from dataclasses import replace
+from typing import NamedTuple
 
+from gslb.common.json_documents import from_json
 from gslb.common.tasks import Contained
+from gslb.common.text import one_line
 from gslb.config.compile.plan import alert_rules
 from gslb.control.plans.component import Plans
 from gslb.control.problems.merge import (
     ClusterProblem,
     Key,
-    Witness,
+    NodeProblems,
     from_rows,
     merge,
+    names_in,
     to_rows,
-    words,
 )
 from gslb.control.problems.reports import PROBLEMS, TEXT_MAX, ProblemRow
-from gslb.control.problems.symptoms import joined, without_symptoms
-from gslb.control.problems.text import one_line
+from gslb.control.problems.symptoms import link_symptoms, without_symptoms
 from gslb.model.alerts import AlertRule
+from gslb.model.identifiers import NodeId
 from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
 from gslb.runtime.publisher import Publisher
-from gslb.store.senders import name_of as region_name
 from gslb.store.store import Report
 from gslb.store.unreachable_nodes import UnreachableNodes
 
-HEARD_S = 10.0  # a node that has sent no new report for this time is silent
-KEPT_S = 3600.0  # how long a silent node's problems are kept, unless it has stopped cleanly
+REPORT_TIMEOUT_S = 10.0  # a node without a new report for this time counts as unreachable
+KEPT_S = 3600.0  # how long the problems of an unreachable node are kept
 # Texts with numbers change all the time, and each change of a report wakes all nodes.
 RENEW_S = 30.0
 FRESH_S = 0.1
-BRIEF_S = 30.0  # a problem that is gone for less has the same begin
+GAP_MAX_S = 30.0  # a problem that returns within this time keeps its start time
 START_S = 10.0  # see NodeSnapshot.is_starting
 SHOWN_MAX = 200
 NODES_MAX = 4096
@@ -50,12 +51,30 @@ class _Received(NamedTuple):
     rows: Sequence[ProblemRow]
 
 
+class _Seen(NamedTuple):
+    """When a problem of this node began, and when it was last detected (monotonic clock)."""
+
+    since_unix_s: float
+    last_at: float
+
+
+class ProblemStart(NamedTuple):
+    """When a problem of this node began, as the state directory stores it."""
+
+    rule: str
+    component: str
+    since_unix_s: float
+
+
+def _sanitize(text: str) -> str:
+    return one_line(text)[:TEXT_MAX]
+
+
 class ProblemList(Component):
     """The problems of the cluster. docs/problems.md describes their rules.
 
     Attributes:
-        problems: All that are not symptoms of others, the worst first. Each is a mapping with the
-            fields of ClusterProblem.
+        problems: All that are not symptoms of others, the worst first.
     """
 
     def __init__(
@@ -65,29 +84,36 @@ class ProblemList(Component):
         publisher: Publisher,
         components: Sequence[Component],
         lost: UnreachableNodes,
-        taken_out: Callable[[], Collection[str]],
+        out_of_service: Callable[[], Collection[str]],
     ) -> None:
-        """`components` are queried for the problems that this node sees; the list may grow until `run`.
+        """Create an empty list.
 
-        `taken_out`: the regions that somebody has taken out, whose problems page nobody.
+        Args:
+            context: This node.
+            plans: Provides the configuration and the Plan.
+            publisher: Provides the Status.
+            components: Detect the problems of this node. The list may grow until `run`.
+            lost: Tracks the nodes whose reports have ended.
+            out_of_service: Returns the regions that an operator has drained, forced down or
+                stopped. Their problems never page.
         """
         self._context = context
         self._plans = plans
         self._publisher = publisher
         self._components = components
         self._started_at = time.monotonic()
-        self._lost, self._taken_out = lost, taken_out
+        self._lost = lost
+        self._out_of_service = out_of_service
         self._own: list[ClusterProblem] = []
-        # when each own problem began (Unix time), and was last seen
-        self._since: dict[Key, tuple[float, float]] = {}
+        self._seen: dict[Key, _Seen] = {}
         self._received: dict[str, _Received] = {}  # by node
         # By node: the rows that were last converted, and the result.
         self._converted: dict[str, tuple[Sequence[ProblemRow], list[ClusterProblem]]] = {}
         # The rows for this node's report, when they were made, and from which keys and levels.
-        self._rows: list[list[Any]] = []
+        self._rows: list[ProblemRow] = []
         self._rows_made_at = 0.0
         self._rows_made_from: list[tuple[Key, str]] = []
-        self.problems: list[dict[str, Any]] = []
+        self.problems: list[ClusterProblem] = []
         self._updated_at = 0.0
 
     def refresh(self) -> None:
@@ -104,39 +130,38 @@ class ProblemList(Component):
         rules = alert_rules(self._plans.config)
         regions = self._plans.config.regions
         unix_s = self._context.unix_s()
-        self._own = self._found(rules, now, unix_s)
+        self._own = self._detect(rules, now, unix_s)
 
-        def may_join(problem: str, symptom: str) -> bool:
+        def may_inhibit(problem: str, symptom: str) -> bool:
             receivers = rules[problem].receivers
             needed = rules[symptom].receivers
             return not receivers or (bool(needed) and set(needed) <= set(receivers))
 
-        merged = merge(self._context.node, self._witnesses(now, unix_s), regions)
-        taken_out = frozenset(self._taken_out())
-        problems = {
-            key: replace(problem, level="ticket") if words(problem.place) & taken_out else problem
-            for key, problem in merged.items()
-            if problem.rule in rules
-        }
-        problems = joined(problems, regions, may_join)
-        self.problems = [asdict(problem) for problem in without_symptoms(problems)[:SHOWN_MAX]]
+        merged = merge(self._context.node, self._problems_by_node(now, unix_s), regions)
+        out_of_service = frozenset(self._out_of_service())
+        problems = {key: problem for key, problem in merged.items() if problem.rule in rules}
+        for key, problem in problems.items():
+            if names_in(problem.component) & out_of_service:
+                problems[key] = replace(problem, level="ticket")
+        problems = link_symptoms(problems, regions, may_inhibit)
+        self.problems = without_symptoms(problems)[:SHOWN_MAX]
         return list(problems.values())
 
-    def _witnesses(self, now: float, unix_s: float) -> dict[str, Witness]:
-        """Return the problems of each node, and forget nodes that are gone."""
+    def _problems_by_node(self, now: float, unix_s: float) -> dict[str, NodeProblems]:
+        """Return the problems of each node, and forget nodes that have stopped or expired."""
         region = self._context.region if self._context.role == "region" else ""
-        witnesses = {self._context.node: Witness(region, True, self._own)}
+        by_node = {self._context.node: NodeProblems(region, True, self._own)}
         may_run = self._lost.may_run(now)
         for node, received in list(self._received.items()):
-            is_recent = now - received.at <= HEARD_S
+            is_recent = now - received.at <= REPORT_TIMEOUT_S
             if not is_recent and (now - received.at > KEPT_S or node not in may_run):
                 del self._received[node]
                 self._converted.pop(node, None)
                 continue
             if node not in self._converted or self._converted[node][0] != received.rows:
                 self._converted[node] = received.rows, from_rows(received.rows, unix_s)
-            witnesses[node] = Witness(received.region, is_recent, self._converted[node][1])
-        return witnesses
+            by_node[node] = NodeProblems(received.region, is_recent, self._converted[node][1])
+        return by_node
 
     def _query_components(self, now: float) -> list[Problem]:
         snapshot = NodeSnapshot(
@@ -152,42 +177,53 @@ class ProblemList(Component):
                 problems += component.find_problems(snapshot)
         return problems
 
-    def _found(
+    def _detect(
         self, rules: Mapping[str, AlertRule], now: float, unix_s: float
     ) -> list[ClusterProblem]:
-        """What this node sees."""
-        found: dict[Key, ClusterProblem] = {}
-        for one in self._query_components(now):
-            if one.rule in rules:
-                key = one.rule, one_line(one.place)[:TEXT_MAX]
-                began = (
-                    unix_s - (now - one.since)
-                    if one.since
-                    else self._since.get(key, (unix_s, now))[0]
-                )
-                self._since[key] = began, now
-                level = one.level or rules[one.rule].level
-                text, clients, command = (
-                    one_line(it)[:TEXT_MAX] for it in (one.text, one.clients, one.command)
-                )
-                found[key] = ClusterProblem(*key, level, began, text, clients, command)
-        for key in [key for key, (_, seen_at) in self._since.items() if now - seen_at > BRIEF_S]:
-            del self._since[key]
-        return list(found.values())
+        """Return the problems that this node sees."""
+        detected: dict[Key, ClusterProblem] = {}
+        for problem in self._query_components(now):
+            if problem.rule not in rules:
+                continue
+            key = problem.rule, _sanitize(problem.component)
+            if problem.since:
+                since_unix_s = unix_s - (now - problem.since)
+            elif key in self._seen:
+                since_unix_s = self._seen[key].since_unix_s
+            else:
+                since_unix_s = unix_s
+            self._seen[key] = _Seen(since_unix_s, now)
+            detected[key] = ClusterProblem(
+                *key,
+                level=problem.level or rules[problem.rule].level,
+                since_unix_s=since_unix_s,
+                text=_sanitize(problem.text),
+                clients=_sanitize(problem.clients),
+                command=_sanitize(problem.command),
+            )
+        self._seen = {
+            key: seen for key, seen in self._seen.items() if now - seen.last_at <= GAP_MAX_S
+        }
+        return list(detected.values())
 
-    # ------------------------------------------------------------ over a restart
-    def begins(self) -> list[list[Any]]:
-        """Return when this node's problems began, for `restore`."""
-        return [[*key, began] for key, (began, _) in self._since.items()]
+    # ------------------------------------------------------------ persistence
+    def dump(self) -> list[ProblemStart]:
+        """Return when this node's problems began, for `restore` after a restart."""
+        return [ProblemStart(*key, seen.since_unix_s) for key, seen in self._seen.items()]
 
-    def restore(self, begins: Any, now: float) -> None:
-        """Restore the rows from `begins`. Raises TypeError or ValueError if they are invalid."""
-        self._since = {
-            (str(rule), str(place)): (float(began), now) for rule, place, began in begins or ()
+    def restore(self, rows: object, now: float) -> None:
+        """Restore the rows of `dump`.
+
+        Raises:
+            ValueError: They are invalid.
+        """
+        self._seen = {
+            (row.rule, row.component): _Seen(row.since_unix_s, now)
+            for row in from_json(list[ProblemStart], rows or [])
         }
 
     # ------------------------------------------------------------ among nodes
-    def report(self) -> Mapping[str, Any]:
+    def report(self) -> Mapping[str, object]:
         now = time.monotonic()
         keys = [(problem.key, problem.level) for problem in self._own]
         newest_unix_s = max((problem.since_unix_s for problem in self._own), default=0.0)
@@ -203,5 +239,5 @@ class ProblemList(Component):
         for report in reports:
             has_room = report.node in self._received or len(self._received) < NODES_MAX
             if report.node != self._context.node and has_room:
-                region = region_name(report.node) if kind == "region" else ""
+                region = NodeId.parse(report.node).name if kind == "region" else ""
                 self._received[report.node] = _Received(now, region, report.get(PROBLEMS))

@@ -10,63 +10,63 @@ import json
 import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Any
+from typing import Annotated
 
 from gslb.control.problems.reports import ROWS_MAX, ProblemRow
+from gslb.model.alerts import AlertLevel
+from gslb.model.keys import doc
 
 BYTES_MAX = 4096  # of the problems in one report
 NAMED_MAX = 3  # nodes that a text names
 OLDEST_S = 30 * 86_400.0
 LEVELS = ("page", "ticket")
-Key = tuple[str, str]
+Key = tuple[str, str]  # a rule and a component
 _COMMAND = re.compile(r"gslb( [\w.:/@*=%-]+)+", re.ASCII)
 _SEPARATORS = re.compile(r"[ /@]+")
 
 
 @dataclass(frozen=True, slots=True)
 class ClusterProblem:
-    """A problem as the whole cluster sees it. See Problem for the fields that both have.
+    """A problem of the cluster, merged from the reports of all nodes that see it."""
 
-    Attributes:
-        nodes: The nodes that see it.
-        stale: All of them are silent, but haven't stopped cleanly. The problem may be over.
-        symptom_of: The rule and the place of the problem that explains this problem.
-        symptoms: The problems that this one explains.
-    """
-
-    rule: str
-    place: str
-    level: str
+    rule: Annotated[str, doc("the name of its alert rule")]
+    component: Annotated[str, doc("the affected region, pool, server, service or node")]
+    level: AlertLevel
     since_unix_s: float
-    text: str
-    clients: str = ""
-    command: str = ""
-    nodes: tuple[str, ...] = ()
-    stale: bool = False
-    symptom_of: Key | None = None
-    symptoms: tuple[Key, ...] = ()
+    text: Annotated[str, doc("what is wrong, with the evidence")]
+    clients: Annotated[str, doc("the impact on clients; empty if there is none")] = ""
+    command: Annotated[str, doc("the command to run next; empty if there is none")] = ""
+    nodes: Annotated[tuple[str, ...], doc("the nodes that report it")] = ()
+    stale: Annotated[bool, doc("all of these nodes are unreachable, so it may be resolved")] = False
+    symptom_of: Annotated[Key | None, doc("the rule and the component of its root cause")] = None
+    symptoms: Annotated[tuple[Key, ...], doc("the problems that this one causes")] = ()
 
     @property
     def key(self) -> Key:
-        return self.rule, self.place
+        return self.rule, self.component
 
 
 @dataclass(frozen=True, slots=True)
-class Witness:
+class NodeProblems:
     """The problems that one node reports.
 
     Attributes:
         region: The node's region; "" for an edge.
-        heard: Whether its last report is recent.
+        is_recent: Whether its last report is recent.
     """
 
     region: str
-    heard: bool
+    is_recent: bool
     problems: Sequence[ClusterProblem]
 
 
+def worst_level(levels: Iterable[AlertLevel]) -> AlertLevel:
+    """Return the most severe of one or more levels."""
+    return min(levels, key=LEVELS.index)
+
+
 def worst_first(problems: Iterable[ClusterProblem]) -> list[ClusterProblem]:
-    """Sort problems: first those that page, then those that clients notice, then by age."""
+    """Sort problems: first those that page, then those that affect clients, then by age."""
     return sorted(
         problems,
         key=lambda problem: (
@@ -79,20 +79,20 @@ def worst_first(problems: Iterable[ClusterProblem]) -> list[ClusterProblem]:
 
 
 # ---------------------------------------------------------------- in reports
-def to_rows(problems: Iterable[ClusterProblem]) -> list[list[Any]]:
-    """Return as many problems as fit into this node's report, as JSON for ProblemRow."""
-    rows: list[list[Any]] = []
+def to_rows(problems: Iterable[ClusterProblem]) -> list[ProblemRow]:
+    """Return as many problems as fit into this node's report."""
+    rows: list[ProblemRow] = []
     size = 0
     for problem in worst_first(problems)[:ROWS_MAX]:
-        row = [
+        row = ProblemRow(
             problem.rule,
-            problem.place,
+            problem.component,
             problem.level,
             round(problem.since_unix_s),
             problem.text,
             problem.clients,
             problem.command,
-        ]
+        )
         size += len(json.dumps(row))
         if size > BYTES_MAX:
             break
@@ -109,77 +109,81 @@ def from_rows(rows: Iterable[ProblemRow], unix_s: float) -> list[ClusterProblem]
         command = row.command if _COMMAND.fullmatch(row.command) else ""
         problems.append(
             ClusterProblem(
-                row.rule, row.place, row.level, since_unix_s, row.text, row.clients, command
+                row.rule, row.component, row.level, since_unix_s, row.text, row.clients, command
             )
         )
     return problems
 
 
 # ---------------------------------------------------------------- the list of the cluster
-def words(place: str) -> frozenset[str]:
-    """Return the names in a place: `api@eu-west` and `eu-west/web/web-1` both contain eu-west."""
-    return frozenset(_SEPARATORS.split(place)) - {""}
+def names_in(component: str) -> frozenset[str]:
+    """Return the names in a component: `api@eu-west` and `eu-west/web/web-1` both contain eu-west."""
+    return frozenset(_SEPARATORS.split(component)) - {""}
 
 
 def merge(
-    own: str, witnesses: Mapping[str, Witness], regions: Collection[str]
+    own_node: str, reports: Mapping[str, NodeProblems], regions: Collection[str]
 ) -> dict[Key, ClusterProblem]:
     """Merge the problems of all nodes.
 
     Args:
-        own: This node. It must be one of the `witnesses`, and its texts are preferred.
-        witnesses: By node.
+        own_node: This node. It must be one of the `reports`, and its texts are preferred.
+        reports: By node.
         regions: The names of all regions.
     """
     all_regions = frozenset(regions)
-    reporting_regions = {witness.region for witness in witnesses.values() if witness.heard}
+    reporting_regions = {report.region for report in reports.values() if report.is_recent}
     by_key: dict[Key, dict[str, ClusterProblem]] = {}
-    for node in sorted(witnesses, key=lambda name: (name != own, not witnesses[name].heard, name)):
-        witness = witnesses[node]
-        for problem in witness.problems:
-            if node == own or _counts(node, witness, problem.place, all_regions, reporting_regions):
+    for node in sorted(
+        reports, key=lambda name: (name != own_node, not reports[name].is_recent, name)
+    ):
+        report = reports[node]
+        for problem in report.problems:
+            if node == own_node or _is_accepted(
+                node, report, problem.component, all_regions, reporting_regions
+            ):
                 by_key.setdefault(problem.key, {})[node] = problem
-    return {key: _merged(by_node, witnesses) for key, by_node in by_key.items()}
+    return {key: _merged(by_node, reports) for key, by_node in by_key.items()}
 
 
-def _counts(
+def _is_accepted(
     node: str,
-    witness: Witness,
-    place: str,
+    report: NodeProblems,
+    component: str,
     regions: frozenset[str],
     reporting_regions: Collection[str],
 ) -> bool:
-    """Whether another node's problem at this place is accepted.
+    """Whether another node's problem of this component is accepted.
 
-    Once a node is silent, only its problems about itself count, because other nodes know better.
-    If it was the last node of its region, or the last edge, all of them still count.
+    Once a node stops reporting, only its problems about itself count, because other nodes have
+    newer data. If it was the last node of its region, or the last edge, all of them still count.
     """
-    is_about_itself = place == node or place.startswith(f"{node} ")
-    names = words(place.removeprefix(node) if is_about_itself else place)
-    other_regions = names & (regions - {witness.region})
-    if witness.region and other_regions:
+    is_about_itself = component == node or component.startswith(f"{node} ")
+    names = names_in(component.removeprefix(node) if is_about_itself else component)
+    other_regions = names & (regions - {report.region})
+    if report.region and other_regions:
         return False
-    return witness.heard or is_about_itself or witness.region not in reporting_regions
+    return report.is_recent or is_about_itself or report.region not in reporting_regions
 
 
 def _merged(
-    by_node: Mapping[str, ClusterProblem], witnesses: Mapping[str, Witness]
+    by_node: Mapping[str, ClusterProblem], reports: Mapping[str, NodeProblems]
 ) -> ClusterProblem:
     first = next(iter(by_node.values()))
     nodes = sorted(by_node)
     start_times = sorted(problem.since_unix_s for problem in by_node.values())
     return replace(
         first,
-        text=first.text.replace("{nodes}", some_nodes(nodes)),
-        level=min((problem.level for problem in by_node.values()), key=LEVELS.index),
-        # The median, so that a node that has just started, or that lies, doesn't decide.
+        text=first.text.replace("{nodes}", describe_nodes(nodes)),
+        level=worst_level(problem.level for problem in by_node.values()),
+        # The median, so that a node that has just started, or a compromised one, doesn't decide.
         since_unix_s=start_times[(len(start_times) - 1) // 2],
         nodes=tuple(nodes),
-        stale=not any(witnesses[node].heard for node in nodes),
+        stale=not any(reports[node].is_recent for node in nodes),
     )
 
 
-def some_nodes(nodes: Sequence[str]) -> str:
+def describe_nodes(nodes: Sequence[str]) -> str:
     """Name nodes in a sentence: `a`, `a, b and c`, or `13 nodes`."""
     if len(nodes) > NAMED_MAX:
         return f"{len(nodes)} nodes"

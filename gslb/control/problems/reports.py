@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Literal, NamedTuple
+from typing import Annotated, NamedTuple
 
 from annotated_types import MaxLen, Predicate
 from pydantic import Strict
@@ -15,6 +15,7 @@ from gslb.common.report_fields import (
     UnixSeconds,
     declare_field,
 )
+from gslb.model.alerts import AlertLevel
 
 ROWS_MAX = 20  # problems in one report
 TEXT_MAX = 300
@@ -26,8 +27,8 @@ class ProblemRow(NamedTuple):
     """One problem in a report. See Problem for the fields."""
 
     rule: Text
-    place: Annotated[Text, Predicate(lambda place: bool(place.strip()))]
-    level: Literal["page", "ticket"]
+    component: Annotated[Text, Predicate(lambda component: bool(component.strip()))]
+    level: AlertLevel
     since_unix_s: UnixSeconds
     text: Text
     clients: Text

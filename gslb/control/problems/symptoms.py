@@ -1,15 +1,15 @@
-"""Which problems explain which symptoms: only the problem is sent, and stands in the status. Pure."""
+"""Links symptoms to their root causes. Only a root cause is listed and sent as an alert. Pure."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 
-from gslb.control.problems.merge import LEVELS, ClusterProblem, Key, words, worst_first
+from gslb.control.problems.merge import ClusterProblem, Key, names_in, worst_first, worst_level
 
 ROOTS_MAX = 100  # problems that explain others
-# what a region that is down explains, within this region
-OF_A_LOST_REGION = frozenset(
+# The symptoms of a region that is down, within this region.
+REGION_DOWN_SYMPTOMS = frozenset(
     {
         "service_down",
         "address_down",
@@ -24,9 +24,9 @@ OF_A_LOST_REGION = frozenset(
         "node_missing",
     }
 )
-_REASONS = frozenset({"servers_down", "node_missing"})  # why a region is down
-# what else explains what, within the same pool, region or node
-EXPLAINS = {
+_REGION_DOWN_REASONS = frozenset({"servers_down", "node_missing"})
+# The symptoms of other rules, within the same pool, region or node.
+SYMPTOMS = {
     "servers_down": frozenset({"capacity_short"}),
     "server_failing": frozenset({"error_rate"}),
     "server_slow": frozenset({"latency"}),
@@ -37,55 +37,63 @@ EXPLAINS = {
 
 
 def explains(problem: Key, symptom: Key, regions: Collection[str]) -> bool:
-    """Whether a problem explains a symptom; both are a rule and a place."""
-    (rule, place), (effect, where) = problem, symptom
+    """Return whether a problem is the root cause of a symptom."""
+    rule, component = problem
+    symptom_rule, symptom_component = symptom
     if rule == "region_lost":
-        return effect in OF_A_LOST_REGION and place in regions and place in words(where)
-    return effect in EXPLAINS.get(rule, ()) and words(where) <= words(place)
+        return (
+            symptom_rule in REGION_DOWN_SYMPTOMS
+            and component in regions
+            and component in names_in(symptom_component)
+        )
+    if symptom_rule not in SYMPTOMS.get(rule, ()):
+        return False
+    return names_in(symptom_component) <= names_in(component)
 
 
-def joined(
+def link_symptoms(
     problems: Mapping[Key, ClusterProblem],
     regions: Collection[str],
-    may_join: Callable[[str, str], bool],
+    may_inhibit: Callable[[str, str], bool],
 ) -> dict[Key, ClusterProblem]:
-    """All problems, with their symptoms.
+    """Return all problems, with `symptom_of` and `symptoms` filled in.
 
-    `may_join(problem, symptom)`: whether all who get the alerts of the one rule get those of the other, too. A region
-    that is down because of its servers is one problem: its text has the effect, then what the servers' checks say, or
-    that its nodes were stopped.
+    If a region is down because its servers are down or its nodes were stopped, that reason is
+    appended to its text.
+
+    Args:
+        problems: The merged problems.
+        regions: The names of all regions.
+        may_inhibit: Takes the rules of a root cause and of a symptom. Returns whether all receivers
+            of the symptom's alerts also get those of the root cause.
     """
-    roots = [key for key in problems if key[0] in EXPLAINS or key[0] == "region_lost"]
+    roots = [key for key in problems if key[0] in SYMPTOMS or key[0] == "region_lost"]
     roots.sort(key=lambda key: key[0] != "region_lost")  # it explains the others
-    found, symptoms = dict(problems), dict[Key, list[Key]]()
-    for key in problems:
-        explaining = (
-            one
-            for one in roots[:ROOTS_MAX]
-            if explains(one, key, regions) and may_join(one[0], key[0])
-        )
-        root = next(explaining, None)
-        if root is not None:
-            symptoms.setdefault(root, []).append(key)
-            found[key] = replace(problems[key], symptom_of=root)
+    linked = dict(problems)
+    symptoms: dict[Key, list[Key]] = {}
+    for key, problem in problems.items():
+        for root in roots[:ROOTS_MAX]:
+            if explains(root, key, regions) and may_inhibit(root[0], problem.rule):
+                symptoms.setdefault(root, []).append(key)
+                linked[key] = replace(problem, symptom_of=root)
+                break
     for root, keys in symptoms.items():
-        reason = [
-            problems[key].text for key in keys if root[0] == "region_lost" and key[0] in _REASONS
-        ]
-        text = "; ".join((problems[root].text, *reason[:1]))
-        found[root] = replace(found[root], symptoms=tuple(sorted(keys)), text=text)
-    return found
+        text = problems[root].text
+        reasons = [problems[key].text for key in keys if key[0] in _REGION_DOWN_REASONS]
+        if root[0] == "region_lost" and reasons:
+            text += f"; {reasons[0]}"
+        linked[root] = replace(linked[root], symptoms=tuple(sorted(keys)), text=text)
+    return linked
 
 
 def without_symptoms(problems: Mapping[Key, ClusterProblem]) -> list[ClusterProblem]:
-    """What `joined` has found, for people: each problem with the level of its worst symptom, the worst one first."""
-    return worst_first(
-        replace(
-            one,
-            level=min(
-                (one.level, *(problems[key].level for key in one.symptoms)), key=LEVELS.index
-            ),
-        )
-        for one in problems.values()
-        if one.symptom_of is None
-    )
+    """Return the root causes from `link_symptoms`, worst first.
+
+    Each is raised to the level of its worst symptom.
+    """
+    roots = []
+    for problem in problems.values():
+        if problem.symptom_of is None:
+            levels = [problem.level, *(problems[key].level for key in problem.symptoms)]
+            roots.append(replace(problem, level=worst_level(levels)))
+    return worst_first(roots)

@@ -9,9 +9,9 @@ import asyncio
 import time
 from collections import deque
 from collections.abc import Mapping, Sequence
-from typing import Any
 
 from gslb.admin.handlers import Operations
+from gslb.common.json_documents import JsonObject
 from gslb.control.comparison.statuses import with_own_region
 from gslb.control.history.event_history import EventHistory
 from gslb.control.history.models import UNUSUAL
@@ -21,7 +21,13 @@ from gslb.control.monitors.server_monitor import ServerMonitor
 from gslb.control.nodes.models import SUMMARY
 from gslb.control.nodes.presence import NodePresence
 from gslb.control.plans.component import Plans
-from gslb.control.problems.component import HEARD_S, ProblemList
+from gslb.control.problems.component import REPORT_TIMEOUT_S, ProblemList
+from gslb.control.status.cluster_responses import (
+    ClusterNodesResponse,
+    ClusterNodeState,
+    ClusterOverride,
+    ClusterResponse,
+)
 from gslb.control.status.cluster_view import (
     ClusterFacts,
     NodeFacts,
@@ -34,26 +40,25 @@ from gslb.control.status.cluster_view import (
 from gslb.control.status.models import HEALTH_TEXT_MAX, OVERRIDDEN_HEALTH, QUERY_RATE
 from gslb.control.sync.store_sync import StoreSync
 from gslb.control.traffic.models import TRAFFIC
-from gslb.health.overrides import Overrides
+from gslb.health.overrides import Override, Overrides
 from gslb.health.quorum import SelfReportState
 from gslb.health.region_reports import REGION_STATE
 from gslb.model import State
+from gslb.model.identifiers import NodeId, OverrideTarget
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
 from gslb.runtime.publisher import Publisher
-from gslb.store.senders import name_of
 from gslb.store.store import KINDS, NODES_MAX, Report
 from gslb.store.unreachable_nodes import LOST_S
 
 HEALTHY = "healthy"
 NO_SERVERS = (State.DOWN, "no servers left")
-# Replaces HEARD_S if the node's region fails its health checks. Nodes report twice a second.
-HEARD_IF_DOWN_S = 3.0
+# Applies if the node's region fails its health checks. Nodes report twice a second.
+REPORT_TIMEOUT_IF_DOWN_S = 3.0
 EVENTS_READ = 1000  # many nodes may report the same change
 EVENTS_TIMEOUT_S = 0.5  # a slow disk must not delay the response
 MOMENT_S = 5.0  # the interval between two points of the timeline
 MOMENTS_MAX = 360  # half an hour
-Rows = Sequence[Mapping[str, Any]]
 
 
 class ClusterMonitor(Component):
@@ -94,7 +99,7 @@ class ClusterMonitor(Component):
                 del self._reports[next(iter(self._reports))]
             self._reports[key] = (now, node_report(report))
 
-    def lately(self) -> list[Moment]:
+    def recent_traffic(self) -> list[Moment]:
         """Return the traffic of all regions in the last half hour, oldest first."""
         return list(self._moments)
 
@@ -105,44 +110,53 @@ class ClusterMonitor(Component):
             self._moments.append(moment_of(cluster_view(self._facts([], time.monotonic()))))
 
     def add_routes(self, api: Operations) -> None:
-        text = "The whole cluster: its regions, nodes, orders and problems, as `gslb status`"
-        api.get("/cluster", text, self._answer)
-        api.get("/nodes", "All nodes with their state, version and traffic", self._node_table)
+        text = "The state of the cluster: client impact, problems, overrides, regions and nodes"
+        api.get("/cluster", text, self._get_cluster)
+        api.get("/nodes", "All nodes with their state, version and traffic", self._get_nodes)
 
-    def _node_table(self) -> Mapping[str, Any]:
-        return {"nodes": node_table(self._facts([], time.monotonic()))}
+    def _get_nodes(self) -> ClusterNodesResponse:
+        return ClusterNodesResponse(node_table(self._facts([], time.monotonic())))
 
-    async def _answer(self) -> dict[str, Any]:
+    async def _get_cluster(self) -> ClusterResponse:
         self._problems.refresh()
         return await self.view()
 
-    async def view(self) -> dict[str, Any]:
+    async def view(self) -> ClusterResponse:
         """Return the response of `GET /cluster`."""
         try:
             async with asyncio.timeout(EVENTS_TIMEOUT_S):
-                events: Rows | None = await self._history.newest(EVENTS_READ)
+                events = await self._history.newest(EVENTS_READ)
         except TimeoutError:
             events = None
         return cluster_view(self._facts(events, time.monotonic()))
 
-    def _facts(self, events: Rows | None, now: float) -> ClusterFacts:
+    def _facts(self, events: Sequence[JsonObject] | None, now: float) -> ClusterFacts:
         config = self._plans.config
         now_ms = self._context.now_ms()
         active = self._overrides.active(now_ms)
         return ClusterFacts(
             node=self._context.node,
             now_s=self._context.unix_s(),
-            alone=self._isolation_reason(),
+            isolation_reason=self._isolation_reason(),
             nodes=self._nodes(now),
             edges=config.edges.keys(),
             regions=self._region_facts(),
             services=len(config.services),
             events=events,
-            orders=[
-                override.row(now_ms, {}) | {"without": self._without(override.target)}
-                for override in active
-            ],
+            overrides=[self._describe_override(override, now_ms) for override in active],
             problems=self._problems.problems,
+        )
+
+    def _describe_override(self, override: Override, now_ms: int) -> ClusterOverride:
+        unix_s = self._context.unix_s
+        return ClusterOverride(
+            target=override.target,
+            action=override.action,
+            author=override.author,
+            reason=override.reason,
+            since_unix_s=unix_s(min(override.since_ms, now_ms)),
+            until_unix_s=unix_s(override.expires_ms) if override.expires_ms else None,
+            health=self._describe_health(override.target),
         )
 
     def _isolation_reason(self) -> str:
@@ -150,8 +164,10 @@ class ClusterMonitor(Component):
         if self._sync.is_shared:
             return ""
         if "state.redis" in self._plans.needs_restart:
-            return "it uses the Redis in its files only after a restart"
-        return "no Redis answers" if self._plans.config.state.redis else "the nodes share no Redis"
+            return "the configured Redis is used only after a restart"
+        return (
+            "Redis is unreachable" if self._plans.config.state.redis else "the nodes share no Redis"
+        )
 
     def _nodes(self, now: float) -> dict[str, NodeFacts]:
         """Return the nodes that have reported recently, and this node, which needs no store."""
@@ -161,26 +177,32 @@ class ClusterMonitor(Component):
         may_run = self._sync.lost.may_run(now)
         for (kind, node), (received_at, report) in self._reports.items():
             age_s = now - received_at
-            region = renamed.get(name_of(node), name_of(node)) if kind == "region" else ""
+            name = NodeId.parse(node).name
+            region = renamed.get(name, name) if kind == "region" else ""
             if self._regions.health.judged.get(region) is State.DOWN:
-                timeout_s = HEARD_IF_DOWN_S
+                timeout_s = REPORT_TIMEOUT_IF_DOWN_S
             else:
-                timeout_s = HEARD_S
+                timeout_s = REPORT_TIMEOUT_S
             if self._presence.has_left(node):
-                gone = "stopped"
+                state = ClusterNodeState.STOPPED
             elif age_s <= timeout_s:
-                gone = ""
+                state = ClusterNodeState.UP
+            elif node in may_run:
+                state = ClusterNodeState.UNREACHABLE
             else:
-                gone = "silent" if node in may_run else "stopped"
+                state = ClusterNodeState.STOPPED
             if age_s < LOST_S:
-                nodes[node] = NodeFacts(region, unix_s - age_s, gone, report)
+                nodes[node] = NodeFacts(region, unix_s - age_s, state, report)
         own = node_report(Report("", self._context.node, 0, 0, self._sync.last_payload))
-        return nodes | {self._context.node: NodeFacts(self._context.region, unix_s, "", own)}
+        nodes[self._context.node] = NodeFacts(
+            self._context.region, unix_s, ClusterNodeState.UP, own
+        )
+        return nodes
 
-    def is_heard(self, region: str) -> bool:
+    def is_reporting(self, region: str) -> bool:
         """Return whether any node of a region is reporting."""
         nodes = self._nodes(time.monotonic()).values()
-        return any(node.region == region and not node.gone for node in nodes)
+        return any(node.region == region and node.is_reporting for node in nodes)
 
     # ------------------------------------------------------------ health
     def _region_facts(self) -> dict[str, RegionFacts]:
@@ -230,7 +252,7 @@ class ClusterMonitor(Component):
         state, _ = self._by_health(region) or (State.UP, "")
         return state
 
-    def report(self) -> Mapping[str, Any]:
+    def report(self) -> Mapping[str, object]:
         """Report the health of this region and its servers where they have an override.
 
         Other nodes need this because they don't check these servers.
@@ -238,18 +260,18 @@ class ClusterMonitor(Component):
         region = self._context.region
         texts = {}
         for override in self._overrides.active(self._context.now_ms()):
-            target_region, _, server = override.target.partition("/")
+            target = OverrideTarget.parse(override.target)
             if override.target == region:
                 # The override may make the self-report "draining", with or without servers.
                 has_servers = self._servers.has_servers()
                 texts[region] = HEALTHY if has_servers else _health_text(*NO_SERVERS)
-            elif target_region == region:
-                health = self._servers.by_health(server)
+            elif target.region == region and not target.service:
+                health = self._servers.by_health(str(target.server_key))
                 if health is not None:
                     texts[override.target] = _health_text(*health)
         return {OVERRIDDEN_HEALTH.name: texts} if texts else {}
 
-    def _without(self, target: str) -> str:
+    def _describe_health(self, target: str) -> str:
         """Describe the health of a target without its override. Return "" if it is unknown."""
         now = time.monotonic()
         checked = self._by_health(target)
@@ -257,7 +279,7 @@ class ClusterMonitor(Component):
             return _health_text(*checked)
         reported = [OVERRIDDEN_HEALTH.read(self._sync.last_payload)]
         for received_at, report in self._reports.values():
-            if now - received_at <= HEARD_S:
+            if now - received_at <= REPORT_TIMEOUT_S:
                 reported.append(report.overridden_health)
         texts = [health[target] for health in reported if target in health]
         if checked is None:

@@ -6,22 +6,23 @@ All streams share one response, which is built at most once a second.
 from __future__ import annotations
 
 import asyncio
-import json
 import time
 from collections import Counter
-from typing import Any
+from dataclasses import replace
 
 from aiohttp import hdrs, web
 
 from gslb.admin.handlers import IDENTITY, STILL_ALLOWED, Operations
 from gslb.admin.operators import STREAM, Identity
+from gslb.common import json_documents
+from gslb.control.status.cluster_responses import ClusterResponse
 from gslb.control.status.component import ClusterMonitor
 from gslb.runtime.component import Component
 
 STREAMS_MAX = 200  # for each identity; all clients without a token share one
 EVENT_STREAM = "text/event-stream"
 TICK_S = 1.0
-SILENT_MAX_S = 10.0  # after a longer silence, a dashboard considers its node unreachable
+IDLE_TIMEOUT_S = 10.0  # after this time without events, a dashboard considers its node unreachable
 HEARTBEAT = b"event: beat\ndata:\n\n"
 
 
@@ -32,30 +33,32 @@ class DashboardFeed(Component):
         self._cluster = cluster
         self._built_at = 0.0
         self._event = b""
-        self._content: dict[str, Any] = {}  # of the event, without its timestamp
+        self._content: ClusterResponse | None = None  # of the event, without its timestamp
         self._lock = asyncio.Lock()
         self._streams = Counter[Identity]()
 
     def add_routes(self, api: Operations) -> None:
-        text = "The answer of `/v1/cluster` again after each change, as server-sent events"
+        text = "The response of `/v1/cluster` after each change, as server-sent events"
         api.get(STREAM, text, self._stream, media=EVENT_STREAM)
 
     async def _newest(self) -> bytes:
         """Return the current event. It is the same object until the content changes."""
         async with self._lock:
             if time.monotonic() - self._built_at >= TICK_S:
-                view: dict[str, Any] = await self._cluster.view()
+                view = await self._cluster.view()
                 self._built_at = time.monotonic()
-                content = {key: value for key, value in view.items() if key != "at"}
+                content = replace(view, at=0.0)
                 if content != self._content:
-                    self._event = b"data: %b\n\n" % json.dumps(view).encode()
+                    self._event = b"data: %b\n\n" % json_documents.dumps(view).encode()
                     self._content = content
             return self._event
 
     async def _stream(self, request: web.Request) -> web.StreamResponse:
         identity = request[IDENTITY]
         if self._streams[identity] >= STREAMS_MAX:
-            raise web.HTTPServiceUnavailable(reason=f"{STREAMS_MAX} pages are open")
+            raise web.HTTPServiceUnavailable(
+                reason=f"the limit of {STREAMS_MAX} streams is reached"
+            )
         response = web.StreamResponse(headers={hdrs.CONTENT_TYPE: EVENT_STREAM})
         self._streams[identity] += 1
         try:
@@ -65,8 +68,10 @@ class DashboardFeed(Component):
             while request[STILL_ALLOWED]():
                 event = await self._newest()
                 now = time.monotonic()
-                if event is not sent or now - sent_at > SILENT_MAX_S / 2:
-                    async with asyncio.timeout(SILENT_MAX_S):  # the client may have stopped reading
+                if event is not sent or now - sent_at > IDLE_TIMEOUT_S / 2:
+                    async with asyncio.timeout(
+                        IDLE_TIMEOUT_S
+                    ):  # the client may have stopped reading
                         await response.write(event if event is not sent else HEARTBEAT)
                     sent = event
                     sent_at = now

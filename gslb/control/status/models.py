@@ -48,7 +48,7 @@ CLIENTS: ReportField[tuple[ReportedLocation, ...] | None] = declare_field(
 
 # By the target of an override in the sender's region: the result of its health check.
 OVERRIDDEN_HEALTH: ReportField[Mapping[str, str]] = declare_field(
-    "ordered",
+    "overridden_health",
     Annotated[
         Mapping[
             Annotated[str, Strict(), MaxLen(TARGET_MAX)], Annotated[str, Displayed(HEALTH_TEXT_MAX)]

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Mapping
-from typing import Any
 
 from gslb.control.plans.component import Plans
 from gslb.control.status.models import QUERY_RATE
@@ -36,5 +35,5 @@ class QueryRate(Component):
         cells = [cell for _, cell in self._plans.series.series("gslb_dns_queries_total")]
         return sum(row[cell] for row in self._context.scoreboard.counters for cell in cells)
 
-    def report(self) -> Mapping[str, Any]:
+    def report(self) -> Mapping[str, float]:
         return self._report

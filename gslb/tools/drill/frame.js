@@ -35,7 +35,7 @@ function summary() {
       h(
         "h1",
         {},
-        icon(drill.ok ? "well" : "down", { decorative: true }),
+        icon(drill.ok ? "healthy" : "down", { decorative: true }),
         `Drill of ${drill.region} (${drill.kind}): ${drill.ok ? "passed" : "failed"}`,
       ),
       drill.missed.map((expectation) => h("p", {}, h("b", {}, sentence(expectation)))),

@@ -11,7 +11,9 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 
-from gslb.cli.answers import query_first
+from gslb.cli.answers import request_first
+from gslb.common import json_documents
+from gslb.control.status.cluster_responses import ClusterResponse
 from gslb.control.status.cluster_view import cluster_view
 from tests.support.cluster_facts import facts, problem
 from tests.support.sandbox import FORK_SERVER, Sandbox
@@ -20,11 +22,11 @@ from tests.support.sandbox import FORK_SERVER, Sandbox
 @contextlib.contextmanager
 def node_at(port):
     """A node that says what is in the list that this gives."""
-    said = [facts()]
+    states = [facts()]
 
     class Handler(BaseHTTPRequestHandler):
         def do_GET(self):
-            body = json.dumps(cluster_view(said[-1])).encode()
+            body = json_documents.dumps(cluster_view(states[-1])).encode()
             self.send_response(200)
             self.send_header("Content-Length", str(len(body)))
             self.end_headers()
@@ -36,7 +38,7 @@ def node_at(port):
     with ThreadingHTTPServer(("127.0.0.1", port), Handler) as server:
         thread = threading.Thread(target=server.serve_forever, args=(0.02,))
         thread.start()
-        yield said
+        yield states
         server.shutdown()
         thread.join()
 
@@ -46,31 +48,31 @@ def box(tmp_path):
     return Sandbox(tmp_path)
 
 
-def test_the_exit_code_says_whether_all_is_well(box):
-    told = box.gslb("status")
-    assert (told.returncode, told.stdout) == (
+def test_the_exit_code_shows_whether_the_cluster_is_ok(box):
+    result = box.gslb("status")
+    assert (result.returncode, result.stdout) == (
         2,
         "not running here: edge-1, ap-south, eu-west, us-east\n",
     )
-    with node_at(box.ports["9471"]) as said:
-        told = box.gslb("status")
-        assert (told.returncode, told.stdout.splitlines()[0]) == (0, "Clients notice nothing.")
-        said.append(facts(problems=[problem("only one edge is left", "page")]))
-        told = box.gslb("status", "--json")
-        assert (told.returncode, json.loads(told.stdout)["ok"]) == (1, False)
+    with node_at(box.ports["9471"]) as states:
+        result = box.gslb("status")
+        assert (result.returncode, result.stdout.splitlines()[0]) == (0, "No client impact.")
+        states.append(facts(problems=[problem("only one edge is left", "page")]))
+        result = box.gslb("status", "--json")
+        assert (result.returncode, json.loads(result.stdout)["ok"]) == (1, False)
 
 
 def test_a_node_that_hangs_delays_nothing(box):
     with socket.create_server(("127.0.0.1", 0)) as hangs, node_at(box.ports["9470"]):
         urls = {"hangs": f"http://127.0.0.1:{hangs.getsockname()[1]}", "edge-1": box.admin}
-        assert list(query_first(urls, "/cluster")) == ["edge-1"]
+        assert list(request_first(urls, "/cluster", ClusterResponse).documents) == ["edge-1"]
 
 
-def test_in_a_pipe_only_news_are_printed(box):
+def test_in_a_pipe_only_changes_are_printed(box):
     command = [sys.executable, "-m", "gslb", "status", "--follow", "--config", str(box.config)]
     reading, writing = os.pipe()
     with (
-        node_at(box.ports["9470"]) as said,
+        node_at(box.ports["9470"]) as states,
         os.fdopen(reading) as out,
         contextlib.ExitStack() as stack,
     ):
@@ -85,8 +87,8 @@ def test_in_a_pipe_only_news_are_printed(box):
             )
         stack.callback(process.kill)
         first = list(iter(out.readline, "\n")), list(iter(out.readline, "\n"))
-        assert first[0] == ["Clients notice nothing.\n"]
-        said += [facts(now_s=1.0), facts(problems=[problem("the disk of edge-1 is full")])]
+        assert first[0] == ["No client impact.\n"]
+        states += [facts(now_s=1.0), facts(problems=[problem("the disk of edge-1 is full")])]
         second = "".join(out.readline() for _ in range(4))
         assert "the disk of edge-1 is full" in second
         process.terminate()

@@ -1,4 +1,4 @@
-"""What somebody reads who was woken up."""
+"""The screen of `gslb status`."""
 
 import json
 from datetime import UTC
@@ -6,24 +6,27 @@ from datetime import UTC
 import pytest
 
 from gslb.cli.status_screen import LINES_MAX, StatusScreen, change_key
+from gslb.common.json_documents import from_json, to_json
+from gslb.control.status.cluster_responses import ClusterResponse
 from gslb.control.status.cluster_view import RegionFacts, cluster_view
 from gslb.model import State
-from tests.support.cluster_facts import FAILS, NOW_S, event, facts, large, node, order, problem
+from tests.support.cluster_facts import FAILS, NOW_S, event, facts, large, node, override, problem
 from tests.support.cpu_time import grows_too_fast
 
 
 def lines(given, width=80, height=LINES_MAX, **how):
-    answer = json.loads(json.dumps(cluster_view(given), allow_nan=False))
-    return ["".join(line[1:]) for line in StatusScreen(answer, width, height, UTC).lines(**how)]
+    document = json.dumps(to_json(cluster_view(given)), allow_nan=False)
+    cluster = from_json(ClusterResponse, json.loads(document))
+    return ["".join(line[1:]) for line in StatusScreen(cluster, width, height, UTC).lines(**how)]
 
 
-def test_all_is_well():
+def test_a_healthy_cluster():
     assert lines(facts()) == [
-        "Clients notice nothing.",
+        "No client impact.",
         "",
         "3 services as usual",
         "20 servers as usual",
-        "3 of 3 nodes answered at 04:12:57 UTC.",
+        "3 of 3 nodes reporting at 04:12:57 UTC.",
     ]
 
 
@@ -33,7 +36,7 @@ def test_the_first_screen_says_what_is_wrong_and_what_to_do():
         "eu-west/a": node(
             "eu-west", traffic=traffic, unusual=[["www", "failed_share", 0.04, 0.0004, None]]
         ),
-        "eu-west/b": node("eu-west", "silent", at_s=NOW_S - 90_000),
+        "eu-west/b": node("eu-west", "unreachable", at_s=NOW_S - 90_000),
     }
     text = "web-1 in eu-west takes 3.1 s, its peers 0.042 s"
     assert lines(
@@ -63,16 +66,20 @@ def test_the_first_screen_says_what_is_wrong_and_what_to_do():
                     "gslb drain eu-west/web/web-1",
                 )
             ],
-            orders=[
-                order(),
-                order(
-                    target="us-east", action="weight:10", ends_in_s=None, reason="", age_s=90_000
+            overrides=[
+                override(),
+                override(
+                    target="us-east",
+                    action="weight:10",
+                    until_unix_s=None,
+                    reason="",
+                    since_unix_s=NOW_S - 90_000,
                 ),
             ],
         )
     ) == [
         "www in eu-west: 4 % of the requests fail, mostly from GB, since 03:02.",
-        "Whether requests fail at eu-west/b isn't known: nothing is heard from there.",
+        "The error rate at eu-west/b is unknown: no recent report.",
         "",
         "Problems",
         "  page    4 % of the requests take too long: web-1 in eu-west takes 3.1 s, its",
@@ -82,24 +89,24 @@ def test_the_first_screen_says_what_is_wrong_and_what_to_do():
         "  weight us-east 10% by ada, since yesterday 03:12, without expiry; healthy",
         "Unusual traffic (2 services as usual)",
         "  www in eu-west: 4 % of the requests fail, 1 h ago 0.04 %",
-        "Worst servers (17 servers as usual)",
+        "Outlier servers (17 servers as usual)",
         "  eu-west/web/web-1 takes 3.1 s, its peers 42 ms",
-        "Last events",
+        "Recent events",
         "  04:12:57  override: drain eu-west by ada: new disks",
         "  yesterday 04:12:57  eu-west/a: server web-1 is down: refused, refused, refuse…",
-        "3 of 5 nodes answered at 04:12:57 UTC; missing: eu-west/b (silent since",
-        "yesterday 03:12) and edge-9 (not heard).",
+        "3 of 5 nodes reporting at 04:12:57 UTC; missing: eu-west/b (unreachable since",
+        "yesterday 03:12) and edge-9 (no report).",
     ]
 
 
 @pytest.mark.parametrize(
-    ("height", "silent_each", "who"),
+    ("height", "unreachable_each", "counts"),
     [(40, 10, "66 of 73"), (30, 10, "66 of 73"), (40, 2, "37 of 73")],
 )
-def test_a_large_cluster_fits_on_one_screen(height, silent_each, who):
-    shown = lines(large(silent_each=silent_each), height=height)
+def test_a_large_cluster_fits_on_one_screen(height, unreachable_each, counts):
+    shown = lines(large(unreachable_each=unreachable_each), height=height)
     assert len(shown) <= height
-    assert f"\n{who} nodes answered" in "\n".join(shown)
+    assert f"\n{counts} nodes reporting" in "\n".join(shown)
     assert max(map(len, shown)) <= 80
     whole = lines(large(), show_all=True)
     assert sum("gslb drain" in line for line in whole) == 73
@@ -119,7 +126,7 @@ def test_the_time_grows_with_the_nodes():
 
 def test_long_names_are_never_cut():
     name = ".".join(["a" * 60] * 4)
-    regions = {name: RegionFacts(State.DOWN, is_ours=False)}
+    regions = {name: RegionFacts(State.DOWN, is_managed=False)}
     shown = lines(
         facts(
             regions=regions,
@@ -130,12 +137,12 @@ def test_long_names_are_never_cut():
     assert "".join(shown).replace(" ", "").count(name) == 3
 
 
-def test_only_what_matters_is_news():
+def test_the_change_key_ignores_measurements():
     first = cluster_view(facts())
     assert change_key(cluster_view(facts(now_s=NOW_S + 60, services=4))) == change_key(first)
     for changes in (
         {"problems": [problem("a")]},
-        {"orders": [order()]},
+        {"overrides": [override()]},
         {"events": [event()]},
         {"edges": ["edge-9"]},
     ):

@@ -75,7 +75,15 @@ def test_a_region_gives_no_orders_to_others():
 
 @pytest.mark.parametrize(
     "field",
-    [SERVER_TABLE.name, LOOKED_AT.name, FAILURES.name, "traffic", "unusual", "ordered", "summary"],
+    [
+        SERVER_TABLE.name,
+        LOOKED_AT.name,
+        FAILURES.name,
+        "traffic",
+        "unusual",
+        "overridden_health",
+        "summary",
+    ],
 )
 def test_what_the_dashboard_shows_of_a_region_is_heard_everywhere(field):
     assert field in Senders(keys=KEYS).heard("region", "eu/a", {field: "x"})

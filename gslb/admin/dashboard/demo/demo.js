@@ -27,7 +27,7 @@ function targetPattern(target) {
 
 // The override that keeps a region out of the DNS answers for a service, if there is one.
 function excludingOverride(region, service) {
-  return state.cluster?.orders.find(({ target, action }) => {
+  return state.cluster?.overrides.find(({ target, action }) => {
     if (!["down", "drain", "weight:0"].includes(action)) return false;
     const pattern = targetPattern(target);
     return pattern.test(region) || pattern.test(`${service}@${region}`);

@@ -2,13 +2,14 @@
 
 import asyncio
 import time
-from dataclasses import asdict
+from dataclasses import replace
 
 import pytest
 from aiohttp import web
 
 from gslb.config.schema.alerts import ReceiverSection
 from gslb.control.alerts import notifications
+from gslb.control.alerts.models import Notification
 from gslb.control.alerts.notifications import AlertReceiver
 from gslb.control.alerts.rules import Alerts
 from gslb.control.problems.merge import ClusterProblem
@@ -30,21 +31,15 @@ def messages(*problems):
     """What receivers get when the problems begin, and when they end 14 minutes later."""
     alerts, at = Alerts("example"), time.time()
     steps = alerts.update(problems, RULE, 0.0, at - 840), alerts.update((), RULE, 840.0, at)
-    base = {
-        "version": 1,
-        "cluster": "example",
-        "node": "edge-1",
-        "subject": "firing: region_lost eu-west",
-    }
-    return [base | {"alerts": [written(event) for event in events]} for events in steps]
-
-
-def written(event):
-    return asdict(event)
+    subject = "firing: region_lost eu-west"
+    return [
+        Notification(cluster="example", node="edge-1", subject=subject, alerts=events)
+        for events in steps
+    ]
 
 
 @pytest.fixture
-def told(tmp_path, monkeypatch):
+def notify(tmp_path, monkeypatch):
     """Sends messages by a receiver with these settings, and returns it."""
     monkeypatch.setattr(notifications, "PAUSES_S", (0.05, 0.05))
 
@@ -53,8 +48,8 @@ def told(tmp_path, monkeypatch):
         receiver = AlertReceiver("ops", section, tmp_path, lambda _: None)
         task = asyncio.create_task(receiver.run())
         for message in messages:
-            receiver.take(message)
-        await until(lambda: receiver.told + receiver.failed == len(messages))
+            receiver.enqueue(message)
+        await until(lambda: receiver.sent + receiver.failed == len(messages))
         task.cancel()
         return receiver
 
@@ -62,31 +57,31 @@ def told(tmp_path, monkeypatch):
 
 
 # ---------------------------------------------------------------- Slack
-async def test_slack_shows_a_hostile_text_and_carries_out_nothing_of_it(told):
+async def test_slack_shows_a_hostile_text_and_carries_out_nothing_of_it(notify):
     slack = Slack()
     async with served(slack) as url:
-        receiver = await told(messages(lost("eu<!here>", EVIL)), slack=url)
-    assert (receiver.told, receiver.problem, slack.sequences) == (2, "", [])
+        receiver = await notify(messages(lost("eu<!here>", EVIL)), slack=url)
+    assert (receiver.sent, receiver.error, slack.sequences) == (2, "", [])
     began, over = slack.shown
     assert began.splitlines()[1].startswith(f"firing (page): {EVIL.splitlines()[0]} resolved")
     assert began.rstrip().endswith(". They wait. Next: gslb status")
     assert len(began.splitlines()) == 2
-    assert "region_lost eu<!here>: over since " in over and over.endswith(" UTC, after 14 min")
+    assert "region_lost eu<!here>: ended at " in over and over.endswith(" UTC, after 14 min")
 
 
-async def test_slack_gets_as_many_lines_as_fit(told):
+async def test_slack_gets_as_many_lines_as_fit(notify):
     slack = Slack()
     async with served(slack) as url:
         facts = [lost(f"r{n}", "&" * 300) for n in range(500)]
-        receiver = await told(messages(*facts)[:1], slack=url)
-    assert receiver.problem == ""
+        receiver = await notify(messages(*facts)[:1], slack=url)
+    assert receiver.error == ""
     assert (
         slack.shown[0].splitlines()[-1]
         == f"and {501 - len(slack.shown[0].splitlines()) + 1} more: see gslb alerts"
     )
 
 
-async def test_a_refusal_of_slack_is_shown_without_the_secret_url(told):
+async def test_a_refusal_of_slack_is_shown_without_the_secret_url(notify):
     slack = Slack()
     slack.refusals += [
         lambda request: web.Response(status=400, text=f"invalid_payload {request.url}")
@@ -95,83 +90,83 @@ async def test_a_refusal_of_slack_is_shown_without_the_secret_url(told):
         lambda request: web.Response(status=400, text="x" * 485 + request.path.rpartition("/")[2])
     ]
     async with served(slack) as url:
-        receiver = await told(messages()[:1], slack=url)
+        receiver = await notify(messages()[:1], slack=url)
     assert receiver.failed == 1
-    assert "it answered 400 xxx" in receiver.problem
-    assert "XXXXXX" not in receiver.problem
+    assert "it answered 400 xxx" in receiver.error
+    assert "XXXXXX" not in receiver.error
 
 
-async def test_what_is_no_http_shows_no_secret_url(told):
+async def test_what_is_no_http_shows_no_secret_url(notify):
     async def take(_, writer):
         writer.write(b"SSH-2.0-x\r\n\r\n")
         writer.close()
 
     server = await asyncio.start_server(take, "127.0.0.1", 0)
     url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}{Slack.path}"
-    receiver = await told(messages()[:1], slack=url)
+    receiver = await notify(messages()[:1], slack=url)
     server.close()
-    assert receiver.failed == 1 and "no answer" in receiver.problem
-    assert "XXXXXX" not in receiver.problem
+    assert receiver.failed == 1 and "no answer" in receiver.error
+    assert "XXXXXX" not in receiver.error
 
 
 # ---------------------------------------------------------------- PagerDuty
-async def test_pagerduty_opens_an_incident_for_each_alert_and_closes_it(told):
+async def test_pagerduty_opens_an_incident_for_each_alert_and_closes_it(notify):
     duty = PagerDuty()
     began, over = messages(lost("eu-west", EVIL * 100), lost("us-east", "down"))
     async with served(duty) as url:
-        receiver = await told([began, began], pagerduty=PAGERDUTY_KEY, pagerduty_url=url)
-        assert (receiver.told, receiver.problem) == (2, "")
+        receiver = await notify([began, began], pagerduty=PAGERDUTY_KEY, pagerduty_url=url)
+        assert (receiver.sent, receiver.error) == (2, "")
         assert {one["source"]: one["severity"] for one in duty.incidents.values()} == {
             "eu-west": "critical",
             "us-east": "critical",
         }
-        await told([over], pagerduty=PAGERDUTY_KEY, pagerduty_url=url)
+        await notify([over], pagerduty=PAGERDUTY_KEY, pagerduty_url=url)
     assert duty.incidents == {}
     assert duty.events[-1]["payload"]["summary"].endswith(" UTC, after 14 min")
 
 
-async def test_pagerduty_is_asked_again_when_it_says_so_and_gets_nothing_twice(told):
+async def test_pagerduty_is_asked_again_when_it_says_so_and_gets_nothing_twice(notify):
     duty = PagerDuty()
     began, _ = messages(*(lost(f"r{n}", "down") for n in range(3)))
     started = time.monotonic()
     async with served(duty) as url:
         duty.refusals.append(lambda _: web.Response(status=429, headers={"Retry-After": "1"}))
-        receiver = await told([began], pagerduty=PAGERDUTY_KEY, pagerduty_url=url)
-    assert (receiver.told, len(duty.events)) == (1, 3)
+        receiver = await notify([began], pagerduty=PAGERDUTY_KEY, pagerduty_url=url)
+    assert (receiver.sent, len(duty.events)) == (1, 3)
     assert time.monotonic() - started >= 1
 
 
-async def test_a_refusal_of_pagerduty_is_shown_without_the_key(told):
+async def test_a_refusal_of_pagerduty_is_shown_without_the_key(notify):
     duty = PagerDuty()
     began, _ = messages(lost("eu-west", "down"))
     async with served(duty) as url:
-        receiver = await told([began], pagerduty="too-short", pagerduty_url=url)
+        receiver = await notify([began], pagerduty="too-short", pagerduty_url=url)
         assert receiver.failed == 1
-        assert "should be 32 characters" in receiver.problem
+        assert "should be 32 characters" in receiver.error
         duty.refusals += [lambda _: web.Response(status=400, text=f"no key {PAGERDUTY_KEY}")] * 3
-        receiver = await told([began], pagerduty=PAGERDUTY_KEY, pagerduty_url=url)
-    assert receiver.problem == "it answered 400 no key …"
+        receiver = await notify([began], pagerduty=PAGERDUTY_KEY, pagerduty_url=url)
+    assert receiver.error == "it answered 400 no key …"
 
 
 # ---------------------------------------------------------------- Alertmanager
 @pytest.mark.needs("prometheus-alertmanager")
-async def test_an_alertmanager_hears_a_node_whose_clock_is_wrong(told, tmp_path):
+async def test_an_alertmanager_hears_a_node_whose_clock_is_wrong(notify, tmp_path):
     alerts = Alerts("example").update([lost("eu-west", "down")], RULE, 0.0, time.time() + 3600)
-    ahead = messages()[0] | {"alerts": [written(event) for event in alerts]}
+    ahead = replace(messages()[0], alerts=alerts)
     with Alertmanager(tmp_path) as manager:
-        receiver = await told([ahead], alertmanager=(manager.url,))
-        assert (receiver.problem, len(manager.alerts())) == ("", 1)
+        receiver = await notify([ahead], alertmanager=(manager.url,))
+        assert (receiver.error, len(manager.alerts())) == ("", 1)
 
 
 @pytest.mark.needs("prometheus-alertmanager")
-async def test_an_alertmanager_shows_an_alert_until_it_is_over(told, tmp_path):
+async def test_an_alertmanager_shows_an_alert_until_it_is_over(notify, tmp_path):
     began, over = messages(lost("eu-west", EVIL))
-    other = {**began, "node": "edge-2"}
+    other = replace(began, node="edge-2")
     with Alertmanager(tmp_path) as manager:
         urls = (manager.url, "http://127.0.0.1:1")
-        receiver = await told([began, other], alertmanager=urls)
-        assert receiver.told == 2
-        assert receiver.problem.startswith("http://127.0.0.1:1: can't reach it"), (
+        receiver = await notify([began, other], alertmanager=urls)
+        assert receiver.sent == 2
+        assert receiver.error.startswith("http://127.0.0.1:1: can't reach it"), (
             "a cluster that lacks one is told"
         )
         ((name, alert),) = manager.alerts().items()
@@ -184,14 +179,14 @@ async def test_an_alertmanager_shows_an_alert_until_it_is_over(told, tmp_path):
             "job": "gslb",
         }
         assert alert["annotations"]["summary"].startswith("<!channel>")
-        receiver = await told([over], alertmanager=(manager.url,))
-        assert (receiver.problem, manager.alerts()) == ("", {})
+        receiver = await notify([over], alertmanager=(manager.url,))
+        assert (receiver.error, manager.alerts()) == ("", {})
 
 
 @pytest.mark.needs("prometheus-alertmanager")
-async def test_a_refusal_of_an_alertmanager_is_shown(told, tmp_path):
-    wrong = messages(lost("eu-west", "down"))[0] | {"cluster": 5}
+async def test_a_refusal_of_an_alertmanager_is_shown(notify, tmp_path):
+    wrong = replace(messages(lost("eu-west", "down"))[0], cluster=5)
     with Alertmanager(tmp_path) as manager:
-        receiver = await told([wrong], alertmanager=(manager.url,))
+        receiver = await notify([wrong], alertmanager=(manager.url,))
     assert receiver.failed == 1
-    assert "it answered 400" in receiver.problem
+    assert "it answered 400" in receiver.error

@@ -4,6 +4,7 @@ import asyncio
 import json
 import smtplib
 import ssl
+from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
@@ -12,14 +13,23 @@ from aiohttp import web
 from aiosmtpd.controller import Controller
 from aiosmtpd.smtp import AuthResult, LoginPassword
 
+from gslb.common.json_documents import to_json
 from gslb.config.schema.alerts import EmailSection, ReceiverSection
 from gslb.control.alerts import notifications
+from gslb.control.alerts.models import AlertEvent, Notification
 from gslb.control.alerts.notifications import QUEUE_MAX, AlertReceiver
 from tests.support.certificates import Authority
 from tests.support.proxy_harness import until
 from tests.support.sandbox import free_port
 
-MESSAGE = {
+ALERT = AlertEvent(
+    "firing", "region_lost", "eu-west", "region eu-west is down: 2 of 3", "page", "f00d", 1.0
+)
+MESSAGE = Notification(
+    cluster="example", node="edge-1", subject="firing: region_lost eu-west", alerts=[ALERT]
+)
+# The format that docs/alerts.md promises to webhooks and programs.
+DOCUMENT = {
     "version": 1,
     "cluster": "example",
     "node": "edge-1",
@@ -27,18 +37,25 @@ MESSAGE = {
     "alerts": [
         {
             "status": "firing",
-            "again": False,
-            "level": "page",
+            "rule": "region_lost",
+            "subject": "eu-west",
             "text": "region eu-west is down: 2 of 3",
+            "level": "page",
+            "fingerprint": "f00d",
+            "duration_s": 1.0,
+            "repeated": False,
+            "started_unix_s": 0.0,
+            "ended_unix_s": 0.0,
             "clients": "",
             "command": "",
+            "link": "",
         }
     ],
 }
 
 
 @pytest.fixture
-def told(tmp_path, monkeypatch):
+def notify(tmp_path, monkeypatch):
     """Runs a receiver until it has nothing left; the pauses between tries are short."""
     monkeypatch.setattr(notifications, "PAUSES_S", (0.05, 0.05))
 
@@ -46,8 +63,8 @@ def told(tmp_path, monkeypatch):
         receiver = AlertReceiver("ops", said, tmp_path, lambda _: None)
         task = asyncio.create_task(receiver.run())
         for message in messages or (MESSAGE,):
-            receiver.take(message)
-        await until(lambda: receiver.told + receiver.failed >= len(messages or (1,)))
+            receiver.enqueue(message)
+        await until(lambda: receiver.sent + receiver.failed >= len(messages or (1,)))
         task.cancel()
         return receiver
 
@@ -77,39 +94,41 @@ async def hook():
     await runner.cleanup()
 
 
-async def test_a_webhook_gets_the_message_with_its_token(hook, told):
-    receiver = await told(ReceiverSection(webhook=hook.url).model_copy(update={"token": "s3cret"}))
+async def test_a_webhook_gets_the_message_with_its_token(hook, notify):
+    receiver = await notify(
+        ReceiverSection(webhook=hook.url).model_copy(update={"token": "s3cret"})
+    )
     ((headers, body),) = hook.seen
-    assert body == MESSAGE
+    assert body == DOCUMENT
     assert headers["Authorization"] == "Bearer s3cret"
-    assert receiver.describe() == {
-        "told": 1,
+    assert to_json(receiver.describe()) == {
+        "sent": 1,
         "failed": 0,
         "dropped": 0,
-        "waiting": 0,
-        "problem": "",
+        "queued": 0,
+        "error": "",
     }
 
 
-async def test_what_fails_is_tried_again(hook, told):
+async def test_what_fails_is_tried_again(hook, notify):
     hook.statuses += [500, 503]
-    receiver = await told(ReceiverSection(webhook=hook.url))
-    assert (len(hook.seen), receiver.told, receiver.problem) == (3, 1, "")
+    receiver = await notify(ReceiverSection(webhook=hook.url))
+    assert (len(hook.seen), receiver.sent, receiver.error) == (3, 1, "")
 
 
-async def test_what_fails_three_times_is_told_and_the_next_goes_on(hook, told):
+async def test_what_fails_three_times_is_reported_and_the_next_goes_on(hook, notify):
     hook.statuses += [500, 500, 500]
-    receiver = await told(
-        ReceiverSection(webhook=hook.url), MESSAGE, {**MESSAGE, "subject": "next"}
+    receiver = await notify(
+        ReceiverSection(webhook=hook.url), MESSAGE, replace(MESSAGE, subject="next")
     )
-    assert (receiver.told, receiver.failed) == (1, 1)
+    assert (receiver.sent, receiver.failed) == (1, 1)
     assert hook.seen[-1][1]["subject"] == "next"
 
 
-async def test_nobody_there_is_told(told):
-    receiver = await told(ReceiverSection(webhook="http://127.0.0.1:1/"))
+async def test_nobody_there_is_reported(notify):
+    receiver = await notify(ReceiverSection(webhook="http://127.0.0.1:1/"))
     assert receiver.failed == 1
-    assert "can't reach it" in receiver.problem
+    assert "can't reach it" in receiver.error
 
 
 def test_of_too_many_the_oldest_are_dropped(tmp_path):
@@ -117,21 +136,21 @@ def test_of_too_many_the_oldest_are_dropped(tmp_path):
         "ops", ReceiverSection(webhook="http://127.0.0.1:1/"), tmp_path, lambda _: None
     )
     for _ in range(QUEUE_MAX + 7):
-        receiver.take(MESSAGE)
-    assert (receiver.describe()["waiting"], receiver.dropped) == (QUEUE_MAX, 7)
+        receiver.enqueue(MESSAGE)
+    assert (receiver.describe().queued, receiver.dropped) == (QUEUE_MAX, 7)
 
 
 # ---------------------------------------------------------------- a program
-async def test_a_program_gets_the_message_on_its_standard_input(told, tmp_path):
-    receiver = await told(ReceiverSection(exec=("/bin/sh", "-c", f"cat > {tmp_path}/said")))
-    assert receiver.told == 1
-    assert json.loads((tmp_path / "said").read_text()) == MESSAGE
+async def test_a_program_gets_the_message_on_its_standard_input(notify, tmp_path):
+    receiver = await notify(ReceiverSection(exec=("/bin/sh", "-c", f"cat > {tmp_path}/said")))
+    assert receiver.sent == 1
+    assert json.loads((tmp_path / "said").read_text()) == DOCUMENT
 
 
-async def test_a_program_that_fails_is_told(told):
-    receiver = await told(ReceiverSection(exec=("/bin/sh", "-c", "echo no pager >&2; exit 3")))
+async def test_a_program_that_fails_is_reported(notify):
+    receiver = await notify(ReceiverSection(exec=("/bin/sh", "-c", "echo no pager >&2; exit 3")))
     assert receiver.failed == 1
-    assert "ended with 3 no pager" in receiver.problem
+    assert "ended with 3 no pager" in receiver.error
 
 
 # ---------------------------------------------------------------- mail
@@ -201,9 +220,9 @@ def by_mail(port, **more):
     return ReceiverSection(email=section, timeout="5s")
 
 
-async def test_mail_is_sent_over_starttls_by_who_has_logged_in(mail, told):
-    receiver = await told(by_mail(mail.port))
-    assert receiver.problem == ""
+async def test_mail_is_sent_over_starttls_by_who_has_logged_in(mail, notify):
+    receiver = await notify(by_mail(mail.port))
+    assert receiver.error == ""
     ((sender, to, text, authenticated),) = mail.mails
     assert (sender, to, authenticated) == (
         "gslb@example.com",
@@ -214,13 +233,13 @@ async def test_mail_is_sent_over_starttls_by_who_has_logged_in(mail, told):
     assert "firing (page): region eu-west is down: 2 of 3" in text
 
 
-async def test_a_password_may_have_characters_beyond_ascii(mail, told):
-    receiver = await told(by_mail(mail.port, password="pässwörd"))
-    assert (receiver.problem, receiver.told, len(mail.mails)) == ("", 1, 1)
+async def test_a_password_may_have_characters_beyond_ascii(mail, notify):
+    receiver = await notify(by_mail(mail.port, password="pässwörd"))
+    assert (receiver.error, receiver.sent, len(mail.mails)) == ("", 1, 1)
 
 
-async def test_a_mail_that_fails_in_an_unexpected_way_is_told_and_the_next_goes_out(
-    mail, told, monkeypatch
+async def test_a_mail_that_fails_in_an_unexpected_way_is_reported_and_the_next_goes_out(
+    mail, notify, monkeypatch
 ):
     send, tries = smtplib.SMTP.send_message, []
 
@@ -231,8 +250,8 @@ async def test_a_mail_that_fails_in_an_unexpected_way_is_told_and_the_next_goes_
         return send(*args)
 
     monkeypatch.setattr(smtplib.SMTP, "send_message", broken)
-    receiver = await told(by_mail(mail.port), MESSAGE, MESSAGE)
-    assert (receiver.failed, receiver.told, len(mail.mails)) == (1, 1, 1)
+    receiver = await notify(by_mail(mail.port), MESSAGE, MESSAGE)
+    assert (receiver.failed, receiver.sent, len(mail.mails)) == (1, 1, 1)
 
 
 def test_a_program_that_ends_at_once_gets_its_notification(tmp_path):
@@ -244,24 +263,24 @@ def test_a_program_that_ends_at_once_gets_its_notification(tmp_path):
         )
         task = asyncio.create_task(receiver.run())
         for _ in range(20):
-            receiver.take(MESSAGE)
-        await until(lambda: receiver.told + receiver.failed == 20)
+            receiver.enqueue(MESSAGE)
+        await until(lambda: receiver.sent + receiver.failed == 20)
         task.cancel()
         return receiver.describe()
 
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
-        assert runner.run(run())["told"] == 20
+        assert runner.run(run()).sent == 20
 
 
-async def test_a_mail_server_that_refuses_is_told(mail, told):
-    receiver = await told(by_mail(mail.port, to=("nobody@example.com",)))
+async def test_a_mail_server_that_refuses_is_reported(mail, notify):
+    receiver = await notify(by_mail(mail.port, to=("nobody@example.com",)))
     assert receiver.failed == 1
-    assert "no such mailbox" in receiver.problem
-    assert "pass word" not in receiver.problem
+    assert "no such mailbox" in receiver.error
+    assert "pass word" not in receiver.error
     assert mail.mails == []
 
 
-async def test_a_mail_server_without_tls_is_told_nothing_unless_that_is_meant(mail, told):
-    receiver = await told(by_mail(mail.port, tls="none", user=None))
+async def test_a_mail_server_without_tls_gets_nothing_unless_that_is_meant(mail, notify):
+    receiver = await notify(by_mail(mail.port, tls="none", user=None))
     assert receiver.failed == 1
-    assert "STARTTLS" in receiver.problem
+    assert "STARTTLS" in receiver.error

@@ -90,9 +90,9 @@ async def running_control(folder, monkeypatch, role, name):
     monkeypatch.setattr(StateDirectory, "write", lambda *_: True)
     # On a busy machine, a report must not expire before the test has looked at it.
     for constant in (
-        "problems.component.HEARD_S",
-        "status.component.HEARD_S",
-        "status.component.HEARD_IF_DOWN_S",
+        "problems.component.REPORT_TIMEOUT_S",
+        "status.component.REPORT_TIMEOUT_S",
+        "status.component.REPORT_TIMEOUT_IF_DOWN_S",
     ):
         monkeypatch.setattr(f"gslb.control.{constant}", 3600.0)
     components = {}
@@ -149,7 +149,7 @@ async def assert_honest_report_counts(node):
     cluster = await node.get("/v1/cluster")
     alerts = await node.get("/v1/alerts")
     assert HONEST in [override["target"] for override in status["overrides"]]
-    assert HONEST in [override["target"] for override in cluster["orders"]]
+    assert HONEST in [override["target"] for override in cluster["overrides"]]
     assert f"www.{HONEST}.test" in [row["service"] for row in cluster["failing"]]
     assert f"{HONEST}/web" in [alert["subject"] for alert in alerts["alerts"]]
     for unix_s in times_in(cluster):

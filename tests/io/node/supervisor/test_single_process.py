@@ -72,7 +72,7 @@ def reported_tasks(control):
         component for component in control.components.all if isinstance(component, ProblemList)
     )
     found = problems.update(time.monotonic())
-    return {problem.place for problem in found if problem.rule == "task_failed"}
+    return {problem.component for problem in found if problem.rule == "task_failed"}
 
 
 async def test_the_events_and_failures_of_two_nodes_stay_apart(box):

@@ -1,4 +1,4 @@
-"""Control's part in alerts: who gets them, and when; what silences, reloads, restarts and orders change."""
+"""Control's part in alerts: who gets them, and when; what silences, reloads, restarts and overrides change."""
 
 from functools import partial
 from types import SimpleNamespace
@@ -30,7 +30,7 @@ class Node:
     def __init__(self, folder, receivers="{ops: {exec: [/bin/true]}}"):
         self.box, self.found, self.sent = Sandbox(folder), [LOST], []
         self.box.edit("gslb.yaml", "\nservices:", f"\nalerts:\n  receivers: {receivers}\nservices:")
-        self.taken_out = set()
+        self.out_of_service = set()
         self.context = SimpleNamespace(
             role="edge",
             node="edge-1",
@@ -52,7 +52,7 @@ class Node:
                 SimpleNamespace(find_problems=lambda _: self.found),
             ],
             UnreachableNodes(15.0),
-            lambda: self.taken_out,
+            lambda: self.out_of_service,
         )
         self.alerts = AlertManager(self.context, self.plans, self.problems)
 
@@ -68,14 +68,12 @@ class Node:
         self.sent.clear()
         self.alerts._update_receivers()
         for name, one in self.alerts._receivers.items():
-            one.take = partial(self._take, name)
+            one.enqueue = partial(self._take, name)
         self.alerts.tick(self.began + now)
         return self.sent
 
     def _take(self, receiver, message):
-        self.sent += [
-            (receiver, one["status"], one["rule"], one["subject"]) for one in message["alerts"]
-        ]
+        self.sent += [(receiver, one.status, one.rule, one.subject) for one in message.alerts]
         self.alerts._on_sent(receiver, message)
 
     def silence(self, for_s):
@@ -130,16 +128,16 @@ async def test_a_rule_that_a_reload_ends_while_it_is_silenced_is_not_sent(make):
 async def test_a_problem_is_as_old_after_a_restart(make):
     node = make()
     node.tick(0.0)
-    [began] = [one["since_unix_s"] for one in node.problems.problems]
+    [began] = [one.since_unix_s for one in node.problems.problems]
     node.start()
     assert node.tick(9.0) == []
-    assert [one["since_unix_s"] for one in node.problems.problems] == [began]
+    assert [one.since_unix_s for one in node.problems.problems] == [began]
 
 
 async def test_what_another_edge_has_sent_is_not_sent_again(make):
     node = make()
     fingerprint = node.alerts._alerts.fingerprint("region_lost", "eu")
-    node.hear("edge-0", 0.0, told=[[f"ops {fingerprint}", "page", node.context.unix_s()]])
+    node.hear("edge-0", 0.0, notifications=[[f"ops {fingerprint}", "page", node.context.unix_s()]])
     assert node.tick(0.0) == node.tick(9.0) == []
 
 
@@ -158,12 +156,12 @@ async def test_receivers_choose_a_level_and_hear_the_end_of_what_they_have_heard
     ]
 
 
-async def test_what_somebody_ordered_pages_nobody(make):
+async def test_a_region_with_an_override_never_pages(make):
     node = make("{duty: {exec: [/bin/true], level: page}}")
-    node.found, node.taken_out = [Problem("error_rate", "eu web", "8 % fail")], {"eu"}
+    node.found, node.out_of_service = [Problem("error_rate", "eu web", "8 % fail")], {"eu"}
     assert node.tick(0.0) == node.tick(99.0) == []
-    assert node.problems.problems[0]["level"] == "ticket"
-    node.taken_out = set()
+    assert node.problems.problems[0].level == "ticket"
+    node.out_of_service = set()
     assert node.tick(100.0) == [("duty", "firing", "error_rate", "eu web")]
 
 
@@ -181,11 +179,11 @@ async def test_a_problem_stays_while_the_node_that_saw_it_restarts_or_is_lost(ma
     assert say(0.0, [row]) == []
     assert say(30.0, [row]) == [("ops", "firing", "error_rate", "eu web")]
     [shown] = node.problems.problems
-    assert (shown["text"], shown["nodes"], shown["stale"]) == ("8 % fail at eu/a", ("eu/a",), False)
+    assert (shown.text, shown.nodes, shown.stale) == ("8 % fail at eu/a", ("eu/a",), False)
     assert say(40.0, []) == say(60.0, [row]) == [], "it has started again"
     lost.compare("region", set(), node.began + 90)
     assert node.tick(90.0) == node.tick(3000.0) == []
-    assert node.problems.problems[0]["stale"]
+    assert node.problems.problems[0].stale
     assert say(3001.0, []) == []
     assert say(3031.0, []) == [("ops", "resolved", "error_rate", "eu web")]
 

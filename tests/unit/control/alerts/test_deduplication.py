@@ -1,24 +1,24 @@
 """Who sends: one node for the whole cluster, another one if that one doesn't, and never nobody."""
 
-from dataclasses import asdict, replace
+from dataclasses import replace
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from gslb.common.json_documents import to_json
 from gslb.control.alerts.deduplication import (
     FRESH_S,
     PEERS_MAX,
     RETRY_S,
+    SENT_MAX,
     STEP_S,
-    TOLD_MAX,
     AlertDeduplicator,
 )
-from gslb.control.alerts.models import NOTIFICATIONS
-from gslb.control.alerts.rules import AlertEvent
+from gslb.control.alerts.models import NOTIFICATIONS, AlertEvent
 
 LOST = AlertEvent("firing", "region_lost", "eu", "region eu is down", "page", "f00d", 1.0)
-OVER = replace(LOST, status="resolved", over_unix_s=5.0)
+RESOLVED = replace(LOST, status="resolved", ended_unix_s=5.0)
 NAMES = ("edge-1", "edge-2", "eu/a")
 
 
@@ -36,7 +36,7 @@ class Cluster:
             for other, heard in self.nodes.items():
                 if name != other and not self.cut & {name, other}:
                     rows = [list(row) for row in node.report(self.now, self.now)]
-                    heard.take_report(
+                    heard.receive_report(
                         name, NOTIFICATIONS.parse(rows), self.now, self.now, is_edge="/" not in name
                     )
 
@@ -48,8 +48,8 @@ class Cluster:
                 known = [event] if self.now - began >= seen.get(name, 1e9) else []
                 for one in node.due("ops", known, repeat_s, self.now, self.now):
                     if name not in self.mute:
-                        self.sent.append((name, one.status, one.again))
-                        node.mark_sent("ops", [asdict(one)], self.now)
+                        self.sent.append((name, one.status, one.repeated))
+                        node.mark_sent("ops", [one], self.now)
             self.now += 0.5
             self.exchange()
         return [name for name, *_ in self.sent[before:]]
@@ -61,7 +61,7 @@ ALL = dict.fromkeys(NAMES, 0.0)
 def test_the_first_edge_sends_at_once_and_alone():
     cluster = Cluster()
     assert cluster.run(ALL) == ["edge-1"]
-    assert cluster.run(ALL, OVER) == ["edge-1"]
+    assert cluster.run(ALL, RESOLVED) == ["edge-1"]
     assert cluster.run(ALL) == ["edge-1"], "the same alert fires again"
 
 
@@ -75,7 +75,7 @@ def test_separated_nodes_send_each_and_agree_afterwards():
     assert sorted(cluster.run(ALL)) == ["edge-1", "edge-2"]
     cluster.cut.clear()
     cluster.exchange()
-    assert cluster.run(ALL, OVER) == ["edge-1"]
+    assert cluster.run(ALL, RESOLVED) == ["edge-1"]
 
 
 def test_the_loss_of_the_store_itself_is_sent_once_though_no_reports_arrive():
@@ -100,9 +100,9 @@ def test_a_restart_forgets_nothing():
     cluster = Cluster()
     cluster.run(ALL)
     again = AlertDeduplicator("edge-1", is_edge=True)
-    again.restore(cluster.nodes["edge-1"].dump())
+    again.restore(to_json(cluster.nodes["edge-1"].dump()))
     assert again.due("ops", [LOST], 1e6, cluster.now, cluster.now) == []
-    assert again.due("ops", [OVER], 1e6, cluster.now, cluster.now) == [OVER]
+    assert again.due("ops", [RESOLVED], 1e6, cluster.now, cluster.now) == [RESOLVED]
 
 
 @given(
@@ -124,19 +124,19 @@ def test_a_receiver_hears_what_it_does_not_know():
 
     def due(event, now):
         found = node.due("ops", [event], 100.0, now, now)
-        node.mark_sent("ops", [asdict(one) for one in found], now)
-        return [(one.status, one.level, one.again) for one in found]
+        node.mark_sent("ops", found, now)
+        return [(one.status, one.level, one.repeated) for one in found]
 
-    assert due(OVER, 0.0) == [], "it never heard that it fires"
-    assert due(replace(LOST, over_unix_s=1.0), 0.5) == [], "it is gone again"
+    assert due(RESOLVED, 0.0) == [], "it never heard that it fires"
+    assert due(replace(LOST, ended_unix_s=1.0), 0.5) == [], "it is gone again"
     assert due(ticket, 1.0) == [("firing", "ticket", False)]
     assert due(LOST, 2.0) == [("firing", "page", False)], "it is worse now"
     assert due(ticket, 3.0) == due(LOST, 100.0) == []
-    assert due(replace(LOST, over_unix_s=101.0), 102.0) == [("firing", "page", True)]
-    assert node.expects_end(OVER)
-    assert due(OVER, 103.0) == [("resolved", "page", False)]
-    assert due(OVER, 500.0) == []
-    assert not node.expects_end(OVER)
+    assert due(replace(LOST, ended_unix_s=101.0), 102.0) == [("firing", "page", True)]
+    assert node.awaits_resolution(RESOLVED)
+    assert due(RESOLVED, 103.0) == [("resolved", "page", False)]
+    assert due(RESOLVED, 500.0) == []
+    assert not node.awaits_resolution(RESOLVED)
 
 
 def test_a_receiver_that_fails_gets_it_again_after_a_while():
@@ -156,10 +156,10 @@ def test_a_host_of_a_region_holds_back_nothing_that_edges_send():
     )
     lie = [["ops f00d", "page", 1e12]]
     for node in (edge, other):
-        node.take_report("aa/liar", NOTIFICATIONS.parse(lie), 0.0, 0.0, is_edge=False)
+        node.receive_report("aa/liar", NOTIFICATIONS.parse(lie), 0.0, 0.0, is_edge=False)
     assert edge.due("ops", [LOST], 1e6, 0.0, 0.0) == [LOST]
     assert other.due("ops", [LOST], 1e6, 0.0, 0.0) == []
-    assert other.due("ops", [OVER], 1e6, FRESH_S + 1, 11.0) == [OVER], (
+    assert other.due("ops", [RESOLVED], 1e6, FRESH_S + 1, 11.0) == [RESOLVED], (
         "its clock counts for nothing"
     )
 
@@ -181,14 +181,14 @@ def test_a_host_of_a_region_holds_back_nothing_that_edges_send():
 )
 def test_what_is_no_report_is_none(rows):
     node = AlertDeduplicator("edge-2", is_edge=True)
-    node.take_report("edge-1", NOTIFICATIONS.parse(rows), -FRESH_S - 1, 0.0, is_edge=True)
+    node.receive_report("edge-1", NOTIFICATIONS.parse(rows), -FRESH_S - 1, 0.0, is_edge=True)
     assert node.due("ops", [LOST], 1e6, 0.0, 0.0) == [LOST]
 
 
 def test_all_tables_are_bounded():
     node = AlertDeduplicator("z", is_edge=True)
     for number in range(PEERS_MAX + 10):
-        node.take_report(
+        node.receive_report(
             f"edge-{number}",
             NOTIFICATIONS.parse([[f"ops {number}", "page", float(number)]]),
             float(number),
@@ -196,4 +196,4 @@ def test_all_tables_are_bounded():
             is_edge=True,
         )
     assert len(node._peers) == PEERS_MAX
-    assert len(node.dump()) == TOLD_MAX
+    assert len(node.dump()) == SENT_MAX

@@ -7,35 +7,30 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gslb.control.alerts.formats import SLACK_MAX, SUMMARY_MAX, alertmanager, link, pagerduty, slack
-from gslb.control.alerts.rules import AlertEvent
+from gslb.control.alerts.models import AlertEvent, Notification
 
 EVIL = st.sampled_from(["<!channel>", "&", "&lt;", "\n", "\u2028", "\x85"])
 TEXTS = st.text(max_size=400) | st.lists(EVIL).map("".join)
 
 
-def message(*texts, status="firing"):
-    return {
-        "cluster": "example",
-        "node": "edge-1",
-        "subject": "",
-        "alerts": [
-            {
-                "status": status,
-                "rule": "region_lost",
-                "subject": text[:99],
-                "text": text,
-                "level": "page",
-                "clients": text[:9],
-                "command": "gslb status",
-                "fingerprint": "5a1f0c33e0a1b2c3",
-                "again": False,
-                "link": "",
-                "began_unix_s": 0.0,
-                "over_unix_s": 840.0,
-            }
-            for text in texts
-        ],
-    }
+def message(*texts, status="firing", url=""):
+    alerts = [
+        AlertEvent(
+            status=status,
+            rule="region_lost",
+            subject=text[:99],
+            text=text,
+            level="page",
+            fingerprint="5a1f0c33e0a1b2c3",
+            duration_s=840.0,
+            ended_unix_s=840.0,
+            clients=text[:9],
+            command="gslb status",
+            link=url,
+        )
+        for text in texts
+    ]
+    return Notification(cluster="example", node="edge-1", subject="", alerts=alerts)
 
 
 @given(st.lists(TEXTS, min_size=1, max_size=40))
@@ -66,12 +61,15 @@ def test_only_the_end_of_an_alert_has_a_time_for_alertmanager():
     assert alertmanager(message("x", status="resolved"))[0]["endsAt"] == "1970-01-01T00:14:00.000Z"
 
 
-def test_an_alert_leads_to_its_moment_on_the_page():
-    event = AlertEvent("firing", "region_lost", "eu-west", "", "page", "", 0.0, began_unix_s=840.0)
+def test_an_alert_links_to_its_start_on_the_dashboard():
+    event = AlertEvent(
+        "firing", "region_lost", "eu-west", "", "page", "", 0.0, started_unix_s=840.0
+    )
     seen = link("https://edge-1.example.com:9470/", event)
     assert seen == "https://edge-1.example.com:9470/#time/1970-01-01T00:14:00/900"
     assert link("", event) == ""
-    told = message("x")
-    told["alerts"][0]["link"] = seen
-    assert seen in slack(told)["text"]
-    assert pagerduty(told, "key")[0]["client_url"] == alertmanager(told)[0]["generatorURL"] == seen
+    linked = message("x", url=seen)
+    assert seen in slack(linked)["text"]
+    assert (
+        pagerduty(linked, "key")[0]["client_url"] == alertmanager(linked)[0]["generatorURL"] == seen
+    )

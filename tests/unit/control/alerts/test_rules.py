@@ -6,12 +6,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from gslb.common.json_documents import to_json
+from gslb.control.alerts.models import AlertEvent
 from gslb.control.alerts.rules import (
     ALERTS_MAX,
-    MEET_S,
     PAGES_MAX,
+    STARTUP_GRACE_S,
     TEXT_MAX,
-    AlertEvent,
     Alerts,
     headline,
 )
@@ -19,8 +20,8 @@ from gslb.control.problems.merge import ClusterProblem
 from gslb.model.alerts import AlertRule
 
 
-def problem(rule, place, text="", level="ticket", **fields):
-    return ClusterProblem(rule, place, level, 0.0, text, **fields)
+def problem(rule, component, text="", level="ticket", **fields):
+    return ClusterProblem(rule, component, level, 0.0, text, **fields)
 
 
 LOST = problem("region_lost", "eu", "region eu is down", "page")
@@ -117,7 +118,7 @@ def test_an_event_says_all_there_is():
         "page",
         event.fingerprint,
         16.0,
-        began_unix_s=990.0,
+        started_unix_s=990.0,
         clients="they wait",
         command="gslb status",
     )
@@ -133,8 +134,8 @@ def test_the_end_says_since_when_and_for_how_long_not_the_last_error():
     alerts.update([lost], RULES, 60.0, at + 60)
     assert alerts.update([], RULES, 720.0, at + 720) == []
     (event,) = alerts.update([], RULES, 1000.0, at + 1000)
-    assert event.text == "region_lost eu: over since 03:12 UTC, after 12 min"
-    assert (event.lasted_s, event.began_unix_s, event.over_unix_s) == (720.0, at, at + 720)
+    assert event.text == "region_lost eu: ended at 03:12 UTC, after 12 min"
+    assert (event.duration_s, event.started_unix_s, event.ended_unix_s) == (720.0, at, at + 720)
 
 
 def test_a_text_from_a_server_stays_on_its_line():
@@ -146,10 +147,10 @@ def test_an_alert_keeps_its_level_over_a_restart():
     alerts = Alerts("c")
     alerts.update([problem("other", "x", level="page"), problem("other", "y")], RULES, 0.0)
     again = Alerts("c")
-    again.restore(alerts.dump(1.0), 1.0)
+    again.restore(to_json(alerts.dump(1.0)), 1.0)
     assert again.update([problem("other", "x")], RULES, 1.0) == []
-    assert [row["level"] for row in again.describe(1.0)] == ["page", "ticket"]
-    assert again.update([], RULES, MEET_S) == [], "it has not heard the others yet"
+    assert [row.level for row in again.describe(1.0)] == ["page", "ticket"]
+    assert again.update([], RULES, STARTUP_GRACE_S) == [], "it has not heard the others yet"
     assert again.update([], RULES, 40.0) == []
     assert [event.level for event in again.update([], RULES, 70.0)] == ["page", "ticket"]
 
@@ -166,8 +167,8 @@ def test_subjects_are_apart_and_the_list_shows_what_fires_first():
     facts = [LOST, problem("other", "x", "y" * 1000)]
     assert [one.subject for one in alerts.update(facts, RULES, 0.0)] == ["x"]
     rows = alerts.describe(1.0)
-    assert [(row["subject"], row["state"]) for row in rows] == [("x", "firing"), ("eu", "pending")]
-    assert len(rows[0]["text"]) == TEXT_MAX
+    assert [(row.subject, row.state) for row in rows] == [("x", "firing"), ("eu", "pending")]
+    assert len(rows[0].text) == TEXT_MAX
 
 
 def test_there_are_never_too_many_and_those_that_fire_keep_their_places():
@@ -178,7 +179,7 @@ def test_there_are_never_too_many_and_those_that_fire_keep_their_places():
     facts = [*flood, lost, problem("other", "first", "")]
     alerts.update(facts, RULES, 1.0)
     rows = alerts.describe(1.0)
-    assert {len(row["text"]) for row in rows if row["rule"] == "other"} == {0, TEXT_MAX}
+    assert {len(row.text) for row in rows if row.rule == "other"} == {0, TEXT_MAX}
     assert len(rows) == ALERTS_MAX - PAGES_MAX + 1
     assert alerts.ignored == 50 + PAGES_MAX + 1
     events = alerts.update(facts, RULES, 100.0)
@@ -190,7 +191,7 @@ def test_there_are_never_too_many_and_those_that_fire_keep_their_places():
 def test_a_restart_neither_tells_twice_nor_forgets():
     alerts = Alerts("c")
     run(alerts, [1] * 10)
-    kept = alerts.dump(10.0)
+    kept = to_json(alerts.dump(10.0))
     again = Alerts("c")
     again.restore(kept, 5000.0)  # another boot, another clock
     assert run(again, [1] * 50, 5000.0) == []
@@ -247,7 +248,7 @@ def test_an_alert_whose_problem_is_gone_says_so():
     alerts.update([LOST], RULES, 6.0)
     alerts.update([], RULES, 7.0)
     [row] = alerts.describe(10.0)
-    assert (row["state"], row["text"]) == ("ending", "over for 3 s; it was: region eu is down")
+    assert (row.state, row.text) == ("ending", "ended 3 s ago: region eu is down")
 
 
 def test_a_problem_that_begins_anew_waits_again():
@@ -273,16 +274,14 @@ def test_an_alert_that_waits_longer_than_its_rule_says_what_explains_it():
     rules = {"region_lost": AlertRule(), "node_lost": AlertRule(for_s=10.0)}
     for now in (0.0, 31.0):
         alerts.update([lost, node], rules, now)
-    told = {row["rule"]: (row["state"], row["text"]) for row in alerts.describe(31.5)}
-    assert told["node_lost"] == ("pending", "node eu/a died (region_lost eu explains it)")
+    told = {row.rule: (row.state, row.text) for row in alerts.describe(31.5)}
+    assert told["node_lost"] == ("pending", "node eu/a died (inhibited by region_lost eu)")
     alerts.update([node], rules, 32.0)
-    assert {row["rule"]: row["text"] for row in alerts.describe(32.5)}[
-        "node_lost"
-    ] == "node eu/a died"
+    assert {row.rule: row.text for row in alerts.describe(32.5)}["node_lost"] == "node eu/a died"
 
 
 def test_a_problem_has_ended_before_its_alert_is_resolved():
     alerts = Alerts("cluster")
     for now, problems in ((0.0, [LOST]), (6.0, [LOST]), (7.0, [])):
         alerts.update(problems, RULES, now)
-    assert alerts.over(10.0, 1010.0) == {LOST.key: 1007.0}
+    assert alerts.end_times(10.0, 1010.0) == {LOST.key: 1007.0}

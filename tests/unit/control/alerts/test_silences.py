@@ -53,7 +53,7 @@ def test_there_is_room_again_a_day_after_an_end():
     one = Silences("a")
     for number in range(SILENCES_MAX):
         one.set(f"rule{number}", NOW + HOUR, reason="", author="", now_ms=NOW)
-    with pytest.raises(ValueError, match="32 silences already"):
+    with pytest.raises(ValueError, match="limit of 32 silences"):
         one.set("another", NOW + HOUR, reason="", author="", now_ms=NOW)
     one.set("rule1", 0, reason="", author="", now_ms=NOW)  # to end one there is always room
     assert len(one.active(NOW)) == SILENCES_MAX - 1

@@ -87,7 +87,9 @@ def test_a_problem_lasts_until_no_node_sends_it():
 
 def test_a_problem_ends_when_it_was_over_not_when_its_alert_was_resolved():
     resolved = alert(1430, "resolved")
-    resolved = replace(resolved, details={**resolved.details, "over": "1970-01-01T00:23:20.000Z"})
+    resolved = replace(
+        resolved, details={**resolved.details, "ended_at": "1970-01-01T00:23:20.000Z"}
+    )
     assert problems([alert(1000), resolved], 0, 2000, HOUR)[0]["to"] == 1400
 
 

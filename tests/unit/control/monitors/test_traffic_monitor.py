@@ -63,7 +63,7 @@ class Node:
             TrafficSample(self.now, {"web": done}),
         )
         self.monitor.compare(*samples, {"web": counters}, self.now)
-        return [one.place for one in self.monitor.find_problems(snapshot())]
+        return [one.component for one in self.monitor.find_problems(snapshot())]
 
 
 def test_a_server_that_fails_is_a_problem_after_half_a_minute_until_it_works_again():

@@ -41,7 +41,7 @@ class Edge:
         self.now = now
         problems = self.presence.find_problems(snapshot(now=now))
         return {
-            problem.place: problem.text.partition(";")[0]
+            problem.component: problem.text.partition(";")[0]
             for problem in problems
             if problem.rule == "node_missing"
         }

@@ -52,7 +52,7 @@ def test_a_lost_node_pages_if_the_next_loss_would_hurt_clients(lost, left, regio
     running = ["edge-1", *left]
     facts = {"region_count": regions, "now": 20.0, "unix_s": 80.0}
     [problem] = lost_nodes({lost: 0.0}, running, has_store=True, **facts)
-    assert (problem.place, problem.level) == (lost, level)
+    assert (problem.component, problem.level) == (lost, level)
     assert "last heard at 00:01:00 UTC" in problem.text
     [problem] = lost_nodes({lost: 0.0}, running, has_store=False, **facts)
     assert "can't know whether it runs again" in problem.text

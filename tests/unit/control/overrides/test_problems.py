@@ -46,7 +46,11 @@ def test_an_order_without_an_end_is_a_problem_after_a_day(target, action, says, 
     made = orders((target, action, "ada", "canary", 0))
     assert forgotten(made, 23) == []
     [problem] = forgotten(made, 24)
-    assert (problem.rule, problem.place, problem.command) == ("override_forgotten", target, undo)
+    assert (problem.rule, problem.component, problem.command) == (
+        "override_forgotten",
+        target,
+        undo,
+    )
     assert problem.text == f"{target} {says} since yesterday 17:02 UTC, by ada: canary"
     assert "since 2026-12-23 17:02 UTC" in forgotten(made, 48)[0].text
 
@@ -72,7 +76,7 @@ def test_two_orders_of_one_target_are_one_problem():
 def test_an_order_that_keeps_up_what_fails_says_what_the_check_says():
     [one] = orders(("eu-west/web/web-1", "up", "ada", "", 0)).active(0)
     [problem] = forced_up([(one, "web-1 in eu-west", "no connection")])
-    assert (problem.place, problem.text) == (
+    assert (problem.component, problem.text) == (
         "eu-west/web/web-1",
         "web-1 in eu-west is forced up by ada, but its check fails: no connection",
     )
@@ -92,4 +96,4 @@ def test_only_a_failback_drain_without_an_expiry_waits_for_an_operator():
         ("ap-south", "drain", "ada", "", 0),
     )
     [problem] = ready_to_return(overrides.active(ORDERED * 1000))
-    assert (problem.place, problem.command) == ("eu-west", "gslb undrain eu-west")
+    assert (problem.component, problem.command) == ("eu-west", "gslb undrain eu-west")

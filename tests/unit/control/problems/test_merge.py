@@ -11,7 +11,7 @@ from gslb.control.problems.merge import (
     BYTES_MAX,
     OLDEST_S,
     ClusterProblem,
-    Witness,
+    NodeProblems,
     from_rows,
     merge,
     to_rows,
@@ -26,12 +26,12 @@ REGIONS = ("eu", "us")
 
 def merged(own, **problems):
     """The list of the node `own`; `eu_a` is the node eu/a, and `late_eu_a` the same, which is silent."""
-    witnesses = {}
+    reports = {}
     for name, one in problems.items():
         node = name.removeprefix("late_").replace("_", "/")
         region = node.partition("/")[0] if "/" in node else ""
-        witnesses[node] = Witness(region, not name.startswith("late_"), one)
-    return merge(own, witnesses, REGIONS)
+        reports[node] = NodeProblems(region, not name.startswith("late_"), one)
+    return merge(own, reports, REGIONS)
 
 
 def test_a_problem_that_many_see_is_one():
@@ -47,10 +47,10 @@ def test_a_problem_that_many_see_is_one():
 
 
 def test_what_a_silent_node_said_counts_while_nobody_else_could_know():
-    errors = replace(REDIS, rule="error_rate", place="eu web")
-    disk = replace(REDIS, rule="running_out", place="eu/a disk /var")
+    errors = replace(REDIS, rule="error_rate", component="eu web")
+    disk = replace(REDIS, rule="running_out", component="eu/a disk /var")
     known = merged("edge1", edge1=[], late_eu_a=[errors, disk])
-    assert {one.place: one.stale for one in known.values()} == {
+    assert {one.component: one.stale for one in known.values()} == {
         "eu web": True,
         "eu/a disk /var": True,
     }
@@ -60,17 +60,17 @@ def test_what_a_silent_node_said_counts_while_nobody_else_could_know():
 
 def test_a_node_of_a_region_says_nothing_about_others():
     lies = [
-        replace(REDIS, rule="region_lost", place=place)
-        for place in ("us", "eu", "api@us", "eu/a us", "us/b")
+        replace(REDIS, rule="region_lost", component=component)
+        for component in ("us", "eu", "api@us", "eu/a us", "us/b")
     ]
-    assert {place for _, place in merged("edge1", edge1=[], eu_a=lies)} == {"eu"}
+    assert {component for _, component in merged("edge1", edge1=[], eu_a=lies)} == {"eu"}
     assert len(merged("edge1", edge1=[], edge2=lies)) == len(lies)
     assert len(merged("eu/a", eu_a=lies)) == len(lies), "its own list is its own"
 
 
 def test_a_report_has_the_worst_problems_and_is_small():
     problems = [
-        replace(REDIS, place=str(number), since_unix_s=float(number), text="é" * 60)
+        replace(REDIS, component=str(number), since_unix_s=float(number), text="é" * 60)
         for number in range(99)
     ]
     worst = replace(REDIS, level="page", since_unix_s=5e9)
@@ -112,4 +112,4 @@ JSON = st.recursive(VALUES, lambda one: st.lists(one, max_size=8))
 )
 def test_what_can_not_be_read_is_left_out(said):
     for one in read_rows(said, 1e9):
-        assert one.place and one.level == "page" and one.since_unix_s <= 1e9
+        assert one.component and one.level == "page" and one.since_unix_s <= 1e9

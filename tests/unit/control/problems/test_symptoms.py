@@ -3,7 +3,7 @@
 import pytest
 
 from gslb.control.problems.merge import ClusterProblem
-from gslb.control.problems.symptoms import explains, joined, without_symptoms
+from gslb.control.problems.symptoms import explains, link_symptoms, without_symptoms
 
 REGIONS = ("eu", "us")
 EU = "region_lost", "eu"
@@ -39,8 +39,8 @@ def test_what_explains_what(problem, symptom, explained):
 
 def made(*rows):
     return {
-        (rule, place): ClusterProblem(rule, place, level, 0.0, text)
-        for rule, place, level, text in rows
+        (rule, component): ClusterProblem(rule, component, level, 0.0, text)
+        for rule, component, level, text in rows
     }
 
 
@@ -53,7 +53,7 @@ PROBLEMS = made(
 
 
 def test_people_see_the_problem_with_the_effect_first_and_the_level_of_the_worst_symptom():
-    found = without_symptoms(joined(PROBLEMS, REGIONS, lambda *_: True))
+    found = without_symptoms(link_symptoms(PROBLEMS, REGIONS, lambda *_: True))
     assert [(one.rule, one.level, one.text) for one in found] == [
         ("region_lost", "page", "region eu is down; 3 of 3 servers are down: refused"),
         ("latency", "ticket", "7 s"),
@@ -62,6 +62,6 @@ def test_people_see_the_problem_with_the_effect_first_and_the_level_of_the_worst
 
 
 def test_a_symptom_joins_no_problem_of_which_others_hear():
-    found = joined(PROBLEMS, REGIONS, lambda _, symptom: symptom != "error_rate")
+    found = link_symptoms(PROBLEMS, REGIONS, lambda _, symptom: symptom != "error_rate")
     assert found["error_rate", "eu web"].symptom_of is None
     assert found["servers_down", "eu/web"].symptom_of == EU

@@ -1,9 +1,10 @@
-"""What one node says of the whole cluster."""
+"""The responses of `GET /cluster` and `GET /nodes`."""
 
 import math
 
 import pytest
 
+from gslb.common.json_documents import to_json
 from gslb.control.status.cluster_view import (
     RegionFacts,
     cluster_view,
@@ -15,9 +16,13 @@ from gslb.model import State
 from tests.support.cluster_facts import FAILS, NOW_S, event, facts, node, problem
 
 
-def verdict(**changes):
-    found = cluster_view(facts(**changes))
-    said = found["verdict"]
+def view(given):
+    return to_json(cluster_view(given))
+
+
+def impact(**changes):
+    found = view(facts(**changes))
+    said = found["impact"]
     return [said["text"], *said["unknown"]], said["level"], found["ok"]
 
 
@@ -25,10 +30,10 @@ def failing(*rows, **more):
     return {"requests_per_s": 100.0, "servers": 10, "failing": [*rows], "worst": [], **more}
 
 
-def test_clients_notice_nothing():
-    assert verdict() == (["Clients notice nothing"], "well", True)
-    assert verdict(problems=[problem("the disk is full")])[1:] == ("well", True)
-    assert verdict(problems=[problem("only one edge is left", "page")])[1:] == ("well", False)
+def test_problems_without_client_impact():
+    assert impact() == (["No client impact"], "ok", True)
+    assert impact(problems=[problem("the disk is full")])[1:] == ("ok", True)
+    assert impact(problems=[problem("only one edge is left", "page")])[1:] == ("ok", False)
 
 
 def test_failing_requests_are_summed_over_all_nodes_the_worst_service_first():
@@ -41,94 +46,102 @@ def test_failing_requests_are_summed_over_all_nodes_the_worst_service_first():
         ),
         "us-east/a": node("us-east"),
     }
-    found = cluster_view(facts(nodes=nodes))
+    found = view(facts(nodes=nodes))
     assert [one["service"] for one in found["failing"]] == ["www", "api"]
     assert found["failing"][0]["failed_share"] == pytest.approx(0.07)
-    assert found["verdict"]["since_unix_s"] == FAILS[3]
-    assert found["verdict"]["text"] == "www in eu-west: 7 % of the requests fail, mostly from IE"
-    assert found["verdict"]["others"] == 1
+    assert found["impact"]["since_unix_s"] == FAILS[3]
+    assert found["impact"]["text"] == "www in eu-west: 7 % of the requests fail, mostly from IE"
+    assert found["impact"]["others"] == 1
     assert found["failing"][1]["where"] == "eu-west/a"
     assert not found["ok"]
     everywhere = {name: node(one.region, traffic=failing(FAILS)) for name, one in nodes.items()}
-    assert verdict(nodes=everywhere)[0] == ["www: 4 % of the requests fail, mostly from GB"]
+    assert impact(nodes=everywhere)[0] == ["www: 4 % of the requests fail, mostly from GB"]
 
 
-def test_what_a_problem_says_of_clients_is_the_verdict():
+def test_the_impact_of_a_problem_is_the_summary():
     noticed = problem("api is down in eu-west", "page", "api fails for all clients")
-    assert verdict(problems=[noticed]) == (["Api fails for all clients"], "page", False)
+    assert impact(problems=[noticed]) == (["Api fails for all clients"], "page", False)
 
 
 def test_without_an_edge_no_client_gets_an_answer():
     dead = {
-        "edge-1": node(gone="silent", at_s=NOW_S - 60),
+        "edge-1": node(state="unreachable", at_s=NOW_S - 60),
         "eu-west/a": node("eu-west"),
         "us-east/a": node("us-east"),
     }
-    assert verdict(nodes=dead, node="eu-west/a") == (["No edge answers DNS queries"], "page", False)
-    assert verdict(nodes=dead, node="eu-west/a", alone="no Redis answers")[1] == "well"
+    assert impact(nodes=dead, node="eu-west/a") == (["No edge answers DNS queries"], "page", False)
+    assert impact(nodes=dead, node="eu-west/a", isolation_reason="Redis is unreachable")[1] == "ok"
 
 
-def test_nothing_is_said_of_what_no_node_of_ours_sees():
-    regions = facts().regions | {"ap-south": RegionFacts(State.UP, is_ours=False)}
-    nothing = "Clients notice nothing where requests are counted"
-    unknown = "Health checks see ap-south up; whether requests fail there isn't known: another balancer is in use there"
-    assert verdict(regions=regions) == ([nothing, unknown], "well", True)
-    regions["ap-south"] = RegionFacts(State.DOWN, is_ours=False)
-    assert verdict(regions=regions)[1:] == ("unknown", False)
-    silent = facts().nodes | {
-        "us-east/a": node("us-east", "silent"),
-        "eu-west/b": node("eu-west", "silent"),
+def test_gaps_in_the_data_are_named():
+    regions = facts().regions | {"ap-south": RegionFacts(State.UP, is_managed=False)}
+    nothing = "No client impact where requests are counted"
+    unknown = "Health checks pass for ap-south; the error rate is unknown: an external load balancer is in use"
+    assert impact(regions=regions) == ([nothing, unknown], "ok", True)
+    regions["ap-south"] = RegionFacts(State.DOWN, is_managed=False)
+    assert impact(regions=regions)[1:] == ("unknown", False)
+    unreachable = facts().nodes | {
+        "us-east/a": node("us-east", "unreachable"),
+        "eu-west/b": node("eu-west", "unreachable"),
     }
     said = [
-        "Health checks see us-east up; whether requests fail there isn't known: no node there answers",
-        "Whether requests fail at eu-west/b isn't known: nothing is heard from there",
+        "Health checks pass for us-east; the error rate is unknown: no node is reporting",
+        "The error rate at eu-west/b is unknown: no recent report",
     ]
-    assert verdict(nodes=silent) == ([nothing, *said], "well", True)
+    assert impact(nodes=unreachable) == ([nothing, *said], "ok", True)
     older = facts().nodes | {"us-east/a": node("us-east", traffic=None)}
-    assert verdict(nodes=older)[0][1].endswith("isn't known: no node there counts them yet")
+    assert impact(nodes=older)[0][1].endswith("is unknown: no node has reported traffic yet")
 
 
-def test_a_node_without_a_store_speaks_for_itself():
-    found = cluster_view(
-        facts(nodes={"edge-1": node()}, edges=["edge-1", "edge-2"], alone="no Redis answers")
+def test_an_isolated_node_reports_only_its_own_view():
+    found = view(
+        facts(
+            nodes={"edge-1": node()},
+            edges=["edge-1", "edge-2"],
+            isolation_reason="Redis is unreachable",
+        )
     )
-    assert (found["nodes"], found["missing"], found["verdict"]["text"]) == ([1, 1], [], "")
-    unknown = "Health checks see eu-west and us-east up; whether requests fail there isn't known: no Redis answers"
-    assert found["verdict"]["unknown"] == [unknown]
+    assert (found["nodes"], found["missing"], found["impact"]["text"]) == (
+        {"reporting": 1, "expected": 1},
+        [],
+        "",
+    )
+    unknown = "Health checks pass for eu-west and us-east; the error rate is unknown: Redis is unreachable"
+    assert found["impact"]["unknown"] == [unknown]
 
 
-def test_who_is_missing():
+def test_missing_nodes():
     nodes = facts().nodes | {
-        "eu-west/b": node("eu-west", "silent", at_s=NOW_S - 60),
+        "eu-west/b": node("eu-west", "unreachable", at_s=NOW_S - 60),
         "eu-west/c": node("eu-west", "stopped"),  # on purpose, and others are there
-        "edge-2": node(gone="stopped", at_s=NOW_S - 30),
-        "edge-old": node(gone="stopped"),  # not in the files any more
+        "edge-2": node(state="stopped", at_s=NOW_S - 30),
+        "edge-old": node(state="stopped"),  # not in the files any more
     }
-    regions = facts().regions | {"ap-south": RegionFacts(State.UP, is_ours=True)}
-    found = cluster_view(facts(nodes=nodes, regions=regions, edges=["edge-1", "edge-2", "edge-9"]))
-    assert [(one["node"], one["reason"]) for one in found["missing"]] == [
+    regions = facts().regions | {"ap-south": RegionFacts(State.UP, is_managed=True)}
+    found = view(facts(nodes=nodes, regions=regions, edges=["edge-1", "edge-2", "edge-9"]))
+    assert [(one["node"], one["state"]) for one in found["missing"]] == [
         ("edge-2", "stopped"),
-        ("eu-west/b", "silent"),
-        ("edge-9", "not heard"),
-        ("ap-south", "not heard"),
+        ("eu-west/b", "unreachable"),
+        ("edge-9", "unknown"),
+        ("ap-south", "unknown"),
     ]
-    assert found["nodes"] == [3, 7]
+    assert found["nodes"] == {"reporting": 3, "expected": 7}
 
 
 def test_every_node_has_a_row_with_its_version():
     nodes = {
         "eu-west/a": node("eu-west", summary={"release": "0.1.0"}),
-        "eu-west/b": node("eu-west", "silent", summary={"release": "0.2.0"}),
+        "eu-west/b": node("eu-west", "unreachable", summary={"release": "0.2.0"}),
         "edge-1": node(summary={"release": "0.2.0"}, queries_per_s=12.5),
     }
-    rows = node_table(facts(nodes=nodes, edges=["edge-1", "edge-2"]))
+    rows = to_json(node_table(facts(nodes=nodes, edges=["edge-1", "edge-2"])))
     fields = "name", "role", "state", "version", "queries_per_s", "requests_per_s"
     assert [tuple(row[field] for field in fields) for row in rows] == [
         ("edge-1", "edge", "up", "0.2.0", 12.5, None),
-        ("edge-2", "edge", "not heard", None, None, None),
+        ("edge-2", "edge", "unknown", None, None, None),
         ("eu-west/a", "region", "up", "0.1.0", None, 100.0),
-        ("eu-west/b", "region", "silent", "0.2.0", None, None),
-        ("us-east", "region", "not heard", None, None, None),
+        ("eu-west/b", "region", "unreachable", "0.2.0", None, None),
+        ("us-east", "region", "unknown", None, None, None),
     ]
 
 
@@ -136,13 +149,13 @@ def test_queries_and_requests_by_service_are_summed_over_the_nodes_that_answer()
     nodes = {
         "edge-1": node(queries_per_s=10.0),
         "edge-2": node(queries_per_s=5.0),
-        "edge-3": node(gone="silent", queries_per_s=99.0),
+        "edge-3": node(state="unreachable", queries_per_s=99.0),
         "eu-west/a": node(
             "eu-west", traffic=failing(services=[["api", 20.0, 0.0], ["www", 10.0, 0.4]])
         ),
         "us-east/a": node("us-east", traffic=failing(services=[["www", 30.0, 0.0]])),
     }
-    found = cluster_view(facts(nodes=nodes))
+    found = view(facts(nodes=nodes))
     assert found["totals"]["queries_per_s"] == 15.0
     www, api = found["services"]["busiest"]
     assert (www["service"], www["requests_per_s"], www["failed_share"], api["service"]) == (
@@ -152,17 +165,17 @@ def test_queries_and_requests_by_service_are_summed_over_the_nodes_that_answer()
         "api",
     )
     assert www["regions"]["eu-west"] == {"requests_per_s": 10.0, "failed_share": 0.4}
-    assert cluster_view(facts())["totals"]["queries_per_s"] is None
+    assert view(facts())["totals"]["queries_per_s"] is None
 
 
 def test_the_queries_of_some_edges_are_not_the_total():
     def total(nodes, **changes):
-        return cluster_view(facts(nodes=nodes, **changes))["totals"]["queries_per_s"]
+        return view(facts(nodes=nodes, **changes))["totals"]["queries_per_s"]
 
     own = {"edge-1": node(queries_per_s=10.0)}
     assert total(own | {"edge-2": node()}) is None, "edge-2 has the last release"
-    assert total(own, edges=["edge-1", "edge-2"], alone="no Redis answers") is None
-    assert total(own, edges=["edge-1"], alone="the nodes share no Redis") == 10.0
+    assert total(own, edges=["edge-1", "edge-2"], isolation_reason="Redis is unreachable") is None
+    assert total(own, edges=["edge-1"], isolation_reason="the nodes share no Redis") == 10.0
 
 
 def busiest(**services):
@@ -171,7 +184,7 @@ def busiest(**services):
         f"{region}/a": node(region, traffic=failing() if rows is None else failing(services=rows))
         for region, rows in services.items()
     }
-    return cluster_view(facts(nodes={"edge-1": node(), **nodes}))["services"]["busiest"]
+    return view(facts(nodes={"edge-1": node(), **nodes}))["services"]["busiest"]
 
 
 def test_no_requests_are_not_the_same_as_no_counts():
@@ -200,9 +213,12 @@ def test_a_sum_is_partial_if_a_node_may_have_left_the_service_out(us):
 def test_all_nodes_of_a_region_report_its_servers():
     worst = [["web/web-1", "slow", 3.0, 0.01], ["web/web-2", "failing", 0.5, 0.0]]
     nodes = {f"eu-west/{name}": node("eu-west", traffic=failing(worst=worst)) for name in "abc"}
-    found = cluster_view(facts(nodes=nodes))["servers"]
+    found = view(facts(nodes=nodes))["servers"]
     assert found["count"] == 10
-    assert [one["server"] for one in found["worst"]] == ["eu-west/web/web-2", "eu-west/web/web-1"]
+    assert [one["server"] for one in found["outliers"]] == [
+        "eu-west/web/web-2",
+        "eu-west/web/web-1",
+    ]
 
 
 @pytest.mark.parametrize(
@@ -228,23 +244,23 @@ def test_all_nodes_of_a_region_report_its_servers():
     ],
     ids=str,
 )
-def test_a_report_that_lies_is_no_more_than_wrong(lie):
+def test_an_invalid_report_causes_no_error(lie):
     told = failing(worst=lie, servers=lie) | {"failing": lie, "services": lie, "times": lie}
     nodes = facts().nodes | {"eu-west/a": node("eu-west", traffic=told, unusual=lie, summary=lie)}
     nodes["edge-1"] = node(queries_per_s=lie, summary={"release": lie})
     assert len(node_table(facts(nodes=nodes))) == 3
-    found = cluster_view(facts(nodes=nodes))
+    found = view(facts(nodes=nodes))
     assert all(
         0 < one["failed_share"] <= 1 and 0 < one["since_unix_s"] <= NOW_S
         for one in found["failing"]
     )
-    assert found["nodes"] == [3, 3]
+    assert found["nodes"] == {"reporting": 3, "expected": 3}
 
 
 def test_names_from_other_nodes_can_hide_nothing():
     row = ["www\x1b[2J\u202e\n", *FAILS[1:]]
     nodes = facts().nodes | {"eu-west/a": node("eu-west", traffic=failing(row))}
-    assert verdict(nodes=nodes)[0][0].startswith("www [2J   in eu-west: 4 %")
+    assert impact(nodes=nodes)[0][0].startswith("www [2J   in eu-west: 4 %")
 
 
 def test_a_change_that_many_nodes_report_is_one_event():
@@ -253,10 +269,10 @@ def test_a_change_that_many_nodes_report_is_one_event():
         event(NOW_S - 60 - number, "server", node="eu-west/a", state=str(number))
         for number in range(30)
     ]
-    found = cluster_view(facts(events=[*rows, event(kind="alert")]))["events"]
+    found = view(facts(events=[*rows, event(kind="alert")]))["events"]
     assert len(found) == 10
     assert (found[0]["nodes"], found[0]["kind"]) == (20, "region")
-    assert cluster_view(facts(events=None))["events"] is None
+    assert view(facts(events=None))["events"] is None
 
 
 def test_names_in_words():

@@ -17,15 +17,15 @@ from tests.support.reports import region_report
 
 
 @pytest.mark.parametrize(
-    ("state", "age_s", "gone"),
+    ("state", "age_s", "node_state"),
     [
-        (State.UP, 9.0, ""),
-        (State.UP, 11.0, "silent"),
-        (State.DOWN, 1.0, ""),
-        (State.DOWN, 4.0, "silent"),
+        (State.UP, 9.0, "up"),
+        (State.UP, 11.0, "unreachable"),
+        (State.DOWN, 1.0, "up"),
+        (State.DOWN, 4.0, "unreachable"),
     ],
 )
-def test_a_node_is_silent_sooner_if_health_checks_see_its_region_down(state, age_s, gone):
+def test_a_node_is_unreachable_sooner_if_its_region_is_down(state, age_s, node_state):
     lost = UnreachableNodes(15.0)
     monitor = ClusterMonitor(
         context=SimpleNamespace(node="edge-1", region="", unix_s=lambda: 1e9),
@@ -41,7 +41,7 @@ def test_a_node_is_silent_sooner_if_health_checks_see_its_region_down(state, age
     )
     lost.hear("region", "eu-west/a", 0.0)
     monitor.receive("region", [Report("region", "eu-west/a", 1, 1, {})], 0.0)
-    assert monitor._nodes(age_s)["eu-west/a"].gone == gone
+    assert monitor._nodes(age_s)["eu-west/a"].state == node_state
 
 
 @pytest.mark.parametrize("own_region", ["", "eu-west"], ids=["at an edge", "in the region"])
@@ -70,7 +70,7 @@ def test_a_region_that_answers_probes_is_healthy_only_if_it_has_servers(
         problems=None,
         history=None,
     )
-    assert monitor._without("eu-west") == text
+    assert monitor._describe_health("eu-west") == text
 
 
 @pytest.mark.parametrize(
@@ -81,7 +81,7 @@ def test_a_region_that_answers_probes_is_healthy_only_if_it_has_servers(
         ([False, True], "healthy"),
         ([], "it answers probes"),
     ],
-    ids=["servers", "none", "one node has servers", "no node is heard"],
+    ids=["servers", "none", "one node has servers", "no node reports"],
 )
 def test_the_nodes_of_a_region_that_is_forced_down_say_whether_it_has_servers(
     monkeypatch, has_servers, text
@@ -113,9 +113,11 @@ def test_the_nodes_of_a_region_that_is_forced_down_say_whether_it_has_servers(
 
     edge = monitor("")
     edge.receive(
-        "region", [Report("region", "eu-west/gone", 1, 1, {"ordered": {"eu-west": "healthy"}})], 0.0
+        "region",
+        [Report("region", "eu-west/gone", 1, 1, {"overridden_health": {"eu-west": "healthy"}})],
+        0.0,
     )
     for number, has in enumerate(has_servers):
         report = monitor("eu-west", SimpleNamespace(has_servers=lambda has=has: has)).report()
         edge.receive("region", [Report("region", f"eu-west/{number}", 1, 1, report)], 100.0)
-    assert edge._without("eu-west") == text
+    assert edge._describe_health("eu-west") == text

@@ -39,18 +39,18 @@ def test_the_minority_has_the_wrong_key():
     [problem] = wrong_keys(
         "edge-1", ["edge-2"], {"edge-2", "eu-west/a", "us-east/a", "us-east/b"}, WHERE
     )
-    assert problem.place == "edge-2"
+    assert problem.component == "edge-2"
     assert problem.text.startswith(
         "the cluster key of edge-2 differs from that of 4 other nodes: make `secrets.cluster`"
     )
     [problem] = wrong_keys(
         "edge-2", ["edge-1", "eu-west/a", "us-east/a", "us-east/b"], {"edge-1"}, WHERE
     )
-    assert problem.place == "edge-2"
+    assert problem.component == "edge-2"
     assert problem.text.startswith(
         "the cluster key of edge-2 differs from that of 4 other nodes: make `secrets.cluster`"
     )
-    assert [one.place for one in wrong_keys("edge-1", [], {"edge-2"}, WHERE)] == [WHERE]
+    assert [one.component for one in wrong_keys("edge-1", [], {"edge-2"}, WHERE)] == [WHERE]
 
 
 def test_wrong_signatures_are_reported_while_new_ones_come():
@@ -60,7 +60,7 @@ def test_wrong_signatures_are_reported_while_new_ones_come():
         endpoint = {"endpoint": WHERE, "up": True, "reason": "", "full": False}
         endpoint |= {"ignored": {"signature": count}, "unsigned": ["edge-2"]}
         problems = detector.update([endpoint], {"edge-2", "edge-3"}, own_key_problem, now)
-        return [problem.place for problem in problems]
+        return [problem.component for problem in problems]
 
     assert places(0, 1.0) == []
     assert places(3, 2.0) == places(3, 61.0) == ["edge-2"]

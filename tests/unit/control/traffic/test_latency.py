@@ -134,8 +134,8 @@ def test_the_cluster_adds_the_histograms_of_its_nodes():
         ),
     }
     view = cluster_view(facts(nodes=nodes))
-    assert [one["p95_s"] for one in view["regions"]] == [close_to(5.0), close_to(0.01)]
-    assert view["totals"]["p95_s"] == moment_of(view).p95_s == close_to(5.0)
+    assert [region.p95_s for region in view.regions] == [close_to(5.0), close_to(0.01)]
+    assert view.totals.p95_s == moment_of(view).p95_s == close_to(5.0)
 
 
 @pytest.mark.parametrize(

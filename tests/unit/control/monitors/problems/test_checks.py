@@ -10,7 +10,7 @@ def test_servers_with_one_reason_are_named_together():
         "eu-west", "web", 3, {"web-2": (REDIRECT, 7.0), "web-1": (REDIRECT, 5.0)}, 0.3
     )
     assert problem.text == f"2 of 3 servers of web in eu-west are down: web-1, web-2: {REDIRECT}"
-    assert (problem.place, problem.level, problem.clients, problem.since) == (
+    assert (problem.component, problem.level, problem.clients, problem.since) == (
         "eu-west/web",
         "",
         "",

@@ -27,7 +27,7 @@ def problems(**views):
     found = silent_name_servers(
         "example.com", {name.replace("_", "-"): view for name, view in views.items()}
     )
-    return [(one.rule, one.place, one.level, one.text, one.clients) for one in found]
+    return [(one.rule, one.component, one.level, one.text, one.clients) for one in found]
 
 
 def test_what_most_see_is_a_problem_at_the_node_behind_it():

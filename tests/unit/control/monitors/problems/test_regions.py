@@ -34,7 +34,7 @@ def test_a_region_that_starts_with_the_edge_is_not_lost():
 
     def lost(is_starting, restored=()):
         return [
-            problem.place
+            problem.component
             for problem in losses.update((), status, restored, is_starting=is_starting)
         ]
 
@@ -128,7 +128,7 @@ def test_a_dead_address_is_reported_while_another_one_serves_and_none_that_drain
     )
     targets.take_probe("192.0.2.1", False, "refused", 1.0, 0.1)
     targets.take_probe("192.0.2.2", True, "status 200", 1.0, 0.1, b'{"state": "draining"}')
-    assert [(fact.rule, fact.place, fact.text) for fact in addresses_down({"eu": targets})] == [
+    assert [(fact.rule, fact.component, fact.text) for fact in addresses_down({"eu": targets})] == [
         (
             "address_down",
             "eu 192.0.2.1",

@@ -21,7 +21,7 @@ def found(west, north, **services):
 
 def test_a_fence_that_is_down_is_one_problem_for_all_its_services():
     (problem,) = found(DOWN, FORCED)
-    assert (problem.rule, problem.place) == ("fence_down", "north, west")
+    assert (problem.rule, problem.component) == ("fence_down", "north, west")
     assert problem.clients == "a.test, b.test fails for clients from country DE, country FR"
 
 

@@ -40,7 +40,7 @@ def test_a_slow_server():
     (problem,) = problems_of(
         "eu-west", slow_servers("web", servers, lambda: [300 * (2.9 < one < 3.1) for one in TIMES])
     )
-    assert (problem.rule, problem.place) == ("server_slow", "eu-west/web/b")
+    assert (problem.rule, problem.component) == ("server_slow", "eu-west/web/b")
     assert problem.text == "b in eu-west takes 3 s, its peers 0.01 s"
     assert problem.command == "gslb drain eu-west/web/b"
 
@@ -108,7 +108,7 @@ def test_few_clients_that_stay_on_a_server_can_not_make_it_look_ill(options):
 def test_many_servers_with_the_same_fault_are_one_problem():
     servers = window({f"web-{number}": (BAD if number < 6 else GOOD, 0.01) for number in range(12)})
     (problem,) = problems_of("eu-west", failing_servers(WEB, servers, []))
-    assert problem.place == "eu-west/web"
+    assert problem.component == "eu-west/web"
     assert problem.text.startswith(
         "6 servers of eu-west/web do worse than the others: web-0, web-1, web-2 …; web-0 "
     )

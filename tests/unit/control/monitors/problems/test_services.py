@@ -32,7 +32,7 @@ def test_a_service_that_is_down_alone_is_reported_and_none_that_an_operator_took
         }
     )
     [problem] = services_down(services.values(), status)
-    assert (problem.rule, problem.place) == ("service_down", "api@eu")
+    assert (problem.rule, problem.component) == ("service_down", "api@eu")
     assert problem.text == "service api is down in region eu, and has no region left: status 503"
 
 

@@ -1,6 +1,6 @@
 """Text from outside can't break a line or change a terminal."""
 
-from gslb.control.problems.text import one_line
+from gslb.common.text import one_line
 
 
 def test_unprintable_characters_become_spaces():

@@ -1,0 +1,238 @@
+"""The responses of `GET /cluster` and `GET /nodes`. Pure.
+
+A value that no node reports is unknown (None), never zero.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from enum import StrEnum
+from typing import Annotated, Literal
+
+from gslb.common.json_documents import JsonObject
+from gslb.control.problems.merge import ClusterProblem
+from gslb.model import State
+from gslb.model.keys import doc
+
+ImpactLevel = Literal["page", "ticket", "unknown", "ok"]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ClientImpact:
+    """How clients are affected."""
+
+    level: Annotated[
+        ImpactLevel,
+        doc(
+            "`page` or `ticket` if clients are affected; `unknown` if a region that may have "
+            "clients neither reports nor passes its health check; otherwise `ok`"
+        ),
+    ]
+    text: Annotated[str, doc("the worst impact; empty if no node counts requests")]
+    since_unix_s: float | None = None
+    others: Annotated[int, doc("the number of further impacts of the same kind")] = 0
+    unknown: Annotated[Sequence[str], doc("sentences that say where there is no data")] = ()
+
+
+# ---------------------------------------------------------------- traffic
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RequestStats:
+    """The HTTP requests of one or more nodes."""
+
+    requests_per_s: float | None
+    failed_share: Annotated[float | None, doc("the error rate, from 0 to 1")]
+    p95_s: Annotated[float | None, doc("the 95th percentile of the response time")]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ClusterTotals(RequestStats):
+    """The traffic of the whole cluster."""
+
+    queries_per_s: Annotated[float | None, doc("DNS queries; null unless all edges report them")]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ClusterRegion(RequestStats):
+    """The location, state and traffic of a region."""
+
+    name: str
+    state: State
+    is_managed: Annotated[bool, doc("gslb nodes serve it, rather than an external load balancer")]
+    country: str | None = None
+    latitude: float | None = None
+    longitude: float | None = None
+    capacity: Annotated[float | None, doc("the configured requests per second")] = None
+    reason: Annotated[str, doc("the reason for its state")] = ""
+    forced: Annotated[bool, doc("an override sets its state")] = False
+    weight: Annotated[float, doc("the share of its clients that it gets")] = 1.0
+
+
+@dataclass(frozen=True, slots=True)
+class FailureOrigin:
+    """The share of a service's failed requests that comes from one country."""
+
+    country: str
+    share: float
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ClusterServiceErrors:
+    """A service whose requests fail, summed over the nodes that report this."""
+
+    service: str
+    where: Annotated[str, doc("the affected regions and nodes, as text; empty for all")]
+    requests_per_s: float
+    failed_share: float
+    since_unix_s: float
+    countries: Annotated[Sequence[FailureOrigin], doc("largest first")]
+
+
+@dataclass(frozen=True, slots=True)
+class RequestRate:
+    """The requests of a service."""
+
+    requests_per_s: float
+    failed_share: float | None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class BusyService:
+    """The requests of a service, in total and by region."""
+
+    service: str
+    requests_per_s: float
+    failed_share: float | None
+    is_partial: Annotated[bool, doc("some nodes don't report it, so the total may be higher")]
+    regions: Annotated[Mapping[str, RequestRate], doc("the regions with complete data")]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TrafficAnomaly:
+    """A metric of a service in a region that differs clearly from its past values."""
+
+    service: str
+    region: str
+    metric: Annotated[str, doc("`requests_per_s`, `failed_share`, `p95_s` or `client_share`")]
+    now: float
+    hour_ago: float | None
+    week_ago: float | None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ClusterServiceSummary:
+    """The services of the cluster."""
+
+    count: Annotated[int, doc("0 if no node counts requests")]
+    unusual: Annotated[Sequence[TrafficAnomaly], doc("worst first")]
+    busiest: Annotated[
+        Sequence[BusyService] | None, doc("null if it is unknown whether there are requests")
+    ]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ClusterOutlier:
+    """A server that performs worse than the others in its pool."""
+
+    server: Annotated[str, doc("`region/pool/server`")]
+    kind: Annotated[str, doc("such as `slow`, `failing` or `resets`")]
+    value: Annotated[float, doc("seconds if it is slow, otherwise a share of its requests")]
+    median: Annotated[float | None, doc("the same value for the other servers")]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ClusterServerSummary:
+    """The servers of all regions that report."""
+
+    count: int
+    outliers: Annotated[Sequence[ClusterOutlier], doc("worst first")]
+    others_not_up: Annotated[int, doc("the servers that are not up, apart from the outliers")]
+
+
+# ---------------------------------------------------------------- nodes
+class ClusterNodeState(StrEnum):
+    """Whether a node reports.
+
+    An `unreachable` node has stopped reporting without a shutdown. An `unknown` edge or region is
+    configured, but there is no recent report from it.
+    """
+
+    UP = "up"
+    UNREACHABLE = "unreachable"
+    STOPPED = "stopped"
+    UNKNOWN = "unknown"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ClusterNodeCounts:
+    """How many nodes are reporting, and how many should be."""
+
+    reporting: int
+    expected: int
+
+
+@dataclass(frozen=True, slots=True)
+class MissingClusterNode:
+    """A node that should be reporting, or a region without nodes."""
+
+    node: str
+    state: ClusterNodeState
+    last_seen_unix_s: float | None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ClusterNode(RequestStats):
+    """The state, version and traffic of a node."""
+
+    name: str
+    role: Literal["edge", "region"]
+    region: Annotated[str, doc("empty for an edge")]
+    state: ClusterNodeState
+    last_seen_unix_s: float | None
+    version: str | None
+    queries_per_s: Annotated[float | None, doc("the DNS queries of an edge")]
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterNodesResponse:
+    """The nodes that have reported recently, and those that are missing."""
+
+    nodes: Annotated[Sequence[ClusterNode], doc("edges first")]
+
+
+# ---------------------------------------------------------------- the cluster
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ClusterOverride:
+    """An active override."""
+
+    target: str
+    action: Annotated[str, doc("`drain`, `up`, `down`, or a percentage such as `weight:50`")]
+    author: str
+    reason: str
+    since_unix_s: float
+    until_unix_s: Annotated[float | None, doc("null if it doesn't expire")]
+    health: Annotated[str, doc("the result of the target's health check; empty if it is unknown")]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ClusterResponse:
+    """The state of the whole cluster, as one node sees it."""
+
+    node: Annotated[str, doc("the node that responds")]
+    at: Annotated[float, doc("its Unix time")]
+    ok: Annotated[bool, doc("clients are not affected, and no problem has the level `page`")]
+    impact: ClientImpact
+    failing: Annotated[Sequence[ClusterServiceErrors], doc("worst first")]
+    problems: Annotated[Sequence[ClusterProblem], doc("without their symptoms; worst first")]
+    overrides: Sequence[ClusterOverride]
+    regions: Sequence[ClusterRegion]
+    totals: ClusterTotals
+    services: ClusterServiceSummary
+    servers: ClusterServerSummary
+    # TRANSITION: the rows are history's EventResponse.
+    events: Annotated[
+        Sequence[JsonObject] | None, doc("newest first; null if the history can't be read")
+    ]
+    nodes: ClusterNodeCounts
+    missing: Sequence[MissingClusterNode]
+    isolation_reason: Annotated[str, doc("why this node receives no reports; empty if it does")]
