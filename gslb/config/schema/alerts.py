@@ -408,8 +408,8 @@ class AlertsSection(Section):
     receivers: Annotated[dict[Name, ReceiverSection], MaxLen(RECEIVERS_MAX)] = Field(
         {},
         description=(
-            "the receivers of notifications; without any, alerts appear only in `gslb alerts`, the status "
-            "and the metrics"
+            "the receivers of notifications; without any, alerts appear only in `gslb alerts`, "
+            "the status and the metrics"
         ),
     )
     rules: RulesSection = Field(RulesSection(), description="the alert rules")

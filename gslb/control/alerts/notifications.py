@@ -10,7 +10,7 @@ import ssl
 from base64 import b64encode
 from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from email.notification import EmailMessage
+from email.message import EmailMessage
 from functools import partial
 from pathlib import Path
 

@@ -23,7 +23,7 @@ from gslb.control.problems.merge import (
 )
 from gslb.control.problems.reports import PROBLEMS, TEXT_MAX, ProblemRow
 from gslb.control.problems.symptoms import link_symptoms, without_symptoms
-from gslb.model.alerts import AlertRule
+from gslb.model.alerts import AlertLevel, AlertRule
 from gslb.model.identifiers import NodeId
 from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot
@@ -112,7 +112,7 @@ class ProblemList(Component):
         # The rows for this node's report, when they were made, and from which keys and levels.
         self._rows: list[ProblemRow] = []
         self._rows_made_at = 0.0
-        self._rows_made_from: list[tuple[Key, str]] = []
+        self._rows_made_from: list[tuple[Key, AlertLevel]] = []
         self.problems: list[ClusterProblem] = []
         self._updated_at = 0.0
 

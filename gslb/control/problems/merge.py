@@ -117,7 +117,7 @@ def from_rows(rows: Iterable[ProblemRow], unix_s: float) -> list[ClusterProblem]
 
 # ---------------------------------------------------------------- the list of the cluster
 def names_in(component: str) -> frozenset[str]:
-    """Return the names in a component: `api@eu-west` and `eu-west/web/web-1` both contain eu-west."""
+    """Return the names in a component, such as `api` and `eu-west` for `api@eu-west`."""
     return frozenset(_SEPARATORS.split(component)) - {""}
 
 

@@ -14,6 +14,8 @@ from gslb.admin import client
 from gslb.common import linux
 from gslb.config.compile.plan import compile_plan
 from gslb.config.schema.config import Config
+from gslb.control.alerts.models import AlertsResponse, AlertsStatus
+from gslb.control.status.cluster_responses import ClusterResponse
 from gslb.errors import GslbError, NodeError
 from gslb.tools.demo.clients import NoAnswer
 from gslb.tools.drill.clients import ClientSimulator
@@ -127,8 +129,8 @@ def _reasons_against(status: Mapping[str, Any], target: DrillTarget, spec: Drill
     if not target.live:
         return reasons
     reasons += [
-        f"an alert is active: {alert['rule']} {alert['subject']}"
-        for alert in status.get("alerts", ())
+        f"an alert is active: {alert.rule} {alert.subject}"
+        for alert in client.parse(AlertsStatus, dict(status), target.admin).alerts
     ]
     regions = target.plan.regions
     lacks_capacity = any(not region.capacity for region in regions.values())
@@ -185,8 +187,8 @@ def _silenced(target: DrillTarget, spec: DrillSpec) -> Iterator[None]:
 
     was_silenced = False
     with contextlib.suppress(client.NodeUnreachable, client.NodeRefused):
-        silences = client.request_json(target.admin, "/alerts").get("silences", ())
-        was_silenced = any(entry["rule"] == "*" for entry in silences)
+        silences = client.request(target.admin, "/alerts", AlertsResponse).silences
+        was_silenced = any(entry.rule == "*" for entry in silences)
     if not was_silenced:
         silence(spec.lasts_s + RECOVER_MAX_S + 60)
     try:
@@ -269,7 +271,7 @@ def run_drill(target: DrillTarget, spec: DrillSpec, say: Say) -> tuple[DrillRepo
 def _node_time(target: DrillTarget) -> float:
     """Return the Unix time by the node's clock, which also timestamps its events."""
     try:
-        return float(client.request_json(target.admin, "/cluster")["at"])
+        return client.request(target.admin, "/cluster", ClusterResponse).at
     except (client.NodeUnreachable, client.NodeRefused):
         return time.time()
 

@@ -27,9 +27,11 @@ from gslb.admin import server as admin_server
 from gslb.admin.api import FilesPreview, make_app
 from gslb.admin.server import AdminServer
 from gslb.control.status import dashboard_feed as page_feed
+from gslb.control.status.cluster_view import cluster_view
 from gslb.errors import ConfigError, ConfigProblem, GslbError
 from gslb.model import AdminAccess, Operator
 from gslb.runtime.sockets import open_unix
+from tests.support.cluster_facts import facts
 from tests.support.proxy_harness import until
 from tests.support.sandbox import patience
 
@@ -633,7 +635,7 @@ async def test_pages_without_a_token_leave_room_for_those_of_operators(monkeypat
     monkeypatch.setattr(admin_server, "SHUTDOWN_S", 0.01)
 
     async def view():
-        return {}
+        return cluster_view(facts())
 
     app = make_app(
         Node(), "sesame", [page_feed.DashboardFeed(SimpleNamespace(view=view)).add_routes]
