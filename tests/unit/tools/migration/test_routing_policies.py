@@ -324,9 +324,9 @@ def test_so_has_a_check_of_a_name_with_such_an_address(tmp_path):
         ),
         (
             [record(WWW, ONE, check="own", Weight=1), record(WWW, TWO, Weight=1)],
-            "which is no single server",
+            "which is not a single server",
         ),
-        ([alias(WWW, EU, Weight=1), alias(EU, WWW)], "in a circle"),
+        ([alias(WWW, EU, Weight=1), alias(EU, WWW)], "form a loop"),
         (
             [
                 record(WWW, f"{EU}.", kind="CNAME", Weight=1),
@@ -361,7 +361,7 @@ def test_health_checks_that_are_not_given_are_an_error(tmp_path):
 def test_coordinates_that_are_no_numbers_are_refused(tmp_path):
     point = {"Coordinates": {"Latitude": "north"}}
     records = [record(WWW, address, GeoProximityLocation=point) for address in (ONE, TWO)]
-    assert "are no place" in run_import(tmp_path, records).stderr
+    assert "GeoProximityLocation.Coordinates.Latitude" in run_import(tmp_path, records).stderr
 
 
 def test_a_tree_that_explodes_is_refused(tmp_path, monkeypatch):
