@@ -18,7 +18,6 @@ from gslb.cli.answers import (
     EXIT_ERROR,
     EXIT_FAILURE,
     EXIT_OK,
-    Responses,
     node_urls,
     request_all,
     request_first,
@@ -26,7 +25,7 @@ from gslb.cli.answers import (
 )
 from gslb.cli.options import exit_on_signals, node_options
 from gslb.cli.status_screen import LINES_MAX, WARNING, StatusScreen, change_key
-from gslb.common.json_documents import JsonObject
+from gslb.control.nodes.models import NodeStatus
 from gslb.control.status.cluster_responses import ClusterResponse
 
 FOLLOW_S = 2.0  # the refresh interval of --follow
@@ -55,8 +54,8 @@ def status(follow: bool, show_all: bool, directory: Path, node: str | None, as_j
     if node:
         if follow or show_all:
             raise click.UsageError("--node can't be combined with --follow or --all")
-        statuses = request_all(urls, "/status", JsonObject, strict=True)
-        statuses.show(_print_node_status, as_json=as_json)
+        statuses = request_all(urls, "/status", NodeStatus, strict=True)
+        statuses.show(render.status, as_json=as_json)
         return EXIT_OK if statuses.received else EXIT_ERROR
     if follow:
         with exit_on_signals():
@@ -72,11 +71,6 @@ def status(follow: bool, show_all: bool, directory: Path, node: str | None, as_j
         as_json=as_json,
     )
     return EXIT_OK if cluster.ok else EXIT_FAILURE
-
-
-def _print_node_status(statuses: Responses[JsonObject]) -> None:
-    render.status(statuses.received)
-    render.print_failures(statuses.failures)
 
 
 def _print(text: Text, _: object) -> None:

@@ -11,8 +11,8 @@ from collections.abc import Callable, Hashable
 from dataclasses import dataclass, field
 from datetime import datetime, tzinfo
 
-from gslb.common.json_documents import JsonObject
 from gslb.control.history.entries import SHARED_KINDS
+from gslb.control.history.models import EventResponse
 from gslb.control.status.cluster_responses import ClusterOutlier, ClusterResponse, TrafficAnomaly
 from gslb.control.status.cluster_view import names, percent
 from gslb.health.overrides import WEIGHT
@@ -195,12 +195,12 @@ class StatusScreen:
             "Recent events", [[("", "", self._event(event))] for event in self._cluster.events]
         )
 
-    def _event(self, row: JsonObject) -> str:  # TRANSITION: history's EventResponse
+    def _event(self, event: EventResponse) -> str:
         """Describe an event on one line, with its author and as much of the reason as fits."""
-        node = "" if row["kind"] in SHARED_KINDS else f"{row['node']}: "
-        author = f" by {row['by']}" if row["by"] else ""
-        reason = row["details"].get("reason", "")
-        text = f"  {self._time(row['at'], seconds=True)}  {node}{row['text'].removesuffix(author)}"
+        node = "" if event.kind in SHARED_KINDS else f"{event.node}: "
+        author = f" by {event.author}" if event.author else ""
+        reason = event.details.get("reason", "")
+        text = f"  {self._time(event.at, seconds=True)}  {node}{event.text.removesuffix(author)}"
         line = f"{cut(text, max(40, self._width - len(author)))}{author}"
         if reason and reason not in line:
             return cut(f"{line}: {reason}", max(len(line), self._width))
@@ -267,7 +267,7 @@ def change_key(cluster: ClusterResponse) -> Hashable:
         tuple(sorted(row.service for row in cluster.failing)),
         tuple((problem.key, problem.level) for problem in cluster.problems),
         tuple((row.target, row.action, row.author) for row in cluster.overrides),
-        tuple((row["at"], row["text"]) for row in cluster.events or ()),
+        tuple((event.at, event.text) for event in cluster.events or ()),
         tuple(row.node for row in cluster.missing),
     )
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any
 
+from gslb.control.history.models import EventResponse
 from gslb.control.problems.merge import ClusterProblem
 from gslb.control.status.cluster_responses import ClusterNodeState, ClusterOverride
 from gslb.control.status.cluster_view import ClusterFacts, NodeFacts, RegionFacts
@@ -38,15 +39,16 @@ def problem(
     )
 
 
-def event(at_s: float = NOW_S, kind: str = "region", **more: Any) -> dict[str, Any]:
+def event(at_s: float = NOW_S, kind: str = "region", **more: Any) -> EventResponse:
     row = {
         "node": "edge-1",
         "subject": "eu-west",
         "state": "down",
         "text": "region eu-west is down",
-        "by": "",
+        "author": "",
+        "details": {"reason": "3 of 3 see it down"},
     }
-    return {"at": at_s, "kind": kind, **row, "details": {"reason": "3 of 3 see it down"}, **more}
+    return EventResponse(at=at_s, kind=kind, **row | more)
 
 
 def override(**changes: Any) -> ClusterOverride:

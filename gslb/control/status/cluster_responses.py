@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Annotated, Literal
 
-from gslb.common.json_documents import JsonObject
+from gslb.control.history.models import EventResponse
 from gslb.control.problems.merge import ClusterProblem
 from gslb.model import State
 from gslb.model.keys import doc
@@ -229,9 +229,8 @@ class ClusterResponse:
     totals: ClusterTotals
     services: ClusterServiceSummary
     servers: ClusterServerSummary
-    # TRANSITION: the rows are history's EventResponse.
     events: Annotated[
-        Sequence[JsonObject] | None, doc("newest first; null if the history can't be read")
+        Sequence[EventResponse] | None, doc("newest first; null if the history can't be read")
     ]
     nodes: ClusterNodeCounts
     missing: Sequence[MissingClusterNode]

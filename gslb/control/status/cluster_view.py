@@ -10,9 +10,8 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
-from gslb.common.json_documents import JsonObject
-from gslb.control.history.entries import grouped
-from gslb.control.history.models import UnusualRow
+from gslb.control.history.entries import newest_changes
+from gslb.control.history.models import EventResponse, UnusualRow
 from gslb.control.history.timeline import Moment
 from gslb.control.problems.merge import ClusterProblem
 from gslb.control.status.cluster_responses import (
@@ -130,7 +129,7 @@ class ClusterFacts:
     services: int
     problems: Sequence[ClusterProblem]
     overrides: Sequence[ClusterOverride]
-    events: Sequence[JsonObject] | None  # TRANSITION: history's EventResponse
+    events: Sequence[EventResponse] | None
 
 
 def cluster_view(facts: ClusterFacts) -> ClusterResponse:
@@ -139,11 +138,7 @@ def cluster_view(facts: ClusterFacts) -> ClusterResponse:
     missing = _missing_nodes(facts)
     impact = _client_impact(facts, failing)
     reporting = sum(node.is_reporting for node in facts.nodes.values())
-    events = None
-    if facts.events is not None:
-        # Alerts would only repeat the problems.
-        newest = grouped(event for event in facts.events if event["kind"] != "alert")[-EVENTS_MAX:]
-        events = [{**row, "nodes": count} for row, count in reversed(newest)]
+    events = None if facts.events is None else newest_changes(facts.events, EVENTS_MAX)
     has_page = any(problem.level == "page" for problem in facts.problems)
     stats = _request_stats(traffic for _, _, traffic in _traffic_reports(facts))
     return ClusterResponse(
@@ -409,7 +404,7 @@ def _anomalies(facts: ClusterFacts) -> list[TrafficAnomaly]:
             anomaly = TrafficAnomaly(
                 service=row.service,
                 region=node.region,
-                metric=row.what,
+                metric=row.metric,
                 now=row.now,
                 hour_ago=row.hour_ago,
                 week_ago=row.week_ago,

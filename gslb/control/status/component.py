@@ -11,10 +11,9 @@ from collections import deque
 from collections.abc import Mapping, Sequence
 
 from gslb.admin.handlers import Operations
-from gslb.common.json_documents import JsonObject
 from gslb.control.comparison.statuses import with_own_region
 from gslb.control.history.event_history import EventHistory
-from gslb.control.history.models import UNUSUAL
+from gslb.control.history.models import UNUSUAL, EventResponse
 from gslb.control.history.timeline import Moment
 from gslb.control.monitors.region_monitor import RegionMonitor
 from gslb.control.monitors.server_monitor import ServerMonitor
@@ -130,7 +129,7 @@ class ClusterMonitor(Component):
             events = None
         return cluster_view(self._facts(events, time.monotonic()))
 
-    def _facts(self, events: Sequence[JsonObject] | None, now: float) -> ClusterFacts:
+    def _facts(self, events: Sequence[EventResponse] | None, now: float) -> ClusterFacts:
         config = self._plans.config
         now_ms = self._context.now_ms()
         active = self._overrides.active(now_ms)
@@ -294,7 +293,7 @@ class ClusterMonitor(Component):
 def node_report(report: Report) -> NodeReport:
     """Return the fields of a report that the status of the cluster needs."""
     return NodeReport(
-        version=report.get(SUMMARY).get("release"),
+        version=report.get(SUMMARY).get("version"),
         queries_per_s=report.get(QUERY_RATE),
         traffic=report.get(TRAFFIC),
         unusual=report.get(UNUSUAL),

@@ -4,7 +4,15 @@ import pytest
 from multidict import CIMultiDict
 
 from gslb.admin import operators
-from gslb.admin.operators import SHARED, Asked, Identity, WrongTokens, denial, fingerprint, identify
+from gslb.admin.operators import (
+    SHARED,
+    AccessRequest,
+    Identity,
+    WrongTokens,
+    denial,
+    fingerprint,
+    identify,
+)
 from gslb.model import Operator
 
 ADA, BOB = Identity("ada", "operate"), Identity("bob", "read")
@@ -20,8 +28,8 @@ def refused(
 ):
     """Why it is refused, "" if it isn't; "sign in: " comes first if that would help."""
     fields = CIMultiDict({"Host": "edge-1.example.com:9470", **dict(headers)})
-    asked = Asked(method, path, fields, here=here, cookie=cookie)
-    found = denial(asked, who, metrics=metrics, socket=socket, permission="use sudo")
+    request = AccessRequest(method, path, fields, is_local=here, cookie=cookie)
+    found = denial(request, who, metrics=metrics, socket=socket, permission="use sudo")
     return "" if found is None else "sign in: " * found.sign_in + found.text
 
 
@@ -72,7 +80,7 @@ def test_whatever_else_needs_a_token(path):
 
 def test_a_change_needs_the_scope_for_it():
     for method in ("POST", "PUT", "DELETE", "PATCH", "OPTIONS", "get"):
-        assert "write scope: operate" in refused(method, "/reload", BOB, here=True)
+        assert "set `scope: operate`" in refused(method, "/reload", BOB, here=True)
         assert refused(method, "/reload", ADA) == refused(method, "/reload", SHARED) == ""
 
 
@@ -128,8 +136,8 @@ def test_a_name_that_leads_here_and_a_proxy_are_not_this_host():
     assert refused("GET", "/status", ADA, here=True) == ""
     forwarded = {"Host": "127.0.0.1", "X-Forwarded-For": "192.0.2.1"}
     assert "only this host" in refused("GET", "/status", headers=forwarded, here=True)
-    assert "no pool" in refused("GET", "/healthz", headers={"Via": "1.1 gslb"}, here=True)
-    assert "no pool" in refused("POST", "/session", headers={"Via": "1.1 gslb"}, here=True)
+    assert "admin address" in refused("GET", "/healthz", headers={"Via": "1.1 gslb"}, here=True)
+    assert "admin address" in refused("POST", "/session", headers={"Via": "1.1 gslb"}, here=True)
 
 
 # ---------------------------------------------------------------- wrong tokens

@@ -51,7 +51,7 @@ def test_a_night_in_which_the_clocks_change():
     "text", ["", "3", "25:00", "03:61", "2026-13-01", "yesterday", "-2h", "9999999d", "٣:٠٠x"]
 )
 def test_what_is_no_time(text):
-    with pytest.raises(GslbError, match="is not a time: write"):
+    with pytest.raises(GslbError, match="is not a time: use"):
         moment(text, NOW, ZONE)
 
 
@@ -70,5 +70,5 @@ def test_a_period(begin, end, found):
 
 
 def test_a_period_that_ends_before_it_begins():
-    with pytest.raises(GslbError, match="3h is before 2h"):
+    with pytest.raises(GslbError, match=r"the end \(3h\) is before the start \(2h\)"):
         period("2h", "3h", NOW, ZONE)

@@ -130,9 +130,9 @@ def test_missing_nodes():
 
 def test_every_node_has_a_row_with_its_version():
     nodes = {
-        "eu-west/a": node("eu-west", summary={"release": "0.1.0"}),
-        "eu-west/b": node("eu-west", "unreachable", summary={"release": "0.2.0"}),
-        "edge-1": node(summary={"release": "0.2.0"}, queries_per_s=12.5),
+        "eu-west/a": node("eu-west", summary={"version": "0.1.0"}),
+        "eu-west/b": node("eu-west", "unreachable", summary={"version": "0.2.0"}),
+        "edge-1": node(summary={"version": "0.2.0"}, queries_per_s=12.5),
     }
     rows = to_json(node_table(facts(nodes=nodes, edges=["edge-1", "edge-2"])))
     fields = "name", "role", "state", "version", "queries_per_s", "requests_per_s"
@@ -247,7 +247,7 @@ def test_all_nodes_of_a_region_report_its_servers():
 def test_an_invalid_report_causes_no_error(lie):
     told = failing(worst=lie, servers=lie) | {"failing": lie, "services": lie, "times": lie}
     nodes = facts().nodes | {"eu-west/a": node("eu-west", traffic=told, unusual=lie, summary=lie)}
-    nodes["edge-1"] = node(queries_per_s=lie, summary={"release": lie})
+    nodes["edge-1"] = node(queries_per_s=lie, summary={"version": lie})
     assert len(node_table(facts(nodes=nodes))) == 3
     found = view(facts(nodes=nodes))
     assert all(
