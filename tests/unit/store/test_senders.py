@@ -3,7 +3,7 @@
 import pytest
 
 from gslb.control.monitors.models import NAME_SERVERS
-from gslb.control.status.models import LOOKED_AT, SERVER_TABLE
+from gslb.control.status.models import SERVER_TABLE, WANTED_TABLES
 from gslb.health.region_reports import FAILURES
 from gslb.store.senders import Senders
 
@@ -77,7 +77,7 @@ def test_a_region_gives_no_orders_to_others():
     "field",
     [
         SERVER_TABLE.name,
-        LOOKED_AT.name,
+        WANTED_TABLES.name,
         FAILURES.name,
         "traffic",
         "unusual",

@@ -92,7 +92,7 @@ async def test_a_refusal_of_slack_is_shown_without_the_secret_url(notify):
     async with served(slack) as url:
         receiver = await notify(messages()[:1], slack=url)
     assert receiver.failed == 1
-    assert "it answered 400 xxx" in receiver.error
+    assert "HTTP status 400 xxx" in receiver.error
     assert "XXXXXX" not in receiver.error
 
 
@@ -105,7 +105,7 @@ async def test_what_is_no_http_shows_no_secret_url(notify):
     url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}{Slack.path}"
     receiver = await notify(messages()[:1], slack=url)
     server.close()
-    assert receiver.failed == 1 and "no answer" in receiver.error
+    assert receiver.failed == 1 and "no response" in receiver.error
     assert "XXXXXX" not in receiver.error
 
 
@@ -145,7 +145,7 @@ async def test_a_refusal_of_pagerduty_is_shown_without_the_key(notify):
         assert "should be 32 characters" in receiver.error
         duty.refusals += [lambda _: web.Response(status=400, text=f"no key {PAGERDUTY_KEY}")] * 3
         receiver = await notify([began], pagerduty=PAGERDUTY_KEY, pagerduty_url=url)
-    assert receiver.error == "it answered 400 no key …"
+    assert receiver.error == "HTTP status 400 no key …"
 
 
 # ---------------------------------------------------------------- Alertmanager
@@ -166,7 +166,7 @@ async def test_an_alertmanager_shows_an_alert_until_it_is_over(notify, tmp_path)
         urls = (manager.url, "http://127.0.0.1:1")
         receiver = await notify([began, other], alertmanager=urls)
         assert receiver.sent == 2
-        assert receiver.error.startswith("http://127.0.0.1:1: can't reach it"), (
+        assert receiver.error.startswith("http://127.0.0.1:1: can't connect"), (
             "a cluster that lacks one is told"
         )
         ((name, alert),) = manager.alerts().items()
@@ -189,4 +189,4 @@ async def test_a_refusal_of_an_alertmanager_is_shown(notify, tmp_path):
     with Alertmanager(tmp_path) as manager:
         receiver = await notify([wrong], alertmanager=(manager.url,))
     assert receiver.failed == 1
-    assert "it answered 400" in receiver.error
+    assert "HTTP status 400" in receiver.error

@@ -128,7 +128,7 @@ async def test_what_fails_three_times_is_reported_and_the_next_goes_on(hook, not
 async def test_nobody_there_is_reported(notify):
     receiver = await notify(ReceiverSection(webhook="http://127.0.0.1:1/"))
     assert receiver.failed == 1
-    assert "can't reach it" in receiver.error
+    assert "can't connect" in receiver.error
 
 
 def test_of_too_many_the_oldest_are_dropped(tmp_path):
@@ -150,7 +150,7 @@ async def test_a_program_gets_the_message_on_its_standard_input(notify, tmp_path
 async def test_a_program_that_fails_is_reported(notify):
     receiver = await notify(ReceiverSection(exec=("/bin/sh", "-c", "echo no pager >&2; exit 3")))
     assert receiver.failed == 1
-    assert "ended with 3 no pager" in receiver.error
+    assert "exited with code 3 no pager" in receiver.error
 
 
 # ---------------------------------------------------------------- mail
