@@ -31,7 +31,7 @@ from gslb.control.monitors.responses import (
     RegionHealthSection,
     ServerHealthSection,
 )
-from gslb.control.nodes.models import NodeStatus
+from gslb.control.nodes.models import NodeMonitorStatus, NodeStatus
 from gslb.control.servers.responses import RegistryEntry, RegistryStatus
 from gslb.control.sync.models import StoreEndpointStatus, StoreStatus
 
@@ -276,7 +276,7 @@ def _alert_rows(answer: JsonObject, node: str) -> _Rows:
     for alert in alerts:
         yield f"alert {alert.rule}", f"[red]{alert.level}[/]", _strip_reason(alert.text, reasons)
     alert_texts = {alert.text for alert in alerts}
-    for text in answer.get("node_problems", []):
+    for text in client.parse(NodeMonitorStatus, answer, node).node_problems:
         if text not in alert_texts:  # its alert fires only later
             yield "nodes", "[yellow]problem[/]", text
 
