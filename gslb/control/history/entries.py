@@ -21,8 +21,8 @@ from gslb.common.events import TEXT_MAX_CHARACTERS, Event
 from gslb.common.json_documents import json_fields
 from gslb.common.lww_map import HybridClock
 from gslb.common.report_fields import Count, Displayed, Entries, ReportType
+from gslb.common.text import one_line
 from gslb.control.history.models import EventResponse
-from gslb.control.problems.text import one_line
 from gslb.model.identifiers import NodeId
 from gslb.store.senders import Senders
 from gslb.store.signatures import Signer

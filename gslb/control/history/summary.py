@@ -152,7 +152,7 @@ def past_problems(
         if event.state == "resolved":
             nodes.pop(event.node, None)
             if not nodes:
-                end(key, _unix_s(event.details.get("over", "")) or at_s)
+                end(key, _unix_s(event.details.get("ended_at", "")) or at_s)
         else:
             text = event.text.partition(": ")[2] or event.text
             if nodes:

@@ -98,7 +98,7 @@ class OverridePreviews:
         self, before: Mapping[str, float], after: Mapping[str, float]
     ) -> list[RegionLoadChange]:
         """Returns each region's share of the clients and its load."""
-        moments = self._cluster.lately()
+        moments = self._cluster.recent_traffic()
         changes = []
         for name, region in self._plans.plan.regions.items():
             share = before.get(name, 0.0)

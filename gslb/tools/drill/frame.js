@@ -37,7 +37,7 @@ function summary() {
       h(
         "h1",
         {},
-        icon(report.ok ? "well" : "down", { decorative: true }),
+        icon(report.ok ? "healthy" : "down", { decorative: true }),
         `Drill of ${report.region} (${report.kind}): ${report.ok ? "passed" : "failed"}`,
       ),
       failures.map((failure) => h("p", {}, h("b", {}, sentence(failure)))),

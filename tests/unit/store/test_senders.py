@@ -81,7 +81,7 @@ def test_a_region_gives_no_orders_to_others():
         FAILURES.name,
         "traffic",
         "unusual",
-        "ordered",
+        "overridden_health",
         "summary",
     ],
 )
