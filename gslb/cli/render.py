@@ -22,6 +22,7 @@ from gslb.admin.explanation import (
 from gslb.cli.answers import Failure, Responses
 from gslb.cli.terminal import new_console
 from gslb.common.json_documents import JsonObject
+from gslb.control.alerts.models import AlertsStatus
 from gslb.control.certificates.models import CertificatesStatus
 from gslb.control.monitors.responses import (
     BreakersSection,
@@ -30,9 +31,13 @@ from gslb.control.monitors.responses import (
     RegionHealthSection,
     ServerHealthSection,
 )
-from gslb.control.nodes.models import NodeStatus
+from gslb.control.nodes.models import NodeMonitorStatus, NodeStatus
+from gslb.control.overrides.models import DrainReport, DrainStatus, OverridesStatus
+from gslb.control.plans.models import PlanStatus
+from gslb.control.rollout.models import ConfigurationState, RolloutStatus
 from gslb.control.servers.responses import RegistryEntry, RegistryStatus
 from gslb.control.sync.models import StoreEndpointStatus, StoreStatus
+from gslb.health.overrides import ActiveOverride
 
 COLOURS = {
     "up": "green",
@@ -46,8 +51,6 @@ COLOURS = {
     "half_open": "yellow",
     "panic": "red",
 }
-# The notification counters of a receiver: the label, and its key in the response.
-_NOTIFICATION_COUNTERS = {"sent": "told", "failed": "failed", "waiting": "waiting"}
 EXPLAIN_WIDTH = 120  # two columns of sentences are hard to read if they are wider
 _FRONT_DOOR_MODES = {
     "auto": "redirect for pages, else forward",
@@ -75,18 +78,26 @@ def format_location(location: NamedLocation) -> str:
     return f"{'/'.join(parts)} at {location.latitude:.2f}, {location.longitude:.2f}{name}"
 
 
+def print_configuration_state(node: str, configuration: ConfigurationState) -> None:
+    """Print why a node doesn't use all of its configuration on disk, if it doesn't."""
+    node = escape(node)
+    if pending := escape(configuration.pending):
+        console.print(f"[yellow]{node}: the new configuration is pending: {pending}[/]")
+    if keys := escape(", ".join(configuration.needs_restart)):
+        when = " after that" if pending else ""
+        console.print(f"[yellow]{node}: needs a restart{when}: {keys}[/]")
+    if refused := escape(configuration.refused):
+        console.print(f"[red]{node}: the new configuration is not in use: {refused}[/]")
+
+
 def _print_problems(*answers: Mapping[str, Any]) -> None:
     """Print what needs attention first: an unapplied configuration, and failing workers."""
     for answer in answers:
         node = escape(answer.get("node", "this node"))
-        configuration = answer.get("configuration", {})
-        if waits := configuration.get("waits"):
-            console.print(f"[yellow]{node}: the new configuration is pending: {escape(waits)}[/]")
-        if keys := ", ".join(configuration.get("needs_restart", ())):
-            when = " after that" if waits else ""
-            console.print(f"[yellow]{node}: needs a restart{when}: {escape(keys)}[/]")
-        if refused := configuration.get("refused"):
-            console.print(f"[red]{node}: the new configuration is not in use: {escape(refused)}[/]")
+        name = answer.get("node", "this node")
+        print_configuration_state(
+            name, client.parse(RolloutStatus, dict(answer), name).configuration
+        )
         for problem in answer.get("problems", []):
             console.print(f"[red]{node}: {escape(problem)}[/]")
 
@@ -240,9 +251,10 @@ def status(responses: Responses[NodeStatus]) -> None:
     _print_problems(*responses.documents.values())
     for name, node in responses.received.items():
         answer = responses.documents[name]
+        plan = client.parse(PlanStatus, answer, name)
         heading = (
             f"[bold]{escape(node.node)}[/] ({node.role}), up {node.uptime_s:.0f} s, "
-            f"plan {answer['plan_generation']}, status {node.status_generation}"  # TRANSITION
+            f"plan {plan.plan_generation}, status {node.status_generation}"
         )
         if node.stale:
             heading += " [yellow]stale[/]"
@@ -251,8 +263,8 @@ def status(responses: Responses[NodeStatus]) -> None:
         console.print(heading)
         rows = table("  component", "state", "reason")
         for component, markup, reason in (
-            *_alert_rows(answer),
-            *_override_rows(answer),
+            *_alert_rows(answer, name),
+            *_override_rows(answer, name),
             *_health_rows(answer),
             *_server_rows(answer),
             *_breaker_rows(answer),
@@ -269,29 +281,26 @@ def status(responses: Responses[NodeStatus]) -> None:
 _Rows = Iterator[tuple[str, str, str]]  # a component, its state as markup, and the reason
 
 
-def _alert_rows(answer: JsonObject) -> _Rows:
+def _alert_rows(answer: JsonObject, node: str) -> _Rows:
     """Yield the alerts, and the differences between nodes that have no alert yet."""
-    health = client.parse(RegionHealthSection, answer, answer["node"])
+    health = client.parse(RegionHealthSection, answer, node)
     reasons = [*health.held.values(), *(region.reason for region in health.regions.values())]
-    for alert in answer.get("alerts", []):
-        level = f"[red]{escape(alert['level'])}[/]"
-        yield f"alert {alert['rule']}", level, _strip_reason(alert["text"], reasons)
-    alert_texts = {alert["text"] for alert in answer.get("alerts", [])}
-    for text in answer.get("node_problems", []):
+    alerts = client.parse(AlertsStatus, answer, node).alerts
+    for alert in alerts:
+        yield f"alert {alert.rule}", f"[red]{alert.level}[/]", _strip_reason(alert.text, reasons)
+    alert_texts = {alert.text for alert in alerts}
+    for text in client.parse(NodeMonitorStatus, answer, node).node_problems:
         if text not in alert_texts:  # its alert fires only later
             yield "nodes", "[yellow]problem[/]", text
 
 
-def _override_rows(answer: Mapping[str, Any]) -> _Rows:
+def _override_rows(document: JsonObject, node: str) -> _Rows:
     """Yield the progress of a drain, and the active overrides."""
-    if answer.get("drain"):
-        yield "drain", state("draining"), drained(answer["drain"])
-    for override in answer.get("overrides", []):
-        yield (
-            f"override {override['target']}",
-            escape(override["action"]),
-            _describe_override(override),
-        )
+    drain = client.parse(DrainStatus, document, node).drain
+    if drain is not None:
+        yield "drain", state("draining"), describe_drain(drain)
+    for override in client.parse(OverridesStatus, document, node).overrides:
+        yield f"override {override.target}", escape(override.action), _describe_override(override)
 
 
 def _health_rows(answer: JsonObject) -> _Rows:
@@ -416,150 +425,39 @@ def _differences(entry: RegistryEntry) -> str:
     return "".join(f"; {part}" for part in parts)
 
 
-def print_override(answers: Mapping[str, Any], override: Mapping[str, Any]) -> None:
-    """Print the result of ``gslb drain``, ``undrain``, ``force`` or ``weight``."""
-    label = f"{override['action']} {override['target']}"
-    result = f"{label} is active"
-    if override["action"] == "auto":
-        result = f"{override['target']} has no override any more"
-    texts = {}
-    for name, answer in _answered(answers):
-        active = [f"{entry['action']} {entry['target']}" for entry in answer["overrides"]]
-        others = ", ".join(other for other in active if other != label)
-        texts[name] = f"[green]{escape(result)}[/]"
-        if others:
-            texts[name] += f"; other overrides: {escape(others)}"
-    print_grouped(texts)
-
-
-def drained(drain: Mapping[str, Any]) -> str:
+def describe_drain(drain: DrainReport) -> str:
     """Describe the progress of a drain on one line."""
-    failed_over = drain["region_failover"]
-    parts = [f"{drain['clients_left']} clients left, {drain['requests_left']} requests under way"]
-    if sessions := drain.get("sessions_left"):
-        left_s = drain["sessions_end_in_s"]
+    parts = [f"{drain.clients_left} clients left, {drain.requests_left} active requests"]
+    if drain.sessions_left:
         end = "stay until they end (see --sessions-until)"
-        if left_s is not None:
-            end = f"leave within {left_s:.0f} s"
-        parts.append(f"sessions in use in the last 2 minutes: {sessions}; they {end}")
-    elif known_in_s := drain.get("sessions_known_in_s"):
-        parts.append(f"no sessions in use so far, certain in {known_in_s:.0f} s")
-    if drain["dns_ends_in_s"]:
-        parts.append(f"resolvers may send clients for another {drain['dns_ends_in_s']:.0f} s")
-    if failed_over["proxied"] or failed_over["redirected"]:
-        proxied = failed_over["proxied"]
-        redirected = failed_over["redirected"]
+        if drain.sessions_end_in_s is not None:
+            end = f"leave within {drain.sessions_end_in_s:.0f} s"
+        parts.append(f"sessions in use in the last 2 minutes: {drain.sessions_left}; they {end}")
+    elif drain.sessions_known_in_s:
+        parts.append(f"no sessions in use so far, certain in {drain.sessions_known_in_s:.0f} s")
+    if drain.dns_ends_in_s:
+        parts.append(f"resolvers may send clients for another {drain.dns_ends_in_s:.0f} s")
+    proxied = drain.region_failover["proxied"]
+    redirected = drain.region_failover["redirected"]
+    if proxied or redirected:
         parts.append(f"{proxied} requests proxied to other regions, {redirected} redirected")
-    if failed_over["nowhere"]:
-        parts.append(f"{failed_over['nowhere']} served here, as no other region is up")
-    if others := drain.get("busy_nodes"):
-        parts.append(f"clients or sessions are also left at {', '.join(others)}")
+    if served_here := drain.region_failover["nowhere"]:
+        parts.append(f"{served_here} served here, as no other region is up")
+    if drain.busy_nodes:
+        parts.append(f"clients or sessions are also left at {', '.join(drain.busy_nodes)}")
     return "; ".join(parts)
 
 
-def _describe_override(override: Mapping[str, Any]) -> str:
+def _describe_override(override: ActiveOverride) -> str:
     """Describe an override: its reason, its author and its expiry."""
-    details = [override["author"], f"at {override['said_by']}"]
-    if override["ends_in_s"] is not None:
-        details.append(f"for another {override['ends_in_s']:.0f} s")
-    sessions_left_s = override.get("sessions_end_in_s")
-    if sessions_left_s:
-        details.append(f"keeps its sessions for another {sessions_left_s:.0f} s")
-    elif sessions_left_s is not None:
+    details = [override.author, f"at {override.origin_node}"]
+    if override.ends_in_s is not None:
+        details.append(f"for another {override.ends_in_s:.0f} s")
+    if override.sessions_end_in_s:
+        details.append(f"keeps its sessions for another {override.sessions_end_in_s:.0f} s")
+    elif override.sessions_end_in_s is not None:
         details.append("its sessions had to leave")
-    if override["broke_glass"]:
-        details.append("against a safety rule")
-    reason = f"{override['reason']} " if override["reason"] else ""
+    if override.broke_glass:
+        details.append("violates a safety rule")
+    reason = f"{override.reason} " if override.reason else ""
     return f"{reason}({', '.join(details)})"
-
-
-def print_alerts(answers: Mapping[str, Any]) -> None:
-    """Print the result of ``gslb alerts``, merging what the nodes report into one table."""
-    reports = [answer for _, answer in _answered(answers)]
-    rows = table("alert", "state", "level", "for", "what")
-    alerts = {
-        (alert["rule"], alert["subject"]): alert
-        for report in reversed(reports)
-        for alert in report["alerts"]
-    }
-    for alert in alerts.values():
-        colour = "yellow" if alert["state"] == "pending" else "red"
-        rows.add_row(
-            escape(alert["rule"]),
-            f"[{colour}]{alert['state']}[/]",
-            alert["level"],
-            f"{alert['for_s']:.0f} s",
-            escape(alert["text"]),
-        )
-    silences = {silence["rule"]: silence for report in reports for silence in report["silences"]}
-    for rule, silence in silences.items():
-        reason = f"{silence['reason']} ({silence['author']})".strip()
-        remaining = f"{silence['ends_in_s']:.0f} s"
-        rows.add_row(escape(rule), "[cyan]silenced[/]", "", remaining, escape(reason))
-    receivers: dict[str, list[Mapping[str, Any]]] = {}
-    for report in reports:
-        for name, counters in report["receivers"].items():
-            receivers.setdefault(name, []).append(counters)
-    for name, by_node in receivers.items():
-        rows.add_row(f"to {escape(name)}", "", "", "", escape(_describe_receiver(by_node)))
-    if reports and not alerts:
-        console.print("[green]No alerts are firing.[/]")
-    if rows.row_count:
-        console.print(rows)
-
-
-def _describe_receiver(by_node: list[Mapping[str, Any]]) -> str:
-    """Sum a receiver's notification counters over all nodes, and add its first problem."""
-    totals = ", ".join(
-        f"{label} {sum(counters[key] for counters in by_node)}"
-        for label, key in _NOTIFICATION_COUNTERS.items()
-    )
-    for counters in by_node:
-        if counters["problem"]:
-            return f"{totals}; {counters['problem']}"
-    return totals
-
-
-def print_silence(answers: Mapping[str, Any], silence: Mapping[str, Any]) -> None:
-    """Print the result of ``gslb alerts silence`` or ``unsilence``."""
-    result = f"silenced for {silence['for_s']:.0f} s" if silence["for_s"] else "no longer silenced"
-    text = f"{escape(silence['rule'])} is {result}"
-    print_grouped({name: text for name, _ in _answered(answers)})
-
-
-def print_restart(answers: Mapping[str, Any]) -> None:
-    """Print the result of ``gslb restart``."""
-    for name, answer in _answered(answers, "not restarted: "):
-        text = f"{answer['was']} → {answer['version']}, all workers are ready"
-        if answer["old_files"]:
-            text += ", with the previous configuration"
-        console.print(f"[green]{escape(name)}[/]: {text}")
-        _print_problems(answer)
-    if any("error" not in answer for answer in answers.values()):
-        console.print(
-            "Environment variables are unchanged: to change them, use `systemctl restart` or a "
-            "new container."
-        )
-
-
-def print_reload(answers: Mapping[str, Any]) -> None:
-    """Print the result of ``gslb reload``."""
-    for name, answer in _answered(answers):
-        waits = answer.get("waits")
-        if waits:
-            console.print(f"[green]{escape(name)}[/]: uses the previous configuration")
-            console.print(f"  [yellow]the new configuration is pending[/]: {escape(waits)}")
-        else:
-            console.print(f"[green]{escape(name)}[/]: uses this configuration")
-        if answer.get("canary"):
-            console.print(f"  {escape(answer['canary'])}")
-        when = " after that" if waits else ""
-        for key in answer.get("needs_restart", []):
-            console.print(f"  needs a restart{when}: {escape(key)}")
-    problems = [
-        str(problem.get("text") or problem.get("message"))
-        for answer in answers.values()
-        for problem in answer.get("problems", ())
-    ]
-    for text in dict.fromkeys(problems):  # the nodes of a host read the same files
-        console.print(f"  {escape(text)}")

@@ -100,7 +100,7 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
         },
         "name_servers": [["ns1.example.com", "192.0.2.53", "UDP", "no answer", "edge-1"]],
         "configuration": {"version": "0a1b", "since_ms": now_ms, "problem": "", "refused": ""},
-        "withdrawn": ["", 0, ""],
+        "rollback": ["", 0, ""],
         "summary": {"version": "0.3.0", "configuration": "0a1b2c"},
         "stopped_by": "ada",
         "drained": False,
@@ -115,7 +115,7 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
                 "gslb status",
             ]
         ],
-        "told": [["ops 0123456789abcdef", "page", unix_s]],
+        "notifications": [["ops 0123456789abcdef", "page", unix_s]],
         "silences": [
             {
                 "rule": "latency",
@@ -138,7 +138,7 @@ def full_payload(region: str, regions: Sequence[str], unix_s: float) -> dict[str
                 "since_ms": now_ms,
             }
         ],
-        "ordered": {region: "healthy"},
+        "overridden_health": {region: "healthy"},
         "traffic": {
             "requests_per_s": 100.0,
             "failed_share": 0.04,

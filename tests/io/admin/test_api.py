@@ -24,14 +24,17 @@ from gslb import __version__
 from gslb.admin import api as admin
 from gslb.admin import operators, unix_socket
 from gslb.admin import server as admin_server
-from gslb.admin.api import FilesPreview, make_app
+from gslb.admin.api import make_app
+from gslb.admin.reload_responses import ReloadPreview
 from gslb.admin.responses import Readiness
 from gslb.admin.server import AdminServer
 from gslb.common.json_documents import to_json
 from gslb.control.status import dashboard_feed as page_feed
+from gslb.control.status.cluster_view import cluster_view
 from gslb.errors import ConfigError, ConfigProblem, GslbError
 from gslb.model import AdminAccess, Operator
 from gslb.runtime.sockets import open_unix
+from tests.support.cluster_facts import facts
 from tests.support.proxy_harness import until
 from tests.support.sandbox import patience
 
@@ -75,8 +78,8 @@ class Node:
         self.orders += 1
         return {"plan_generation": self.reloads}
 
-    async def reload(self, *, accept, at_once, author):
-        self.order = accept, at_once, author
+    async def reload(self, *, accept, skip_canary, author):
+        self.order = accept, skip_canary, author
         self.reloads += 1
         self.orders += 1
         if self.gate is not None:
@@ -91,14 +94,14 @@ class Node:
             raise self.problem
         return {"incarnation": 7}
 
-    async def try_reload(self, *, accept):
-        return FilesPreview(allowed=accept)
+    async def preview_reload(self, *, accept):
+        return ReloadPreview(allowed=accept)
 
     async def preview_rollback(self):
-        return FilesPreview(allowed=False)
+        return ReloadPreview(allowed=False)
 
-    async def try_restart(self):
-        return FilesPreview(allowed=False)
+    async def preview_restart(self):
+        return ReloadPreview(allowed=False)
 
 
 class Served:
@@ -272,7 +275,9 @@ async def test_an_order_for_a_reload_has_its_author(serve):
     assert (await said(api, "/v1/reload", method="POST", headers=TOKEN))[0] == 200
     assert api.node.order == (False, False, "")
     assert (
-        await said(api, "/v1/reload?accept=yes&now=yes&author=ada", method="POST", headers=TOKEN)
+        await said(
+            api, "/v1/reload?accept=yes&skip_canary=yes&author=ada", method="POST", headers=TOKEN
+        )
     )[0] == 200
     assert api.node.order == (True, True, "ada")
 
@@ -637,7 +642,7 @@ async def test_pages_without_a_token_leave_room_for_those_of_operators(monkeypat
     monkeypatch.setattr(admin_server, "SHUTDOWN_S", 0.01)
 
     async def view():
-        return {}
+        return cluster_view(facts())
 
     app = make_app(
         Node(), "sesame", [page_feed.DashboardFeed(SimpleNamespace(view=view)).add_routes]
@@ -707,12 +712,12 @@ async def test_slow_requests_of_others_lock_out_neither_operators_nor_metrics(
 async def test_an_operator_waits_for_one_dry_run_of_others_at_most(guarded, monkeypatch):
     running, gate = [], asyncio.Event()
 
-    async def try_reload(*, accept):
+    async def preview_reload(*, accept):
         running.append(accept)
         await gate.wait()
-        return FilesPreview(allowed=True)
+        return ReloadPreview(allowed=True)
 
-    monkeypatch.setattr(guarded.node, "try_reload", try_reload)
+    monkeypatch.setattr(guarded.node, "preview_reload", preview_reload)
     asked = [
         asyncio.create_task(said(guarded, "/v1/reload?dry_run=yes", method="POST"))
         for _ in range(10)
