@@ -14,9 +14,8 @@ import time
 from collections import deque
 from collections.abc import Callable
 from functools import partial
-from weakref import WeakKeyDictionary
 
-from gslb.common.tasks import Contained
+from gslb.common.tasks import Contained, NodeLocal
 
 SLICE_S = 0.004  # the time that one queue gets in a turn
 # A cheap task, such as resuming a socket, causes more work later in the turn. So their number is
@@ -158,7 +157,7 @@ class TurnWatch:
 
 
 class Scheduler:
-    """The run queues of one event loop.
+    """The run queues of one node in one event loop.
 
     Each kind of work has its own queue, so that a burst of one kind doesn't stall the others.
 
@@ -193,14 +192,9 @@ class Scheduler:
         self.transfers = RunQueue()
 
 
-_schedulers = WeakKeyDictionary[asyncio.AbstractEventLoop, Scheduler]()
+_scheduler = NodeLocal(Scheduler)
 
 
 def get_scheduler() -> Scheduler:
-    """Return the Scheduler of the running event loop."""
-    loop = asyncio.get_running_loop()
-    scheduler = _schedulers.get(loop)
-    if scheduler is None:
-        scheduler = Scheduler()
-        _schedulers[loop] = scheduler
-    return scheduler
+    """Return the Scheduler of the current node in the running event loop."""
+    return _scheduler.get()

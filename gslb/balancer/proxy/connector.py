@@ -66,15 +66,15 @@ class ConnectingRequest(ConnectionWaiter, Protocol):
 class Connector:
     """The connections that one worker is opening, and its TLS contexts for servers."""
 
-    def __init__(self, runtime: Runtime) -> None:
+    def __init__(self, runtime: Runtime, close_idle: Callable[[], None]) -> None:
+        """`close_idle` is called if no file descriptor is free."""
         self._runtime = runtime
         self._tasks: set[asyncio.Task[None]] = set()
         self._keys = TlsSecrets()
         self._contexts: dict[ServerTls, ssl.SSLContext] = {}
         self._http2_contexts: dict[ServerTls, ssl.SSLContext] = {}
         self._is_closed = False
-        # Called if no file descriptor is free.
-        self.close_idle: Callable[[], None] = lambda: None
+        self._close_idle = close_idle
 
     # ------------------------------------------------------------ TLS
     def configure(self, balancer: Balancer) -> None:
@@ -182,7 +182,7 @@ class Connector:
             return _unreachable(reason, "server")
         if error.errno in (errno.EMFILE, errno.ENFILE):
             limit_log.reached(BuiltinLimit.OPEN_FILES, server=server)
-            self.close_idle()
+            self._close_idle()
         elif error.errno == errno.EADDRNOTAVAIL:
             limit_log.reached(BuiltinLimit.LOCAL_PORTS, server=server)
         if error.errno in _OWN_ERRORS:

@@ -190,17 +190,19 @@ class Limiter:
         workers: int,
         others: Sequence[Cells],
         call_later: Callable[..., object],
+        limit_log: LimitLog,
+        request_quotas: Callable[[int, tuple[QuotaRequest, ...]], bool],
     ) -> None:
         self._clock = clock
         self._workers = workers
         self._others = others
         self._call_later = call_later
         # Sends quota requests to control under a number; False if control is unreachable.
-        self.request_quotas: Callable[[int, tuple[QuotaRequest, ...]], bool] | None = None
+        self._request_quotas = request_quotas
         self.rates: dict[str, RateLimiter] = {}
         self.concurrency: dict[str, ConcurrencyLimiter] = {}
         self.shedder = LoadShedder(None)
-        self.limit_log = LimitLog(clock=clock)  # the proxy sets its own
+        self.limit_log = limit_log
         self.probe_tokens: Sequence[bytes] = ()  # see Plan
         self._limits = Limits()
         self._spenders: dict[str, QuotaSpender] = {}
@@ -304,7 +306,7 @@ class Limiter:
         if not requests:
             return
         self._number += 1
-        if self.request_quotas is None or not self.request_quotas(self._number, tuple(requests)):
+        if not self._request_quotas(self._number, tuple(requests)):
             self._use_local()
             return
         self._unanswered[self._number] = self._clock()
@@ -333,12 +335,7 @@ class Limiter:
         if any(now - since > CONTROL_TIMEOUT_S for since in self._unanswered.values()):
             self._use_local()
         local = any(spender.local is not None for spender in self._spenders.values())
-        if (
-            local
-            and not self._unanswered
-            and self.request_quotas is not None
-            and self.request_quotas(PING, ())
-        ):
+        if local and not self._unanswered and self._request_quotas(PING, ()):
             self._unanswered[PING] = now
 
     # ------------------------------------------------------------ time

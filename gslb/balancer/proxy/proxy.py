@@ -22,8 +22,9 @@ from gslb.balancer.proxy.limiter import Limiter
 from gslb.balancer.proxy.pool import ProxyPool
 from gslb.balancer.proxy.protocols import UpstreamProtocol, protocols_of
 from gslb.balancer.proxy.region_failover import RegionFailover
+from gslb.balancer.proxy.reports.channel import NO_CONTROL, ControlChannel
 from gslb.balancer.proxy.reports.outcome_reporter import OutcomeReporter
-from gslb.balancer.proxy.reports.sessions import SessionLookups, SessionSender
+from gslb.balancer.proxy.reports.sessions import SessionLookups, SessionSender, UsedSessionSender
 from gslb.balancer.proxy.resources import ResourceGuard
 from gslb.balancer.proxy.rules import Rules
 from gslb.balancer.proxy.runtime import Runtime
@@ -37,6 +38,7 @@ from gslb.balancer.self_report import self_report
 from gslb.balancer.server_stats import clear_loads
 from gslb.balancer.sessions.stickiness import StickTable
 from gslb.common.telemetry import Cells, Counters
+from gslb.http.listeners.client_connections import ClientConnections
 from gslb.http.listeners.client_socket import DRAIN_IDLE_S
 from gslb.http.listeners.http_server import BUSY, IDLE, TUNNEL
 from gslb.http.scheduler import TurnWatch
@@ -75,6 +77,8 @@ class Proxy:
         others: The cells of the other workers.
         wake: Makes another worker, by its index in `others`, call `serve_queues` soon.
         default_buffer_bytes: `buffers.memory`, if that isn't configured.
+        clients: The connections of all listeners of the worker; by default, only the proxy's.
+        control: Sends reports and requests to control.
     """
 
     def __init__(
@@ -88,12 +92,14 @@ class Proxy:
         others: Sequence[Cells] = (),
         wake: Callable[[int], None] = lambda _: None,
         default_buffer_bytes: int = MEMORY_DEFAULT_BYTES,
+        clients: ClientConnections | None = None,
+        control: ControlChannel = NO_CONTROL,
     ) -> None:
         assert plan.balancer is not None
         self._cells = counters.cells
         self._slots = counters.slots
         self._others = others
-        runtime = Runtime(clock, wall_clock, wake)
+        runtime = Runtime(clock, wall_clock, wake, TurnWatch(self._queue_transfers), clients)
         self.runtime = runtime
         self.pools: dict[str, ProxyPool] = {}
         self._region_pools: dict[str, ProxyPool] = {}  # with other regions as servers
@@ -104,23 +110,28 @@ class Proxy:
         # The last sweep was late. A single late one may only have waited for another process.
         self._is_late = False
         self._congested_until = 0.0
-        runtime.turn = TurnWatch(self._queue_transfers)
         self._default_buffer_bytes = default_buffer_bytes
         self.guard = ResourceGuard(runtime, workers)
-        self.limiter = Limiter(clock, workers, others, runtime.loop.call_later)
-        self.limiter.limit_log = runtime.limit_log
-        self.sessions = SessionSender(runtime.loop, self._stick_tables, runtime.wall_clock)
-        self.lookups = SessionLookups(runtime, self._stick_tables)
-        self.reporter = OutcomeReporter(runtime.loop, clock)
-        # The worker sets this.
-        self.report_failures: Callable[[FailureCounts], object] = lambda _: None
-        self.connector = Connector(runtime)
-        self.connector.close_idle = self._close_idle
+        self.limiter = Limiter(
+            clock,
+            workers,
+            others,
+            runtime.loop.call_later,
+            runtime.limit_log,
+            control.request_quotas,
+        )
+        self.sessions = SessionSender(
+            runtime.loop, self._stick_tables, runtime.wall_clock, control.send_sessions
+        )
+        self.lookups = SessionLookups(runtime, self._stick_tables, control.look_up_sessions)
+        self.reporter = OutcomeReporter(runtime.loop, clock, control.send_outcomes)
+        self.report_failures: Callable[[FailureCounts], object] = control.send_failures
+        self.connector = Connector(runtime, self._close_idle)
         self.failover = RegionFailover(runtime)
         self._tunnel_drain = TunnelDrain()
         self._mirrors = Mirrors(runtime.loop, self.connector.context)
-        self._rules = Rules(runtime, self.limiter, self.sessions, self.lookups)
-        self.used_sessions = self._rules.used_sessions
+        self.used_sessions = UsedSessionSender(control.send_used_sessions)
+        self._rules = Rules(runtime, self.limiter, self.sessions, self.lookups, self.used_sessions)
         self._shared = SharedComponents(
             runtime, self._rules, self.failover, self.connector, self._mirrors, self.guard
         )

@@ -240,7 +240,12 @@ class Rules:
     choose: Callable[[Request], RouteEntry | None]  # by all conditions
 
     def __init__(
-        self, runtime: Runtime, limiter: Limiter, sessions: SessionSender, lookups: SessionLookups
+        self,
+        runtime: Runtime,
+        limiter: Limiter,
+        sessions: SessionSender,
+        lookups: SessionLookups,
+        used_sessions: UsedSessionSender,
     ) -> None:
         self._runtime = runtime
         self._limiter = limiter
@@ -251,7 +256,7 @@ class Rules:
         self._strict = False
         self._inspects_all = False
         self.session_share = 1.0  # see Status
-        self.used_sessions = UsedSessionSender()
+        self._used_sessions = used_sessions
 
     def configure(
         self,
@@ -449,7 +454,7 @@ class Rules:
             if session:
                 stays = session_unit(session) < self.session_share
                 if stays:
-                    self.used_sessions.add(session)
+                    self._used_sessions.add(session)
                 return not stays
         return True
 

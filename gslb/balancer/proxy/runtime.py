@@ -15,6 +15,7 @@ from gslb.common.request_logs.request_log import renewed
 from gslb.common.telemetry import Counters
 from gslb.http.client_address import NOBODY, client_end, is_trusted, parse_address, parse_networks
 from gslb.http.forwarding import Peer
+from gslb.http.listeners.client_connections import ClientConnections
 from gslb.http.listeners.http_server import HttpConnection, HttpServer
 from gslb.http.request_head import Field
 from gslb.http.scheduler import TurnWatch, get_scheduler
@@ -27,17 +28,19 @@ class Runtime(HttpServer):
     balancer: Balancer
     default_host: bytes  # used for an HTTP/1.0 request without a Host
     upgrades: frozenset[bytes]
-    turn: TurnWatch  # set by the Proxy
 
     def __init__(
         self,
         clock: Callable[[], float],
         wall_clock: Callable[[], float],
         wake: Callable[[int], None],
+        turn: TurnWatch,
+        clients: ClientConnections | None,
     ) -> None:
         """Needs a running event loop. Proxy describes the arguments."""
-        super().__init__(clock, wall_clock)
+        super().__init__(clock, wall_clock, clients)
         self.wake = wake
+        self.turn = turn
         # Bytes from and to clients that are not in the counters yet.
         self.received = 0
         self.sent = 0

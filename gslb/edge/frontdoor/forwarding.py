@@ -38,6 +38,7 @@ from gslb.edge.frontdoor.redirects import (
 from gslb.errors import HttpError
 from gslb.http import region_hop
 from gslb.http.client_address import NOBODY, parse_address
+from gslb.http.listeners.client_connections import ClientConnections
 from gslb.http.own_responses import WELL_KNOWN
 from gslb.http.request import Request
 from gslb.http.request_head import Field
@@ -61,6 +62,7 @@ class ForwardingProxy(Proxy):
         clock: Callable[[], float],
         wall_clock: Callable[[], float],
         default_buffer_bytes: int,
+        clients: ClientConnections,
     ) -> None:
         """Needs a running event loop. Proxy and `steer` describe the arguments."""
         self.limit = ForwardLimit(world.plan.forwarding.max_rate)
@@ -72,6 +74,7 @@ class ForwardingProxy(Proxy):
             clock=clock,
             wall_clock=wall_clock,
             default_buffer_bytes=default_buffer_bytes,
+            clients=clients,
         )
         self.steer(world, redirects, counters)
 

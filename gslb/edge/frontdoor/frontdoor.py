@@ -49,9 +49,10 @@ class FrontDoor(RedirectServer):
         clock: Callable[[], float],
         wall_clock: Callable[[], float] = time.time,
         default_buffer_bytes: int = MEMORY_DEFAULT_BYTES,
+        clients: ClientConnections | None = None,
     ) -> None:
         """Needs a running event loop. Proxy describes the keyword arguments."""
-        super().__init__(clock, wall_clock)
+        super().__init__(clock, wall_clock, clients)
         self.redirects = Redirects(world, locator, counters)
         self.proxy = ForwardingProxy(
             world,
@@ -60,9 +61,9 @@ class FrontDoor(RedirectServer):
             clock=clock,
             wall_clock=wall_clock,
             default_buffer_bytes=default_buffer_bytes,
+            clients=self.clients,
         )
         self.limit_log = self.proxy.runtime.limit_log
-        self.share_clients(self.clients)
         self.swap(world, locator, counters)
 
     def swap(self, world: World, locator: Locator, counters: Counters) -> None:
@@ -100,11 +101,6 @@ class FrontDoor(RedirectServer):
     def remove(self, connection: HttpConnection) -> None:
         super().remove(connection)
         self.cells[self._active_cell] = len(self.connections)
-
-    def share_clients(self, clients: ClientConnections) -> None:
-        """Counts its connections among these, which are those of all listeners of the worker."""
-        self.clients = clients
-        self.proxy.runtime.clients = clients
 
     def drain(self, *, handover: bool = False, grace_s: float = 0.0) -> None:
         """Closes each connection after its next response. `Proxy.drain` describes the arguments."""

@@ -39,9 +39,9 @@ class FrontDoorPlane(DataPlane):
                 clock=time.monotonic,
                 wall_clock=self._unix_s,
                 default_buffer_bytes=self._listeners.default_buffer_bytes,
+                clients=self._listeners.clients,
             )
             self._frontdoor = frontdoor
-            frontdoor.share_clients(self._listeners.clients)
             frontdoor.proxy.certify(self._keys)
             await self._listeners.open(
                 world.plan, frontdoor.protocol, frontdoor.count, frontdoor.head_s

@@ -8,6 +8,7 @@ import os
 import time
 
 from gslb.balancer.proxy.proxy import Proxy
+from gslb.balancer.proxy.reports.channel import ControlChannel
 from gslb.balancer.proxy.tcp.forwarder import Forwarder
 from gslb.common.telemetry import Counters
 from gslb.http.tls.material import TlsSecrets
@@ -62,9 +63,10 @@ class RegionPlane(DataPlane):
                 others=[row.cells for row in others],
                 wake=lambda index: others[index].wake(),
                 default_buffer_bytes=self._listeners.default_buffer_bytes,
+                clients=self._listeners.clients,
+                control=self._control_channel(),
             )
             asyncio.get_running_loop().add_reader(self._row.event, self._woken)
-            self._link(proxy)
             proxy.certify(self._keys)
             proxy.swap(world)
             # This must precede the first request: fences don't apply to clients without a location.
@@ -74,7 +76,6 @@ class RegionPlane(DataPlane):
             self._sessions.clear()
             head_s = proxy.runtime.balancer.timeouts.head_s
             forwarder = self._forwarder = Forwarder(lambda: proxy.pools, self._listeners.clients)
-            proxy.runtime.clients = self._listeners.clients
             await self._listeners.open(
                 world.plan, proxy.protocol, proxy.runtime.count_refused, head_s, forwarder
             )
@@ -92,17 +93,17 @@ class RegionPlane(DataPlane):
             self._geo.locator(plan, proxy.runtime.balancer.region_failover.steered)
         )
 
-    def _link(self, proxy: Proxy) -> None:
+    def _control_channel(self) -> ControlChannel:
         """Turn the proxy's reports and requests into messages to control."""
         send = self._send
-        proxy.reporter.report = lambda outcomes: send(Outcomes(outcomes))
-        proxy.report_failures = lambda failures: send(FailedRequests(failures))
-        proxy.limiter.request_quotas = lambda number, requests: send(
-            QuotaRequests(number, requests)
+        return ControlChannel(
+            send_outcomes=lambda outcomes: send(Outcomes(outcomes)),
+            send_failures=lambda failures: send(FailedRequests(failures)),
+            request_quotas=lambda number, requests: send(QuotaRequests(number, requests)),
+            send_sessions=lambda pool, entries: send(Sessions(pool, entries)),
+            look_up_sessions=lambda pool, keys: send(WantSessions(pool, keys)),
+            send_used_sessions=lambda ids: send(UsedSessions(ids)),
         )
-        proxy.sessions.send = lambda pool, entries: send(Sessions(pool, entries))
-        proxy.lookups.send = lambda pool, keys: send(WantSessions(pool, keys))
-        proxy.used_sessions.send = lambda ids: send(UsedSessions(ids))
 
     def _woken(self) -> None:
         """Serve the queued requests, since another worker has left them a server."""

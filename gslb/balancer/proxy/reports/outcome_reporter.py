@@ -220,9 +220,11 @@ class OutcomeRecorder:
 class OutcomeReporter:
     """Sends the outcomes of one worker to control by `report`."""
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, clock: Callable[[], float]) -> None:
+    def __init__(
+        self, loop: asyncio.AbstractEventLoop, clock: Callable[[], float], report: Report
+    ) -> None:
         self.clock = clock
-        self.report: Report = lambda _: None  # the worker sets it
+        self.report = report
         self._loop = loop
         self._recorders: dict[str, OutcomeRecorder | RouteBreaker] = {}
         self._timer: asyncio.TimerHandle | None = None

@@ -56,10 +56,14 @@ class Lookup:
 class SessionLookups:
     """The session lookups of one worker."""
 
-    def __init__(self, runtime: Runtime, tables: Callable[[], Mapping[str, StickTable]]) -> None:
-        """`tables` returns the sessions by pool."""
-        # Returns False if control is unreachable.
-        self.send: Callable[[str, tuple[bytes, ...]], bool] = lambda _pool, _keys: False
+    def __init__(
+        self,
+        runtime: Runtime,
+        tables: Callable[[], Mapping[str, StickTable]],
+        send: Callable[[str, tuple[bytes, ...]], bool],
+    ) -> None:
+        """`tables` returns the sessions by pool. `send` returns False if control is unreachable."""
+        self.send = send
         self._runtime = runtime
         self._tables = tables
         self._lookups: dict[tuple[str, bytes], Lookup] = {}
@@ -178,10 +182,10 @@ class SessionSender:
         loop: asyncio.AbstractEventLoop,
         tables: Callable[[], Mapping[str, StickTable]],
         wall_clock: Callable[[], float],
+        send: Callable[[str, Entries], bool],
     ) -> None:
-        """`tables` returns the sessions by pool."""
-        # Returns False if control is unreachable.
-        self.send: Callable[[str, Entries], bool] = lambda _pool, _entries: False
+        """`tables` returns the sessions by pool. `send` returns False if control is unreachable."""
+        self.send = send
         self._loop = loop
         self._tables = tables
         self._wall_clock = wall_clock
@@ -222,8 +226,8 @@ class SessionSender:
 class UsedSessionSender:
     """Reports the sessions that are used while their region drains. Control counts them."""
 
-    def __init__(self) -> None:
-        self.send: Callable[[frozenset[bytes]], object] = lambda _: None
+    def __init__(self, send: Callable[[frozenset[bytes]], object]) -> None:
+        self.send = send
         self._new: set[bytes] = set()
         self._sent: set[bytes] = set()
         self._since = 0.0  # when `_sent` was last cleared

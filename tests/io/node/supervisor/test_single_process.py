@@ -19,6 +19,7 @@ from gslb.config.files.zone_cache import ZoneCache
 from gslb.control.plans import prefix_table_builder
 from gslb.control.plans.start_config import Starter
 from gslb.control.problems.component import ProblemList
+from gslb.http.scheduler import get_scheduler
 from gslb.node.start import open_node
 from gslb.node.supervisor.single_process import serve
 from gslb.runtime.context import CommandLineSettings, NodeOptions
@@ -206,3 +207,15 @@ async def test_nodes_do_not_share_node_locals(box):
             with control.context.activate():
                 assert queue.get() == [control.context.node]
     assert queue.get() == []
+
+
+async def test_queued_work_runs_as_part_of_its_own_node(box):
+    async with (
+        running_edge(box, "edge-1", lambda _: None) as first,
+        running_edge(box, "edge-2", lambda _: None) as second,
+    ):
+        seen = asyncio.Queue()
+        for control in (first, second):
+            with control.context.activate():
+                get_scheduler().requests.submit(lambda: seen.put_nowait(logs.current_log.get()))
+        assert {await seen.get(), await seen.get()} == {first.context.log, second.context.log}

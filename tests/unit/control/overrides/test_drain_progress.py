@@ -73,8 +73,8 @@ def test_the_number_of_counted_sessions_is_limited(monkeypatch):
     drain.report(1, *(bytes([one]) for one in range(9)))
     assert drain["sessions_left"] == 3
     monkeypatch.setattr(sessions, "SESSIONS_MAX", 2)
-    sender, sent = UsedSessionSender(), []
-    sender.send = sent.append
+    sent = []
+    sender = UsedSessionSender(sent.append)
     for one in (b"a", b"a", b"b", b"c"):
         sender.add(one)
     sender.sweep(REPORT_S + 1)

@@ -1,0 +1,40 @@
+"""The interface through which a worker's proxy reports to control."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from gslb.balancer.breakers.outcomes import Outcome
+from gslb.balancer.failed_requests import FailureCounts
+from gslb.balancer.limits.quota import QuotaRequest
+
+
+def _unreachable(*_: object) -> bool:
+    return False
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ControlChannel:
+    """Each function sends one message, and returns False if control is unreachable.
+
+    By default nothing is sent, as at the front door, which reports nothing.
+
+    Attributes:
+        send_outcomes: Reports the results of requests, for circuit breakers.
+        send_failures: Reports failed requests by server, path and client.
+        request_quotas: Requests quotas of rate limits, under a number that the answer repeats.
+        send_sessions: Reports the new and changed sessions of a pool.
+        look_up_sessions: Requests the sessions of a pool with these keys.
+        send_used_sessions: Reports the sessions that are used while the region drains.
+    """
+
+    send_outcomes: Callable[[tuple[Outcome, ...]], bool] = _unreachable
+    send_failures: Callable[[FailureCounts], bool] = _unreachable
+    request_quotas: Callable[[int, tuple[QuotaRequest, ...]], bool] = _unreachable
+    send_sessions: Callable[[str, tuple[tuple[bytes, str], ...]], bool] = _unreachable
+    look_up_sessions: Callable[[str, tuple[bytes, ...]], bool] = _unreachable
+    send_used_sessions: Callable[[frozenset[bytes]], bool] = _unreachable
+
+
+NO_CONTROL = ControlChannel()
