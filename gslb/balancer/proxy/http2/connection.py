@@ -13,12 +13,12 @@ import logging
 import socket
 import ssl
 from collections.abc import Awaitable, Callable
-from functools import lru_cache
 from typing import cast
 
 from gslb.balancer.proxy.protocols import UpstreamProtocol
 from gslb.balancer.proxy.runtime import Runtime
 from gslb.balancer.proxy.upstream import ServerConnections, Upstream
+from gslb.common.logs import is_repeat
 from gslb.http import grpc
 from gslb.http.http2.codec import (
     SERVER_STREAMS_MAX,
@@ -355,7 +355,7 @@ async def open_stream(
             if existing is None and connection.is_retired:
                 if is_optional:
                     connections.http2_missing_until = runtime.now + DRAINING_RETRY_S
-                raise ConnectionRefusedError(errno.ECONNREFUSED, "the server takes no requests")
+                raise ConnectionRefusedError(errno.ECONNREFUSED, "the server accepts no requests")
         finally:
             connection.close_if_unused()
 
@@ -381,8 +381,9 @@ async def _connect(
         raise
 
 
-@lru_cache(maxsize=64)  # once for each address
 def _report_version(address: str) -> None:
+    if is_repeat("no HTTP/2", address):
+        return
     log.error(
         "the server %s doesn't speak HTTP/2",
         address,
