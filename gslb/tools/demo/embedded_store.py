@@ -22,7 +22,7 @@ import fakeredis
 from fakeredis._clients._tcp_server import encode_reply
 
 
-class _Client(asyncio.Protocol):
+class FakeRedisProtocol(asyncio.Protocol):
     """Passes bytes between one connection and fakeredis."""
 
     def __init__(self, data: fakeredis.FakeServer) -> None:
@@ -47,7 +47,7 @@ class _Client(asyncio.Protocol):
 
 async def _serve(path: str) -> None:
     data = fakeredis.FakeServer()
-    server = await asyncio.get_running_loop().create_unix_server(lambda: _Client(data), path)
+    server = await asyncio.get_running_loop().create_unix_server(lambda: FakeRedisProtocol(data), path)
     await server.serve_forever()
 
 

@@ -1,0 +1,133 @@
+"""An event loop that never waits, and the replacements for what makes a run unrepeatable."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import os
+import random
+import select
+import selectors
+import socket
+import sys
+import time
+from collections.abc import Callable
+from typing import Any
+
+from tests.simulation.network import FIRST_DESCRIPTOR, SimulatedPoll, SimulatedSocket, network
+from tests.simulation.processes import Process, clock, current_process
+
+TURN_S = 1e-6  # each turn of the loop takes this long, so that a busy loop can't stop the clock
+
+
+def _process_of(handle: asyncio.Handle) -> Process | None:
+    return handle._context.get(current_process)
+
+
+def _may_run(handle: asyncio.Handle) -> bool:
+    process = _process_of(handle)
+    return process is None or process.is_running
+
+
+class Selector(selectors.SelectSelector):
+    """Reports the ready sockets of running processes, or else moves the clock to the next timer."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._real = select.epoll()
+
+    def register(self, fileobj: Any, events: int, data: Any = None) -> selectors.SelectorKey:
+        key = super().register(fileobj, events, data)
+        if key.fd < FIRST_DESCRIPTOR and events & selectors.EVENT_READ:
+            self._real.register(key.fd, select.EPOLLIN)
+        return key
+
+    def unregister(self, fileobj: Any) -> selectors.SelectorKey:
+        key = super().unregister(fileobj)
+        if key.fd < FIRST_DESCRIPTOR and key.events & selectors.EVENT_READ:
+            self._real.unregister(key.fd)
+        return key
+
+    def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
+        readable = network.readable.union(descriptor for descriptor, _ in self._real.poll(0))
+        ready = []
+        for descriptor in sorted(readable & self._readers):
+            key = self._fd_to_key[descriptor]
+            if _may_run(key.data[0]):
+                ready.append((key, selectors.EVENT_READ))
+        for descriptor in sorted(self._writers):
+            key = self._fd_to_key[descriptor]
+            sock = network.sockets.get(descriptor)
+            if _may_run(key.data[1]) and not (sock is not None and sock.is_connecting):
+                ready.append((key, selectors.EVENT_WRITE))
+        clock.elapsed_s += TURN_S if ready else TURN_S + timeout
+        return ready
+
+
+class SimulatedLoop(asyncio.SelectorEventLoop):
+    """Runs on the virtual clock, and does the work of threads at once."""
+
+    def __init__(self) -> None:
+        super().__init__(Selector())
+
+    def run_in_executor(self, _executor: Any, work: Callable[..., Any], *args: Any) -> Any:
+        future = self.create_future()
+        try:
+            future.set_result(work(*args))
+        except Exception as error:  # noqa: BLE001 - the caller gets it, as from a thread
+            future.set_exception(error)
+        return future
+
+
+def install() -> None:
+    """Replace the clock, the network and the sources of randomness of this process, for good."""
+    assert "gslb" not in sys.modules, "some modules of gslb look up the clock when they are loaded"
+    time.monotonic = clock.monotonic
+    time.time = clock.time
+    time.time_ns = lambda: int(clock.time() * 1e9)
+    time.thread_time = lambda: 0.0
+    socket.socket = SimulatedSocket
+    select.poll = SimulatedPoll
+    os.fsync = lambda _: None
+    _seed_everything_from_random()
+    _hold_callbacks_of_stopped_processes()
+    hash_by_creation(asyncio.BaseProtocol)
+
+
+def _seed_everything_from_random() -> None:
+    """After this, `random.seed` also determines `secrets`, `os.urandom` and new generators."""
+    os.urandom = random.randbytes
+    random._urandom = random.randbytes
+    seed = random.Random.seed
+
+    def seed_repeatably(self: random.Random, value: Any = None, version: int = 2) -> None:
+        seed(self, random.getrandbits(64) if value is None else value, version)
+
+    random.Random.seed = seed_repeatably
+
+
+def _hold_callbacks_of_stopped_processes() -> None:
+    run = asyncio.Handle._run
+
+    def run_or_hold(handle: asyncio.Handle) -> None:
+        process = _process_of(handle)
+        if process is None or process.is_running:
+            run(handle)
+        else:
+            process.hold(handle)
+
+    asyncio.Handle._run = run_or_hold
+
+
+def hash_by_creation(cls: type) -> None:
+    """Make the order of these objects in a set independent of their addresses in memory."""
+    numbers: dict[int, int] = {}
+    counter = itertools.count()
+
+    def create(subclass: type, *_: object, **__: object) -> object:
+        instance = object.__new__(subclass)
+        numbers[id(instance)] = next(counter)
+        return instance
+
+    cls.__new__ = create
+    cls.__hash__ = lambda instance: numbers[id(instance)]

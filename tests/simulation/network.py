@@ -1,0 +1,347 @@
+"""TCP and UDP in memory, below asyncio's own transports.
+
+TCP keeps its order, and retransmits with Linux's backoff. Socket buffers never fill up.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import errno
+import itertools
+import os
+import random
+import socket
+from collections import Counter, deque
+from collections.abc import Callable, Iterable
+from functools import partial
+from typing import Any, Self
+
+from tests.simulation.processes import Host, Process, current_process
+
+FIRST_DESCRIPTOR = 1_000_000  # above all real ones
+LATENCY_S = (0.001, 0.005)  # the range for one packet
+RTO_S = 0.2  # the first retransmission timeout of data
+SYN_RTO_S = 1.0
+RTO_MAX_S = 120.0
+RETRANSMISSIONS_MAX = 15  # net.ipv4.tcp_retries2
+END_OF_STREAM = b""
+
+Address = tuple[str, int]
+RealSocket = socket.socket
+
+
+class Network:
+    """The hosts, the links between them, and all open sockets.
+
+    Attributes:
+        blocked: By sender and receiver, how many faults block that direction of a link.
+        readable: The descriptors for which a read wouldn't block.
+    """
+
+    def __init__(self) -> None:
+        self.chance = random.Random(0)
+        self.hosts: dict[str, Host] = {}
+        self.blocked = Counter[tuple[str, str]]()
+        self.sockets: dict[int, SimulatedSocket] = {}
+        self.readable: set[int] = set()
+        self.bound: dict[tuple[Host, int, Address], SimulatedSocket] = {}
+        self.descriptors = itertools.count(FIRST_DESCRIPTOR)
+        self._by_address: dict[str, Host] = {}
+
+    def add_host(self, name: str) -> Host:
+        host = Host(name, f"10.0.0.{len(self.hosts) + 1}")
+        self.hosts[name] = host
+        self._by_address[host.address] = host
+        return host
+
+    def route(self, source: Host, address: str) -> Host:
+        """Return the host that has an address. Raises OSError if there is none."""
+        if address.startswith("127."):
+            return source
+        if address not in self._by_address:
+            raise _error(errno.ENETUNREACH)
+        return self._by_address[address]
+
+    def passes(self, source: Host, destination: Host) -> bool:
+        """Decide whether one packet arrives."""
+        if source is destination:
+            return True
+        if self.blocked[source.name, destination.name]:
+            return False
+        return all(self.chance.random() >= host.loss for host in (source, destination))
+
+    def latency_s(self, source: Host, destination: Host) -> float:
+        if source is destination:
+            return 0.0
+        return self.chance.uniform(*LATENCY_S) + source.delay_s + destination.delay_s
+
+    def close_sockets(self, process: Process) -> None:
+        """Close what a process has open, as the kernel does when it ends."""
+        for sock in [sock for sock in self.sockets.values() if sock.process is process]:
+            sock.close()
+
+
+network = Network()
+
+
+def _error(number: int) -> OSError:
+    return OSError(number, os.strerror(number))
+
+
+def _after(delay_s: float, callback: Callable[[], None]) -> None:
+    """Schedule work of the kernel, which goes on while the calling process is frozen or dead."""
+    asyncio.get_running_loop().call_later(delay_s, callback, context=contextvars.Context())
+
+
+class SimulatedSocket:
+    """The part of `socket.socket` that asyncio and gslb use. It never blocks.
+
+    Unix sockets stay real, since they only connect the parts of one node.
+    """
+
+    def __new__(cls, family: int = socket.AF_INET, *args: Any, **options: Any) -> Any:
+        if family == socket.AF_UNIX or "fileno" in options:
+            return RealSocket(-1 if "fileno" in options else family, *args, **options)
+        return super().__new__(cls)
+
+    def __init__(
+        self,
+        family: int = socket.AF_INET,
+        type: int = socket.SOCK_STREAM,  # noqa: A002 - the name in socket.socket
+        proto: int = 0,
+        *,
+        process: Process | None = None,
+    ) -> None:
+        self.family = family
+        self.type = type & ~socket.SOCK_NONBLOCK
+        self.proto = proto
+        self.process = process or current_process.get()
+        self.is_connecting = False
+        self._host = self.process.host
+        self._descriptor = next(network.descriptors)
+        self._address: Address = (self._host.address, 32_768 + self._descriptor % 28_000)
+        self._peer: SimulatedSocket | None = None
+        self._peer_address: Address | None = None
+        self._error = 0
+        self._has_shut_down = False
+        # Bytes of a stream, datagrams with their sources, or connections to accept.
+        self._inbox: deque[Any] = deque()
+        self._outbox: deque[Callable[[], None]] = deque()  # each delivers one segment
+        network.sockets[self._descriptor] = self
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    # ------------------------------------------------------------ properties and options
+    def fileno(self) -> int:
+        return self._descriptor
+
+    @property
+    def is_closed(self) -> bool:
+        return self._descriptor < 0
+
+    @property
+    def is_closed_by_peer(self) -> bool:
+        return bool(self._error) or END_OF_STREAM in self._inbox
+
+    def getsockname(self) -> Address:
+        return self._address
+
+    def getpeername(self) -> Address:
+        if self._peer_address is None:
+            raise _error(errno.ENOTCONN)
+        return self._peer_address
+
+    def gettimeout(self) -> float:
+        return 0.0
+
+    def setblocking(self, _flag: bool) -> None:
+        pass
+
+    def setsockopt(self, *_: object) -> None:
+        pass
+
+    def getsockopt(self, level: int, option: int, size: int = 0) -> bytes | int:
+        if (level, option) == (socket.SOL_SOCKET, socket.SO_ERROR):
+            return self._error
+        return bytes(size) if size else 0
+
+    # ------------------------------------------------------------ opening and closing
+    def bind(self, address: Address) -> None:
+        if address[1]:
+            self._address = address
+        key = (self._host, self.type, self._address)
+        if key in network.bound:
+            raise _error(errno.EADDRINUSE)
+        network.bound[key] = self
+
+    def listen(self, _backlog: int = 0) -> None:
+        pass
+
+    def dup(self) -> Self:
+        return self  # gslb closes both copies together
+
+    def accept(self) -> tuple[SimulatedSocket, Address]:
+        accepted = self._take()
+        return accepted, accepted.getpeername()
+
+    def connect(self, address: Address) -> None:
+        destination = network.route(self._host, address[0])
+        if address[0].startswith("127."):
+            self._address = ("127.0.0.1", self._address[1])
+        self.is_connecting = True
+        self._send_syn(destination, address, SYN_RTO_S)
+        raise _error(errno.EINPROGRESS)
+
+    def _send_syn(self, destination: Host, address: Address, rto_s: float) -> None:
+        if self.is_closed:
+            return
+        if network.passes(self._host, destination) and network.passes(destination, self._host):
+            round_trip_s = 2 * network.latency_s(self._host, destination)
+            _after(round_trip_s, partial(self._establish, destination, address))
+        else:
+            _after(rto_s, partial(self._send_syn, destination, address, min(2 * rto_s, RTO_MAX_S)))
+
+    def _establish(self, destination: Host, address: Address) -> None:
+        self.is_connecting = False
+        listener = network.bound.get((destination, self.type, address))
+        if listener is None:
+            self._error = errno.ECONNREFUSED
+        elif not self.is_closed:
+            accepted = SimulatedSocket(self.family, self.type, process=listener.process)
+            accepted._address = address
+            accepted._peer = self
+            accepted._peer_address = self._address
+            self._peer = accepted
+            self._peer_address = address
+            listener._put(accepted)
+
+    def shutdown(self, _how: int) -> None:
+        if self._peer is not None and not self._has_shut_down:
+            self._has_shut_down = True
+            self._transmit(partial(self._peer._put, END_OF_STREAM))
+
+    def close(self) -> None:
+        if self.is_closed:
+            return
+        self.shutdown(socket.SHUT_RDWR)
+        key = (self._host, self.type, self._address)
+        if network.bound.get(key) is self:
+            del network.bound[key]
+        del network.sockets[self._descriptor]
+        network.readable.discard(self._descriptor)
+        self._descriptor = -1
+        for waiting in self._inbox:
+            if isinstance(waiting, SimulatedSocket):
+                waiting.close()
+
+    # ------------------------------------------------------------ sending
+    def send(self, data: bytes) -> int:
+        if self._error or self._peer is None:
+            raise _error(errno.EPIPE)
+        if data:
+            self._transmit(partial(self._peer._receive_segment, bytes(data)))
+        return len(data)
+
+    def sendmsg(self, buffers: Iterable[bytes]) -> int:
+        return self.send(b"".join(buffers))
+
+    def sendto(self, data: bytes, address: Address) -> int:
+        destination = network.route(self._host, address[0])
+        datagram = (bytes(data), self._address)
+
+        def deliver() -> None:
+            receiver = network.bound.get((destination, self.type, address))
+            if receiver is not None:
+                receiver._put(datagram)
+
+        if network.passes(self._host, destination):
+            _after(network.latency_s(self._host, destination), deliver)
+        return len(data)
+
+    def _transmit(self, deliver: Callable[[], None]) -> None:
+        self._outbox.append(deliver)
+        if len(self._outbox) == 1:
+            self._flush(retransmissions=0)
+
+    def _flush(self, retransmissions: int) -> None:
+        destination = self._peer._host
+        if network.passes(self._host, destination):
+            _after(network.latency_s(self._host, destination), self._deliver)
+        elif retransmissions < RETRANSMISSIONS_MAX:
+            rto_s = min(RTO_S * 2**retransmissions, RTO_MAX_S)
+            _after(rto_s, partial(self._flush, retransmissions + 1))
+        else:
+            self._fail(errno.ETIMEDOUT)
+
+    def _deliver(self) -> None:
+        while self._outbox:
+            self._outbox.popleft()()
+
+    # ------------------------------------------------------------ receiving
+    def recv(self, size: int, flags: int = 0) -> bytes:
+        if self._error and not self._inbox:
+            raise _error(self._error)
+        data = self._take()
+        if data == END_OF_STREAM or flags & socket.MSG_PEEK:
+            self._put_back(data)
+        elif len(data) > size:
+            self._put_back(data[size:])
+        return data[:size]
+
+    def recv_into(self, buffer: memoryview) -> int:
+        data = self.recv(len(buffer))
+        buffer[: len(data)] = data
+        return len(data)
+
+    def recvfrom(self, size: int) -> tuple[bytes, Address]:
+        data, source = self._take()
+        return data[:size], source
+
+    def _receive_segment(self, data: bytes) -> None:
+        if self.is_closed:
+            self._transmit(partial(self._peer._fail, errno.ECONNRESET))
+        else:
+            self._put(data)
+
+    def _fail(self, error: int) -> None:
+        self._error = error
+        if not self.is_closed:
+            network.readable.add(self._descriptor)
+
+    def _put(self, item: object) -> None:
+        if not self.is_closed:
+            self._inbox.append(item)
+            network.readable.add(self._descriptor)
+
+    def _put_back(self, data: bytes) -> None:
+        self._inbox.appendleft(data)
+        network.readable.add(self._descriptor)
+
+    def _take(self) -> Any:
+        if not self._inbox:
+            raise _error(errno.EAGAIN)
+        if len(self._inbox) == 1 and not self._error:
+            network.readable.discard(self._descriptor)
+        return self._inbox.popleft()
+
+
+class SimulatedPoll:
+    """Replaces `select.poll`, with which gslb looks for connections that the peer has closed."""
+
+    def __init__(self) -> None:
+        self._registered: dict[int, int] = {}
+
+    def register(self, descriptor: int, events: int) -> None:
+        self._registered[descriptor] = events
+
+    def poll(self, _timeout_ms: int) -> list[tuple[int, int]]:
+        return [
+            (descriptor, events)
+            for descriptor, events in self._registered.items()
+            if network.sockets[descriptor].is_closed_by_peer
+        ]

@@ -1,0 +1,88 @@
+"""Hosts, their processes, and the virtual clock.
+
+All code runs in one event loop. A context variable, which asyncio passes on to every task, timer
+and reader, says which simulated process it belongs to.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+from collections.abc import Coroutine
+from dataclasses import dataclass
+from typing import Any
+
+MONOTONIC_AT_START_S = 1000.0
+UNIX_TIME_AT_START_S = 1_800_000_000.0
+
+
+@dataclass(eq=False, slots=True)
+class Host:
+    """A machine with one address, and its own loopback.
+
+    Attributes:
+        clock_error_s: How far its time of day is ahead.
+        loss: The share of its packets that is lost, in each direction.
+        delay_s: How much longer its packets take, in each direction.
+    """
+
+    name: str
+    address: str
+    clock_error_s: float = 0.0
+    loss: float = 0.0
+    delay_s: float = 0.0
+
+
+class Process:
+    """A program on a host. Its callbacks are held back while it is frozen, or after its death."""
+
+    def __init__(self, host: Host) -> None:
+        self.host = host
+        self.is_running = True
+        self._held: list[asyncio.Handle] = []
+        self._tasks_at_death: set[asyncio.Task[Any]] = set()
+
+    def start(self, coroutine: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
+        """Run a coroutine as a part of this process."""
+        context = contextvars.Context()
+        context.run(current_process.set, self)
+        return asyncio.get_running_loop().create_task(coroutine, context=context)
+
+    def hold(self, handle: asyncio.Handle) -> None:
+        self._held.append(handle)
+
+    def freeze(self) -> None:
+        self.is_running = False
+
+    def thaw(self) -> None:
+        self.is_running = True
+        for handle in self._held:
+            asyncio.get_running_loop()._add_callback(handle)
+        self._held.clear()
+
+    def kill(self) -> None:
+        self.is_running = False
+        # Python would run the `finally` clauses of a task that nothing refers to.
+        self._tasks_at_death = asyncio.all_tasks()
+
+
+current_process = contextvars.ContextVar[Process | None]("current_process", default=None)
+
+
+class Clock:
+    """The virtual time. It stands still while code runs; the event loop moves it forward."""
+
+    def __init__(self) -> None:
+        self.elapsed_s = 0.0
+
+    def monotonic(self) -> float:
+        return MONOTONIC_AT_START_S + self.elapsed_s
+
+    def time(self) -> float:
+        """The time of day on the host of the current process."""
+        process = current_process.get()
+        error_s = 0.0 if process is None else process.host.clock_error_s
+        return UNIX_TIME_AT_START_S + self.elapsed_s + error_s
+
+
+clock = Clock()
