@@ -36,22 +36,6 @@ TRIES = 3
 WARM_UP_S = 2.0
 RATES = {"one a second": 0, "1 MB/s": 1_000_000}
 MUMBAI, LOST = "103.21.124.0/24", "127.0.0.3"
-POOL = """\
-  pools:
-    hostile: {servers: [{host: 127.0.0.1, port: PORT}], retries: {attempts: 1}}
-    limited: {servers: [{host: 127.0.0.1, port: LIMITED, max_connections: SLOTS}]}
-"""
-ROUTES = f"""\
-    - {{match: {{path: {HOSTILE_PATH.decode()}}}, pool: hostile}}
-    - {{match: {{path: {LIMITED_PATH.decode()}*}}, pool: limited}}
-    - {{match: {{}}, pool: web}}
-"""
-FAR = """region: ap-south
-location: {latitude: 19.0, longitude: 72.8}
-targets: ["127.0.0.3"]
-url: "http://127.0.0.3:PORT"
-check: {type: http, path: /health}
-"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,18 +118,29 @@ def target() -> Iterator[Target]:
     ):
         box = Sandbox(Path(folder))
         take_updates(box)
-        box.edit("gslb.yaml", "workers: 1", "workers: 2")
-        box.edit(
-            "gslb.yaml",
-            "interval: 1s, fast_interval: 300ms",
-            "interval: 300ms, fast_interval: 100ms",
-        )
-        box.ports["9009"], address = free_port(), f'"127.0.0.1:{box.ports["8101"]}"'
-        box.edit("eu-west.yaml", f"[{address}]", f"[{{address: {address}, http2: true}}]")
-        pools = POOL.replace("PORT", str(box.ports["9009"])).replace("SLOTS", str(LIMITED_SLOTS))
-        box.edit("eu-west.yaml", "  pools:\n", pools.replace("LIMITED", str(limited_port)))
-        box.edit("eu-west.yaml", "    - {match: {}, pool: web}\n", ROUTES)
-        (box.config / "ap-south.yaml").write_text(FAR.replace("PORT", str(free_port())))
+        box.file("gslb.yaml").set("edge/workers", 2)
+        box.file("gslb.yaml").update("probe", interval="300ms", fast_interval="100ms")
+        box.ports["9009"] = free_port()
+        west = box.file("eu-west.yaml")
+        west.set("balancer/listen", [{"address": f"127.0.0.1:{box.ports['8101']}", "http2": True}])
+        limited = {"host": "127.0.0.1", "port": limited_port, "max_connections": LIMITED_SLOTS}
+        hostile = {"host": "127.0.0.1", "port": box.ports["9009"]}
+        west.add("balancer/pools/limited", {"servers": [limited]})
+        west.add("balancer/pools/hostile", {"servers": [hostile], "retries": {"attempts": 1}})
+        routes = [
+            {"match": {"path": HOSTILE_PATH.decode()}, "pool": "hostile"},
+            {"match": {"path": f"{LIMITED_PATH.decode()}*"}, "pool": "limited"},
+            {"match": {}, "pool": "web"},
+        ]
+        west.set("balancer/routes", routes)
+        far = {
+            "region": "ap-south",
+            "location": {"latitude": 19.0, "longitude": 72.8},
+            "targets": ["127.0.0.3"],
+            "url": f"http://127.0.0.3:{free_port()}",
+            "check": {"type": "http", "path": "/health"},
+        }
+        box.file("ap-south.yaml").write(far)
         cluster = box.cluster(redis.url)
         # the attacker's
         cluster.members["eu-west-backends"].command.remove(f"127.0.0.1:{box.ports['9009']}")

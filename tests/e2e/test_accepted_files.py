@@ -9,8 +9,6 @@ from tests.support.sandbox import running, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
-NEAREST, ONE = "steering: [nearest] ", "steering: [{failover: {order: [us-east]}}] "
-
 
 def test_a_restart_takes_what_changes_little_and_else_what_was_in_use(small):
     def restarted(region, refused):
@@ -23,16 +21,13 @@ def test_a_restart_takes_what_changes_little_and_else_what_was_in_use(small):
 
     with running(small.cluster(), "edge-1"):
         restarted("eu-west", 0)
-    small.edit(
-        "gslb.yaml",
-        "- {name: mail, type: A,",
-        "- {name: new, type: A, data: 192.0.2.26}\n      - {name: mail, type: A,",
-    )
+    file = small.file("gslb.yaml")
+    file.append("zones/example.com/records", {"name": "new", "type": "A", "data": "192.0.2.26"})
     with running(small.cluster(), "edge-1"):
         restarted("eu-west", 0)
         assert ask(small.dns, "new.example.com", "A")[0] == ["192.0.2.26"]
     cluster = small.cluster()
-    small.edit("gslb.yaml", NEAREST, ONE)
+    file.set("services/www.example.com/steering", [{"failover": {"order": ["us-east"]}}])
     with running(cluster, "edge-1"):
         restarted("eu-west", 1)
         first = small.gslb("status", "--node", small.admin).stdout.splitlines()[0]
@@ -50,7 +45,7 @@ def test_a_restart_takes_what_changes_little_and_else_what_was_in_use(small):
         assert "not in use" not in small.gslb("status", "--node", small.admin).stdout
 
     # a mistake on the disk when the host reboots
-    small.edit("gslb.yaml", ONE, "steering: [nearst] ")
+    file.set("services/www.example.com/steering", ["nearst"])
     with running(cluster, "edge-1"):
         restarted("us-east", 1)
         assert "nearst" in small.status()["configuration"]["refused"]

@@ -25,11 +25,11 @@ def acme(tmp_path_factory):
     box = Sandbox(folder / "edge")
     take_updates(box)
     box.constants |= PATIENT_UPDATES
-    above = (
-        "  _acme-challenge.example.org:\n    nameservers: {ns1.example.com.: []}\n"
-        '    updates: [{key: certbot, secret: {file: certbot.key}, names: ["@"]}]\n'
-    )
-    box.edit("gslb.yaml", "zones:\n", f"zones:\n{above}")
+    zone = {
+        "nameservers": {"ns1.example.com.": []},
+        "updates": [{"key": "certbot", "secret": {"file": "certbot.key"}, "names": ["@"]}],
+    }
+    box.file("gslb.yaml").add("zones/_acme-challenge.example.org", zone)
     with running(box.cluster(), "edge-1"), Pebble(folder / "pebble", box.dns) as pebble:
         until(lambda: bool(texts(box.dns[1], "example.com")), 20, "the edge answers")
         until(lambda: "Listening" in pebble.log, 20, "Pebble listens")

@@ -6,7 +6,7 @@ import threading
 import pytest
 
 from gslb.tools.demo.clients import get
-from tests.support.sample_edits import one_worker
+from tests.support.sample_edits import equal_weights, one_worker
 from tests.support.sandbox import free_port, running, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
@@ -20,10 +20,11 @@ def shares(box, count=60):
 
 
 def test_a_node_says_its_own_zone(sandbox):
+    west = sandbox.file("eu-west.yaml")
     for server, zone in (("web-1", "a"), ("web-2", "b"), ("web-3", "b")):
-        sandbox.edit("eu-west.yaml", f"id: {server},", f"id: {server}, zone: {zone},")
-    sandbox.edit("eu-west.yaml", "least_connections", "round_robin")
-    sandbox.edit("eu-west.yaml", "  workers: auto", "  zone: b\n  workers: 1")
+        west.add(f"balancer/pools/web/servers/{server}/zone", zone)
+    west.set("balancer/pools/web/algorithm", "round_robin")
+    west.update("balancer", zone="b", workers=1)
     cluster = sandbox.cluster()
     cluster.members["eu-west"].command += ["--zone", "a"]
     place = {
@@ -55,17 +56,21 @@ def test_a_text_agent_takes_its_server_out_by_share_by_drain_and_by_its_word_tha
 ):
     port = free_port()
     one_worker(sandbox)
-    sandbox.edit("eu-west.yaml", "least_connections", "round_robin")
-    sandbox.edit("eu-west.yaml", "weight: 2, max_connections: 500", "weight: 1")
-    agent = f"      agent: {{type: text, port: {port}, send: 'state\\n', interval: 200ms, timeout: 10s}}\n"
-    sandbox.edit("eu-west.yaml", "      health:", f"{agent}      health:")
-    for server in ("web-2", "web-3"):
-        text = (sandbox.config / "eu-west.yaml").read_text()
-        (sandbox.config / "eu-west.yaml").write_text(
-            "\n".join(line for line in text.split("\n") if f"id: {server}," not in line)
-        )
-    other = f"        - {{id: other, host: 127.0.0.2, port: {sandbox.ports['9001']}}}\n"
-    sandbox.edit("eu-west.yaml", "      agent:", f"{other}      agent:")
+    equal_weights(sandbox)
+    sandbox.file("eu-west.yaml").update(
+        "balancer/pools/web",
+        servers=[
+            {"id": "web-1", "host": "127.0.0.1", "port": sandbox.ports["9001"], "weight": 1},
+            {"id": "other", "host": "127.0.0.2", "port": sandbox.ports["9001"]},
+        ],
+        agent={
+            "type": "text",
+            "port": port,
+            "send": r"state\n",
+            "interval": "200ms",
+            "timeout": "10s",
+        },
+    )
     with socketserver.ThreadingTCPServer(("127.0.0.1", port), Line) as server:
         server.said = b"100% ready up\n"
         threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()

@@ -11,6 +11,7 @@ from gslb.tools.demo.clients import get
 from tests.support.alert_services import Alertmanager
 from tests.support.certificates import Authority
 from tests.support.redis_server import RedisServer
+from tests.support.sample_edits import serve_https
 from tests.support.sandbox import running, until
 from tests.support.small_sandbox import SmallSandbox, wait_for_nodes
 from tests.support.webhook import Hook
@@ -28,13 +29,12 @@ def manager(tmp_path_factory):
 def cluster(tmp_path_factory, manager):
     hook, box = Hook(), SmallSandbox(tmp_path_factory.mktemp("alerts"))
     box.constants["control.alerts.rules.MEET_S"] = 5
-    box.edit(
-        "gslb.yaml",
-        "\nservices:",
-        f"\nalerts:\n  receivers:\n    ops: {{webhook: 'http://127.0.0.1:{hook.server_port}/'}}\n"
-        f"    prometheus: {{alertmanager: ['{manager.url}']}}\n"
-        "  rules:\n    region_lost: {keep: 1s}\n    capacity_short: {for: 2s, keep: 1s}\nservices:",
-    )
+    receivers = {
+        "ops": {"webhook": f"http://127.0.0.1:{hook.server_port}/"},
+        "prometheus": {"alertmanager": [manager.url]},
+    }
+    rules = {"region_lost": {"keep": "1s"}, "capacity_short": {"for": "2s", "keep": "1s"}}
+    box.file("gslb.yaml").add("alerts", {"receivers": receivers, "rules": rules})
     with running(box.cluster()) as members:
         box.wait_ready()
         yield box, members, hook
@@ -139,20 +139,18 @@ def test_of_two_edges_one_tells_and_the_other_if_that_one_is_gone_and_a_silence_
     )
     box.constants["control.sync.store_sync.REPORT_TTL_S"] = 7
     second = f"http://127.0.0.1:{box.add_edge('edge-2')['admin']}"
-    box.edit(
-        "gslb.yaml",
-        "\nservices:",
-        f"\nalerts:\n  receivers:\n    ops: {{webhook: 'http://127.0.0.1:{hook.server_port}/'}}\n"
-        "  rules:\n    region_lost: {keep: 1s}\n    certificate_expiry: {for: 4s}\n"
-        "    capacity_short: {for: 1s}\n    node_lost: {for: 1s}\nservices:",
-    )
+    receivers = {"ops": {"webhook": f"http://127.0.0.1:{hook.server_port}/"}}
+    rules = {
+        "region_lost": {"keep": "1s"},
+        "certificate_expiry": {"for": "4s"},
+        "capacity_short": {"for": "1s"},
+        "node_lost": {"for": "1s"},
+    }
+    box.file("gslb.yaml").add("alerts", {"receivers": receivers, "rules": rules})
     # every node sees the certificate of eu-west: it ends soon
     authority = Authority(tmp_path / "keys")
-    where = f"127.0.0.1:{box.ports['8101']}"
-    tls = f"tls: {{certificates: [{authority.issue('127.0.0.1', days=5).listen}]}}"
-    box.edit("eu-west.yaml", f'url: "http://{where}', f'url: "https://{where}')
-    box.edit("eu-west.yaml", f'listen: ["{where}"]', f'listen: [{{address: "{where}", {tls}}}]')
-    box.edit("gslb.yaml", "probe: {", f'probe: {{ca: "{authority.file}", ')
+    serve_https(box, "eu-west", authority.issue("127.0.0.1", days=5))
+    box.file("gslb.yaml").add("probe/ca", authority.file)
 
     def alerts(node):
         return get(f"{node}/v1/alerts").json()

@@ -18,9 +18,10 @@ from gslb.tools.demo.clients import get
 from gslb.tools.demo.cluster import ProcessGroup
 from gslb.tools.demo.scaler import pid_files
 from tests.support.background_load import Load
+from tests.support.config_file import ConfigFile
 from tests.support.node_processes import alive
 from tests.support.redis_server import RedisServer
-from tests.support.sample_edits import alert_rule
+from tests.support.sample_edits import alert_rule, use_ports
 from tests.support.sandbox import free_port, running, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
@@ -29,15 +30,15 @@ pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 @pytest.fixture
 def box(sandbox):
     """Region us-east, quick to decide."""
-    for old, new in (
-        ("window: 10s", "window: 2s"),
-        ("{up: 20s, down: 30s}", "{up: 2s, down: 2s}"),
-        ("drain: 10s", "drain: 1s"),
-        ("max: 6", "max: 4"),
-        ("{requests: 300}", "{requests: 20}"),
-        ("{requests: 50}", "{requests: 5}"),
-    ):
-        sandbox.edit("us-east.yaml", old, new)
+    sandbox.file("us-east.yaml").update(
+        "balancer/pools/web/scaling",
+        max=4,
+        window="2s",
+        up={"requests": 20},
+        down={"requests": 5},
+        cooldown={"up": "2s", "down": "2s"},
+        drain="1s",
+    )
     return sandbox
 
 
@@ -66,8 +67,9 @@ def scaled(box):
 
 def test_a_server_comes_with_the_load_and_goes_after_it(box):
     # a busy machine answers no more than 20 a second
-    box.edit("us-east.yaml", "{requests: 20}", "{requests: 6}")
-    box.edit("us-east.yaml", "{requests: 5}", "{requests: 2}")
+    box.file("us-east.yaml").update(
+        "balancer/pools/web/scaling", up={"requests": 6}, down={"requests": 2}
+    )
     with running(box.cluster(), "us-east", "us-east-backends"):
         until(lambda: len(serving(box)) == 3, 20, "the declared servers")
         url = f"http://127.0.0.1:{box.ports['8102']}/"
@@ -97,12 +99,9 @@ def test_a_server_comes_with_the_load_and_goes_after_it(box):
 
 
 def test_a_driver_that_fails_is_reported_and_retried_later(box):
-    box.edit(
-        "us-east.yaml",
-        "[python3, -m, gslb.tools.demo.scaler]",
-        "[sh, -c, 'echo no quota >&2; false']",
-    )
-    box.edit("us-east.yaml", "min: 3", "min: 4")
+    east = box.file("us-east.yaml")
+    east.set("balancer/pools/web/scaling/driver/exec", ["sh", "-c", "echo no quota >&2; false"])
+    east.set("balancer/pools/web/scaling/min", 4)
     with running(box.cluster(), "us-east", "us-east-backends"):
         until(lambda: bool(events(box, "up")), 20, "an event")
         (event,) = events(box, "up")
@@ -165,8 +164,9 @@ def cloud(box):
     """The driver of us-east, which needs a fourth server."""
     with ThreadingHTTPServer(("127.0.0.1", free_port()), Cloud) as server:
         url = f"http://127.0.0.1:{server.server_port}/"
-        box.edit("us-east.yaml", "exec: [python3, -m, gslb.tools.demo.scaler]", f'webhook: "{url}"')
-        box.edit("us-east.yaml", "min: 3", "min: 4")
+        box.file("us-east.yaml").update(
+            "balancer/pools/web/scaling", min=4, driver={"webhook": url, "list": True}
+        )
         box.constants["control.autoscaling.reconciler.RETRY_S"] = 2.0
         server.cluster = box.cluster()
         server.servers, server.calls, server.lock, server.may_start = (
@@ -202,8 +202,7 @@ def alerts(box):
 def test_a_new_control_goes_on_with_a_server_that_is_leaving(box, cloud):
     with running(cloud.cluster, "us-east", "us-east-backends"):
         until(lambda: len(serving(box)) == 4, 20, "a fourth server")
-        box.edit("us-east.yaml", "min: 4", "min: 3")
-        box.edit("us-east.yaml", "drain: 1s", "drain: 60s")
+        box.file("us-east.yaml").update("balancer/pools/web/scaling", min=3, drain="60s")
         assert box.gslb("reload", "--node", admin(box)).returncode == 0
         until(
             lambda: scaling(box)["pools"]["web"]["terminating"] or not cloud.servers,
@@ -220,7 +219,7 @@ def test_servers_of_a_late_driver_are_found_even_if_control_died_meanwhile(box, 
     cloud.servers["theirs"] = {"server_id": "theirs", "host": "127.0.0.1", "port": 1, "id": ""}
     cloud.may_start.clear()
     if not killed:
-        box.edit("us-east.yaml", "list: true", "list: true, timeout: 2s")
+        box.file("us-east.yaml").add("balancer/pools/web/scaling/driver/timeout", "2s")
     with running(cloud.cluster, "us-east", "us-east-backends"):
         until(lambda: calls(cloud, "up"), 40, "a call for a fourth server")
         if killed:
@@ -245,7 +244,7 @@ def test_servers_of_a_late_driver_are_found_even_if_control_died_meanwhile(box, 
 
 
 def test_a_dead_server_is_replaced_at_max_but_not_if_half_of_the_pool_is_down(box, cloud):
-    alert_rule(box, "scaling_suspended", "for: 0s")
+    alert_rule(box, "scaling_suspended", {"for": "0s"})
     with running(cloud.cluster, "us-east", "us-east-backends") as cluster:
         until(lambda: len(serving(box)) == 4, 40, "a fourth server")
         (first,) = cloud.servers
@@ -281,11 +280,8 @@ def test_a_server_that_an_operator_removes_is_terminated(box, cloud):
 def add_node(box, cluster, redis):
     """A second node of us-east; returns the URL of its admin API."""
     shutil.copytree(box.config, box.folder / "second")
-    file = box.folder / "second/us-east.yaml"
-    text, ports = file.read_text(), (free_port(), free_port())
-    for sample, port in zip(("8102", "9472"), ports, strict=True):
-        text = text.replace(str(box.ports[sample]), str(port))
-    file.write_text(text)
+    file, ports = box.folder / "second/us-east.yaml", (free_port(), free_port())
+    use_ports(ConfigFile(file), *ports)
     cluster.members["second"] = ProcessGroup(
         "second",
         [

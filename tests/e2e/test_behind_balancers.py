@@ -115,26 +115,28 @@ def shops(sandbox, tmp_path):
     short_ttls(sandbox)
     for region, (address, _, server_port) in REGIONS.items():
         ports[region] = free_port()
-        path = sandbox.config / f"{region}.yaml"
-        text = path.read_text().partition("  routes:")[0]
-        text = re.sub(r"(?m)^addresses: .*$", f"addresses: [{address}]", text)
-        text = re.sub(r"(?m)^url: .*$", f"url: https://{region}.example.com:{ports[region]}", text)
-        path.write_text(
-            f"{text}  trusted_proxies: [127.0.0.1]\n  routes:\n"
-            "    - {match: {host: www.example.com, path: /old}, redirect: {to: '{scheme}://{host}/new'}}\n"
-            "    - {match: {}, pool: web}\n  pools:\n"
-            "    web: {sticky: {by: cookie}, health: {type: http, path: /health, timeout: 10s}, "
-            f"servers: [{{host: 127.0.0.1, port: {sandbox.ports[server_port]}}}]}}\n"
-        )
+        file = sandbox.file(f"{region}.yaml")
+        file.set("addresses", [address])
+        file.set("url", f"https://{region}.example.com:{ports[region]}")
+        redirect = {
+            "match": {"host": "www.example.com", "path": "/old"},
+            "redirect": {"to": "{scheme}://{host}/new"},
+        }
+        pool = {
+            "servers": [{"host": "127.0.0.1", "port": sandbox.ports[server_port]}],
+            "sticky": {"by": "cookie"},
+            "health": {"type": "http", "path": "/health", "timeout": "10s"},
+        }
+        file.add("balancer/trusted_proxies", ["127.0.0.1"])
+        file.prepend("balancer/routes", redirect)
+        file.set("balancer/pools/web", pool)
         server = ThreadingHTTPServer(("127.0.0.1", sandbox.ports[server_port]), Shop)
         server.users = set()
         threading.Thread(target=server.serve_forever, args=(0.1,), daemon=True).start()
         started.append(server)
     (sandbox.config / "cookie.key").write_text("the same secret on every node\n")
-    sandbox.edit(
-        "gslb.yaml", "cluster: example", "secrets: {cookie: {file: cookie.key}}\ncluster: example"
-    )
-    sandbox.edit("gslb.yaml", "rise: 2", f"rise: 2, ca: {authority.file}")
+    sandbox.file("gslb.yaml").add("secrets", {"cookie": {"file": "cookie.key"}})
+    sandbox.file("gslb.yaml").add("probe/ca", authority.file)
     yield authority, ports
     for server in started:
         server.shutdown()
@@ -246,12 +248,12 @@ def check_log_in(ada):
 def test_a_balancer_that_passes_tls_on(sandbox, shops, tmp_path):
     authority, ports = shops
     issued, listen = authority.issue("www.example.com"), free_port()
-    sandbox.edit(
-        "eu-west.yaml",
-        "  listen: [",
-        f'  listen: [{{address: "127.0.0.1:{listen}", proxy_protocol: [127.0.0.1], '
-        f"tls: {{certificates: [{issued.listen}]}}}}, ",
-    )
+    listener = {
+        "address": f"127.0.0.1:{listen}",
+        "proxy_protocol": ["127.0.0.1"],
+        "tls": {"certificates": [issued.pair]},
+    }
+    sandbox.file("eu-west.yaml").prepend("balancer/listen", listener)
     haproxy = shown(
         "haproxy",
         1,

@@ -21,8 +21,8 @@ def share(client, server, requests=30):
 
 
 def test_what_one_worker_sees_opens_the_breaker_in_every_worker(sandbox):
-    rules = "breaker: {failures: 3, open_for: 1h}"
-    with region(sandbox, rules) as (servers, (first, second)):
+    breaker = {"failures": 3, "open_for": "1h"}
+    with region(sandbox, breaker=breaker) as (servers, (first, second)):
         bad = servers[2]
         bad.status = 500
         until(
@@ -45,8 +45,14 @@ def test_what_one_worker_sees_opens_the_breaker_in_every_worker(sandbox):
 
 
 def test_a_half_open_server_gets_one_probe_a_node_and_comes_back_by_steps(sandbox):
-    rules = "breaker: {failures: 3, open_for: 1s, half_open_probes: 1, half_open_successes: 2, ramp: 10m}"
-    with region(sandbox, rules) as (servers, clients):
+    breaker = {
+        "failures": 3,
+        "open_for": "1s",
+        "half_open_probes": 1,
+        "half_open_successes": 2,
+        "ramp": "10m",
+    }
+    with region(sandbox, breaker=breaker) as (servers, clients):
         bad = servers[2]
         bad.status = 500
         opened = 'gslb_breaker_opened_total{pool="web",server="web-3"}'
@@ -73,8 +79,8 @@ def test_a_half_open_server_gets_one_probe_a_node_and_comes_back_by_steps(sandbo
 
 
 def test_a_worker_that_dies_with_the_lease_does_not_keep_the_breaker_half_open(sandbox):
-    rules = "breaker: {failures: 3, open_for: 500ms, ramp: 500ms}"
-    with region(sandbox, rules) as (servers, clients):
+    breaker = {"failures": 3, "open_for": "500ms", "ramp": "500ms"}
+    with region(sandbox, breaker=breaker) as (servers, clients):
         bad = servers[2]
         bad.status = 500
         with contextlib.suppress(OSError), Traffic(clients):
@@ -95,8 +101,8 @@ def test_a_worker_that_dies_with_the_lease_does_not_keep_the_breaker_half_open(s
 
 
 def test_an_outlier_is_ejected_and_only_one_of_three(sandbox):
-    rules = "outliers: {consecutive_5xx: 4, base_ejection: 2s}"
-    with region(sandbox, rules) as (servers, clients):
+    outliers = {"consecutive_5xx": 4, "base_ejection": "2s"}
+    with region(sandbox, outliers=outliers) as (servers, clients):
         servers[1].status = servers[2].status = 500
         with Traffic(clients):
             until(
@@ -112,8 +118,8 @@ def test_an_outlier_is_ejected_and_only_one_of_three(sandbox):
 
 
 def test_in_a_panic_all_get_requests_and_status_says_so(sandbox):
-    rules = "breaker: {failures: 2, open_for: 1h}\n      panic_threshold: 60%"
-    with region(sandbox, rules) as (servers, clients):
+    breaker = {"failures": 2, "open_for": "1h"}
+    with region(sandbox, breaker=breaker, panic_threshold="60%") as (servers, clients):
         servers[1].status = servers[2].status = 500
         with Traffic(clients):
             until(lambda: sandbox.status("9471")["panic"]["web"]["panic"], 10, "panic")

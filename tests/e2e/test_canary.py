@@ -36,19 +36,13 @@ class Edges:
         ports = box.add_edge("edge-2")
         self.box, self.dns = box, (box.dns, ("127.0.0.1", ports["dns"]))
         self.admin = box.admin, f"http://127.0.0.1:{ports['admin']}"
-        self.chain, self.canary_s = "steering: [nearest] ", SHORT_S
-        box.edit(
-            "gslb.yaml",
-            "cluster: example ",
-            f"reload: {{moves_max: 100%, canary: {SHORT_S}s}}\ncluster: example ",
-        )
+        box.file("gslb.yaml").add("reload", {"moves_max": "100%"})
         self.send_to("eu-west", SHORT_S)
 
     def send_to(self, region, canary_s):
-        new = f"steering: [{{failover: {{order: [{region}]}}}}] "
-        self.box.edit("gslb.yaml", self.chain, new)
-        self.box.edit("gslb.yaml", f"canary: {self.canary_s}s", f"canary: {canary_s}s")
-        self.chain, self.canary_s = new, canary_s
+        file = self.box.file("gslb.yaml")
+        file.set("services/www.example.com/steering", [{"failover": {"order": [region]}}])
+        file.update("reload", canary=f"{canary_s}s")
 
     @contextlib.contextmanager
     def running(self, redis):
@@ -206,18 +200,19 @@ def test_a_change_with_a_problem_stops_at_the_first_edge(edges):
 def test_a_new_geo_database_reaches_one_edge_first_and_none_that_starts_untried(edges):
     box, own = edges.box, edges.box.folder / "own.mmdb"
     shutil.copy(small_geo(), own)
-    box.edit("gslb.yaml", str(small_geo()), str(own))
-    box.edit("gslb.yaml", edges.chain, "steering: [nearest] ")
+    file = box.file("gslb.yaml")
+    file.set("geo/database", own)
+    file.set("services/www.example.com/steering", ["nearest"])
     box.constants["control.rollout.geo_updates.CHECK_INTERVAL_S"] = 0.2
     canary_s = 3  # on a busy machine, the first edge needs a while for the file
-    box.edit("gslb.yaml", f"canary: {SHORT_S}s", f"canary: {canary_s}s")
+    file.set("reload/canary", f"{canary_s}s")
     with RedisServer() as redis, edges.running(redis):
         written_at = time.time()
         own.write_bytes(everybody_in("US", 39.0, -77.5))
         edges.wait_for("us-east", "us-east")
         first, second = (edges.used_at(edge, written_at, "geo database") for edge in (0, 1))
         assert first < second > written_at + canary_s
-        box.edit("gslb.yaml", "moves_max: 100%", "moves_max: 20%")
+        file.set("reload/moves_max", "20%")
         assert box.gslb("reload", "--now").returncode == 0
     own.write_bytes(everybody_in("IE", 53.3, -6.3))
     with running(box.cluster(), "edge-1"):

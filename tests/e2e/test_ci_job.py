@@ -8,10 +8,11 @@ import subprocess
 import pytest
 from ruamel.yaml import YAML
 
+from tests.support.config_file import ConfigFile
 from tests.support.forked_gslb import forked_gslb
 from tests.support.sandbox import ROOT
 
-SECRETS = "secrets: {cluster: {env: CLUSTER_KEY}, cookie: {file: /run/secrets/cookie}}\ncluster:"
+SECRETS = {"cluster": {"env": "CLUSTER_KEY"}, "cookie": {"file": "/run/secrets/cookie"}}
 
 
 @pytest.fixture
@@ -22,8 +23,7 @@ def job(tmp_path):
     [steps] = [one["steps"] for one in YAML(typ="safe", pure=True).load(shown)["jobs"].values()]
     for folder in (tmp_path, tmp_path / "old"):
         shutil.copytree(ROOT / "regions", folder / "regions", ignore=shutil.ignore_patterns(".*"))
-        shared = folder / "regions/gslb.yaml"
-        shared.write_text(shared.read_text().replace("cluster:", SECRETS, 1))
+        ConfigFile(folder / "regions/gslb.yaml").add("secrets", SECRETS)
 
     def run():
         environment, output = {"PATH": f"{programs}:{os.environ['PATH']}"}, ""
@@ -44,14 +44,11 @@ def job(tmp_path):
 
 def test_it_tells_what_changes_and_fails_after_a_mistake(job, tmp_path):
     assert "no client moves" in job()[1]
-    file = tmp_path / "regions/gslb.yaml"
-    sound = file.read_text()
-    file.write_text(
-        sound.replace("steering: [nearest] ", "steering: [{failover: {order: [us-east]}}] ")
-    )
+    file = ConfigFile(tmp_path / "regions/gslb.yaml")
+    file.set("services/www.example.com/steering", [{"failover": {"order": ["us-east"]}}])
     succeeded, output = job()
     assert succeeded == 2, output
     assert re.search(r"www\.example\.com\s+eu-west\s+us-east", output), output
-    file.write_text(sound.replace("steering: [nearest] ", "steering: [nearst] "))
+    file.set("services/www.example.com/steering", ["nearst"])
     succeeded, output = job()
     assert succeeded == 0 and "did you mean 'nearest'?" in output, output

@@ -53,7 +53,8 @@ def demo(tmp_path_factory):
     sandbox = Sandbox(tmp_path_factory.mktemp("page"))
     one_worker(sandbox)
     for region in ("eu-west", "us-east", "ap-south"):
-        sandbox.edit(f"{region}.yaml", "interval: 1s", "interval: 3s")  # fewer health checks
+        # fewer health checks
+        sandbox.file(f"{region}.yaml").set("balancer/pools/web/health/interval", "3s")
     # fewer requests, as many DNS queries
     env = os.environ | constants_environment({"tools.demo.visitors.PAUSE_S": 5.0})
     out = sandbox.folder / "out"
@@ -182,8 +183,7 @@ async def test_a_page_stays_open_while_its_node_restarts_and_until_its_token_is_
     made = json.loads(
         FORK_SERVER.run([sys.executable, "-m", "gslb", "token", "ada", "--json"], 30).stdout
     )
-    row = f'{{token: "{made["token"]}"}}'
-    sandbox.edit("gslb.yaml", "zones:\n", f"admin: {{operators: {{ada: {row}}}}}\nzones:\n")
+    sandbox.file("gslb.yaml").add("admin", {"operators": {"ada": {"token": made["token"]}}})
     with running(sandbox.cluster(), "edge-1") as cluster:
         until(lambda: get(f"{sandbox.admin}/healthz").status == 200, 20, "the edge runs")
         async with opened(browser, f"{sandbox.admin}/#token={made['secret']}") as page:
@@ -202,7 +202,7 @@ async def test_a_page_stays_open_while_its_node_restarts_and_until_its_token_is_
             # nobody had to press reload
             assert await page.browser.look("window.opened") == "before the restart"
 
-            sandbox.edit("gslb.yaml", row, "{token: 'sha256:" + 64 * "0" + "'}")
+            sandbox.file("gslb.yaml").set("admin/operators/ada/token", "sha256:" + 64 * "0")
             assert (
                 await asyncio.to_thread(sandbox.gslb, "reload", "--node", sandbox.admin)
             ).returncode == 0

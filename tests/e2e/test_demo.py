@@ -26,7 +26,7 @@ def test_a_step_that_fails_is_named(small, monkeypatch):
     monkeypatch.setattr(rehearsal.Rehearsal, "run", lambda self: small.wait_ready() or run(self))
     monkeypatch.setattr(rehearsal, "READY_MAX_S", 1.0)  # the cluster is ready by then
     # Brazil no longer gets the nearest
-    small.edit("gslb.yaml", "steering: [nearest]", "steering: [failover]")
+    small.file("gslb.yaml").set("services/www.example.com/steering", ["failover"])
     out = small.gslb_here("demo", "--once", "--json")
     assert out.exit_code == 1
     failed = [step for step in json.loads(out.stdout)["steps"] if not step["ok"]]

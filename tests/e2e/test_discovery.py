@@ -14,18 +14,21 @@ NAME = "_http._tcp.app.example.com"
 @pytest.fixture
 def region(small):
     """eu-west, whose servers are found by SRV records: the sandbox, the resolver, its members."""
-    text = (small.config / "eu-west.yaml").read_text()
-    start, end = text.index("      servers:\n"), text.index("      health:")
     with DnsServer() as names:
-        rule = (
-            f"      discover: {{name: {NAME}, type: SRV, resolvers: ['127.0.0.1:{names.port}'], "
-            "min_interval: 300ms, max_interval: 600ms}\n"
-        )
+        rule = {
+            "name": NAME,
+            "type": "SRV",
+            "resolvers": [f"127.0.0.1:{names.port}"],
+            "min_interval": "300ms",
+            "max_interval": "600ms",
+        }
         small.constants["control.servers.discovery.RETRY_S"] = 0.5
         backends = small.cluster()  # planned with the servers of the sample
-        before = text[:start].replace("least_connections", "round_robin")
-        rest = text[end:].replace("{attempts: 2}", "{attempts: 3}")
-        (small.config / "eu-west.yaml").write_text(before + rule + rest)
+        west = small.file("eu-west.yaml")
+        west.remove("balancer/pools/web/servers")
+        west.update(
+            "balancer/pools/web", discover=rule, algorithm="round_robin", retries={"attempts": 3}
+        )
         point(small, names, "9001", "9002")
         names.records["a.example.com", "A"] = 1, ["127.0.0.1"]
         with running(backends, "eu-west", "eu-west-backends") as cluster:
@@ -93,7 +96,8 @@ def test_a_typo_in_the_name_takes_no_server_from_clients(region):
     """Neither in the name of a pool that has servers, nor where a pool begins to discover them."""
     box, names, _ = region
     until(lambda: serving(box) == places(box, "9001", "9002"), 20, "two servers")
-    box.edit("eu-west.yaml", NAME, "_htpp._tcp.app.example.com")
+    west = box.file("eu-west.yaml")
+    west.set("balancer/pools/web/discover/name", "_htpp._tcp.app.example.com")
     assert box.gslb("reload").returncode == 0
     until(
         lambda: "_htpp" in box.status("9471")["discovery"]["web"]["problem"],
@@ -102,14 +106,14 @@ def test_a_typo_in_the_name_takes_no_server_from_clients(region):
     )
     assert serving(box) == places(box, "9001", "9002")
 
-    box.edit("eu-west.yaml", "  pools:\n    web:", "  pools:\n    next:")
-    box.edit("eu-west.yaml", "pool: web}", "pool: next}")
+    west.add("balancer/pools/next", west.remove("balancer/pools/web"))
+    west.set("balancer/routes/0/pool", "next")
     refused = box.gslb("reload").stdout
     assert (
         "pool next in eu-west: with this configuration, clients have no server: it has no"
         in refused
     )
-    box.edit("eu-west.yaml", "_htpp._tcp.app.example.com", NAME)
+    west.set("balancer/pools/next/discover/name", NAME)
     # three lookups take longer than until a node looks for servers that are lost with new files
     names.delay_s = 0.5
     assert box.gslb("reload").returncode == 0

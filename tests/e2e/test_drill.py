@@ -13,6 +13,7 @@ import pytest
 
 from gslb.tools.drill import clients, run
 from tests.support.certificates import Authority
+from tests.support.sample_edits import serve_https
 from tests.support.sandbox import FORK_SERVER, patience, running, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
@@ -78,8 +79,8 @@ def test_a_region_with_another_balancer_is_drilled_without_touching_it(box):
 
 def test_clients_that_stay_in_their_fence_are_explained_and_fail_no_drill(box):
     # the first sample client, and this host
-    fence = "{fence: {countries: {DE: [eu-west]}, unknown: [eu-west]}}"
-    box.edit("gslb.yaml", "steering: [nearest]", f"steering: [{fence}, nearest]")
+    fence = {"countries": {"DE": ["eu-west"]}, "unknown": ["eu-west"]}
+    box.file("gslb.yaml").set("services/www.example.com/steering", [{"fence": fence}, "nearest"])
     done = drill(box, "--kind", "kill", "--for", "8s", "--json")
     assert done.stdout, done.stderr
     report = json.loads(done.stdout)
@@ -112,8 +113,7 @@ def test_a_region_that_loses_its_servers_is_drilled_and_leaves_nothing_behind(bo
 @pytest.mark.needs("redis-server")
 def test_without_health_checks_it_fails(box):
     """The proof that it measures gslb and not itself: nothing is told to the nodes but by the network."""
-    box.edit("gslb.yaml", "\nprobe: {", "\nprobe: {fall: 100, ")
-    box.edit("gslb.yaml", " fall: 3,", "")
+    box.file("gslb.yaml").set("probe/fall", 100)
     done = drill(box, "--kind", "partition", "--for", "4s", "--json")
     assert done.exit_code == 1, done.stderr
     assert "DNS still returned eu-west at the end" in json.loads(done.stdout)["violations"]
@@ -142,14 +142,11 @@ def test_one_that_is_interrupted_ends_everything(box, tmp_path, command, number,
 def serve_only_a_login_page_over_https(box):
     """As a real service may: by certificates of a private authority, and with 404 for all paths but one."""
     authority = Authority(box.folder / "keys")
-    issued = authority.issue("www.example.com", "127.0.0.1").listen
-    for region, sample in (("eu-west", "8101"), ("us-east", "8102")):
-        where = f"127.0.0.1:{box.ports[sample]}"
-        box.edit(f"{region}.yaml", f'url: "http://{where}', f'url: "https://{where}')
-        listen = f'listen: [{{address: "{where}", tls: {{certificates: [{issued}]}}}}]'
-        box.edit(f"{region}.yaml", f'listen: ["{where}"]', listen)
-        box.edit(f"{region}.yaml", "{match: {}, pool: web}", "{match: {path: /login}, pool: web}")
-    box.edit("gslb.yaml", "probe: {", f'probe: {{ca: "{authority.file}", ')
+    issued = authority.issue("www.example.com", "127.0.0.1")
+    for region in ("eu-west", "us-east"):
+        serve_https(box, region, issued)
+        box.file(f"{region}.yaml").set("balancer/routes/0/match", {"path": "/login"})
+    box.file("gslb.yaml").add("probe/ca", authority.file)
 
 
 def test_a_real_cluster_is_drilled_with_an_override_that_is_removed_afterwards(
@@ -167,10 +164,8 @@ def test_a_real_cluster_is_drilled_with_an_override_that_is_removed_afterwards(
             in refused.stderr
         )
         assert "x status 404, expected 200-399" in refused.stderr
-        box.edit(
-            "gslb.yaml",
-            "  www.example.com:\n",
-            "  www.example.com:\n    drill: {path: /login, expect: 200}\n",
+        box.file("gslb.yaml").add(
+            "services/www.example.com/drill", {"path": "/login", "expect": 200}
         )
         done = drill(box, "--node", box.admin, "--for", "3s", "--json")
         assert done.exit_code == 0, done.stdout + done.stderr

@@ -15,8 +15,6 @@ from tests.support.sandbox import ROOT, running, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
-RECEIVER = "\nalerts: {receivers: {ops: {exec: [/bin/true]}}}\n"
-
 
 @contextmanager
 def spoiled(box, tmp_path, *words):
@@ -47,9 +45,8 @@ def seen(box, region):
 
 
 def test_every_task_of_an_edge_fails_and_goes_on(sandbox, tmp_path):
-    sandbox.edit("gslb.yaml", "workers: 1", "workers: 0")
-    with (sandbox.config / "gslb.yaml").open("a") as file:
-        file.write(RECEIVER)
+    sandbox.file("gslb.yaml").set("edge/workers", 0)
+    sandbox.file("gslb.yaml").add("alerts", {"receivers": {"ops": {"exec": ["/bin/true"]}}})
     words = "edge", "--name", "edge-1", "--state-directory", str(tmp_path)
     members = running(sandbox.cluster(), "eu-west", "eu-west-backends")
     with members as cluster, spoiled(sandbox, tmp_path, *words) as found:
@@ -75,15 +72,16 @@ def test_every_task_of_an_edge_fails_and_goes_on(sandbox, tmp_path):
 
 
 def test_every_task_of_a_region_fails_and_goes_on(sandbox, tmp_path):
-    sandbox.edit("eu-west.yaml", "workers: auto", "workers: 0")
+    sandbox.file("eu-west.yaml").set("balancer/workers", 0)
     with running(sandbox.cluster(), "eu-west-backends"), DnsServer() as names:
         names.records["a.example.com", "A"] = 1, ["127.0.0.1"]
-        port = sandbox.ports["9001"]
-        rule = (
-            f"{{name: a.example.com, type: A, port: {port}, resolvers: ['127.0.0.1:{names.port}']}}"
-        )
-        pool = f"  pools:\n    found: {{discover: {rule}}}\n"
-        sandbox.edit("eu-west.yaml", "  pools:\n", pool)
+        rule = {
+            "name": "a.example.com",
+            "type": "A",
+            "port": sandbox.ports["9001"],
+            "resolvers": [f"127.0.0.1:{names.port}"],
+        }
+        sandbox.file("eu-west.yaml").add("balancer/pools/found", {"discover": rule})
         with spoiled(
             sandbox, tmp_path, "region", "--name", "eu-west", "--state-directory", str(tmp_path)
         ) as found:

@@ -8,7 +8,6 @@ import pytest
 
 from tests.support.sample_edits import alert_rule, sees_all_up
 from tests.support.sandbox import running, until
-from tests.support.small_geo import small_geo
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
@@ -29,14 +28,11 @@ def request(port, client):
 
 
 def test_germans_stay_in_their_region_whatever_happens_to_it(small):
-    small.edit(
-        "gslb.yaml",
-        "steering: [nearest]",
-        "steering: [{fence: {countries: {DE: [eu-west]}}}, nearest]",
-    )
-    corrections = f"{{{GERMAN}/32: {{country: DE}}, {BRITISH}/32: {{country: GB}}}}"
-    small.edit("gslb.yaml", "\ngeo:\n", f"\ngeo:\n  corrections: {corrections}\n")
-    alert_rule(small, "fence_down", "for: 0s")
+    file = small.file("gslb.yaml")
+    file.prepend("services/www.example.com/steering", {"fence": {"countries": {"DE": ["eu-west"]}}})
+    corrections = {f"{GERMAN}/32": {"country": "DE"}, f"{BRITISH}/32": {"country": "GB"}}
+    file.add("geo/corrections", corrections)
+    alert_rule(small, "fence_down", {"for": "0s"})
     door, region = small.ports["8080"], small.ports["8101"]
 
     with running(small.cluster()) as cluster:
@@ -81,14 +77,12 @@ def test_germans_stay_in_their_region_whatever_happens_to_it(small):
 
 
 def test_an_edge_that_starts_with_a_broken_geoip_database_keeps_the_fence(small):
-    small.edit(
-        "gslb.yaml",
-        "steering: [nearest]",
-        "steering: [{fence: {countries: {DE: [us-east]}}}, nearest]",
-    )
-    small.edit("gslb.yaml", "\n    when_all_down: all", "\n    families: together")
+    file = small.file("gslb.yaml")
+    file.prepend("services/www.example.com/steering", {"fence": {"countries": {"DE": ["us-east"]}}})
+    file.remove("services/www.example.com/when_all_down")
+    file.add("services/www.example.com/families", "together")
     (small.folder / "broken.mmdb").write_bytes(b"half a download")
-    small.edit("gslb.yaml", str(small_geo()), str(small.folder / "broken.mmdb"))
+    file.set("geo/database", small.folder / "broken.mmdb")
     with running(small.cluster()):
         small.wait_ready()
         assert small.region_of(BERLIN) == "us-east"

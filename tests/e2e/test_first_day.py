@@ -6,6 +6,7 @@ import pytest
 
 from gslb.tools.demo.clients import get
 from tests.support.certificates import Authority
+from tests.support.sample_edits import serve_https
 from tests.support.sandbox import free_port, running, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
@@ -17,8 +18,7 @@ def log_lines(cluster, name, text):
 
 
 def test_servers_without_a_configured_check_are_missed_and_the_log_says_which_and_why(small):
-    file = small.config / "eu-west.yaml"
-    file.write_text(re.sub(r"\n *health: .*", "", file.read_text()))
+    small.file("eu-west.yaml").remove("balancer/pools/web/health")
     with running(small.cluster()) as cluster:
         small.wait_ready()
         cluster.kill("eu-west-backends")
@@ -42,10 +42,7 @@ def test_servers_without_a_configured_check_are_missed_and_the_log_says_which_an
 
 def test_why_a_region_is_down_is_said_everywhere_and_a_private_authority_can_be_trusted(small):
     authority = Authority(small.folder / "keys")
-    where = f"127.0.0.1:{small.ports['8101']}"
-    tls = f"tls: {{certificates: [{authority.issue('127.0.0.1').listen}]}}"
-    small.edit("eu-west.yaml", f'url: "http://{where}', f'url: "https://{where}')
-    small.edit("eu-west.yaml", f'listen: ["{where}"]', f'listen: [{{address: "{where}", {tls}}}]')
+    serve_https(small, "eu-west", authority.issue("127.0.0.1"))
     small.constants["control.problems.component.START_S"] = 0
 
     def alerts():
@@ -74,7 +71,7 @@ def test_why_a_region_is_down_is_said_everywhere_and_a_private_authority_can_be_
             )
         shown = small.gslb("status", "--node", small.admin).stdout
         assert " ".join(shown.split()).count("know the authority of its certificate") == 1
-        small.edit("gslb.yaml", "probe: {", f'probe: {{ca: "{authority.file}", ')
+        small.file("gslb.yaml").add("probe/ca", authority.file)
         assert small.gslb("reload").returncode == 0
         until(lambda: region()["state"] == "up", 20, "eu-west is trusted")
 
@@ -82,10 +79,10 @@ def test_why_a_region_is_down_is_said_everywhere_and_a_private_authority_can_be_
 def test_two_services_that_have_lost_different_regions_are_both_served(small):
     """The regions were both taken for lost, and clients of both services got a 503."""
     for region, host in (("eu-west", "api.example.com"), ("us-east", "www.example.com")):
-        route = f"    - {{match: {{host: {host}}}, pool: lost}}\n"
-        small.edit(f"{region}.yaml", "    - {match: {}", route + "    - {match: {}")
-        servers = f"[{{id: lost-1, host: 127.0.0.1, port: {free_port()}}}]"
-        small.edit(f"{region}.yaml", "  pools:\n", f"  pools:\n    lost: {{servers: {servers}}}\n")
+        file = small.file(f"{region}.yaml")
+        file.prepend("balancer/routes", {"match": {"host": host}, "pool": "lost"})
+        servers = [{"id": "lost-1", "host": "127.0.0.1", "port": free_port()}]
+        file.add("balancer/pools/lost", {"servers": servers})
     with running(small.cluster()):
 
         def served():
@@ -103,16 +100,13 @@ def test_two_services_that_have_lost_different_regions_are_both_served(small):
 
 def test_two_applications_behind_the_front_door_have_urls_of_their_own(small):
     port = small.ports["8101"]
-    small.edit(
-        "eu-west.yaml",
-        "    - {match: {}, pool: web}",
-        "    - {match: {host: api.example.com}, respond: {status: 418}}\n"
-        "    - {match: {host: www.example.com}, pool: web}",
-    )
-    small.edit(
-        "gslb.yaml",
-        "  www.example.com:\n",
-        f"  www.example.com:\n    urls: {{eu-west: 'http://localhost:{port}'}}\n",
+    routes = [
+        {"match": {"host": "api.example.com"}, "respond": {"status": 418}},
+        {"match": {"host": "www.example.com"}, "pool": "web"},
+    ]
+    small.file("eu-west.yaml").set("balancer/routes", routes)
+    small.file("gslb.yaml").add(
+        "services/www.example.com/urls", {"eu-west": f"http://localhost:{port}"}
     )
     with running(small.cluster(), "edge-1", "eu-west", "eu-west-backends"):
         until(lambda: small.front_region() == "eu-west", 20, "the front door")
@@ -127,7 +121,7 @@ def test_two_applications_behind_the_front_door_have_urls_of_their_own(small):
 def test_a_mistake_in_the_files_keeps_nobody_from_the_nodes_that_run(sandbox):
     with running(sandbox.cluster(), "edge-1") as cluster:
         until(lambda: sandbox.status()["alerts"] is not None, 20, "the edge")
-        sandbox.edit("gslb.yaml", "steering: [nearest]", "steering: [nearst]")
+        sandbox.file("gslb.yaml").set("services/www.example.com/steering", ["nearst"])
         shown = sandbox.gslb("status")
         assert "did you mean 'nearest'?" in shown.stderr
         assert "edge-1 reports only its own view at " in shown.stdout

@@ -280,7 +280,7 @@ async def test_curl_keeps_its_authorization_and_an_operator_sees_the_limit(deplo
     )
     deployment.cluster.kill("eu")
     await is_served_by("us")
-    box.edit("gslb.yaml", "max_rate: 10000", "max_rate: 1")
+    box.file("gslb.yaml").set("edge/frontdoor/max_rate", 1)
     assert (await asyncio.to_thread(box.gslb, "reload")).returncode in {0, 1}, "eu doesn't answer"
     async with asyncio.timeout(120):
         while "302" not in await deployment.curl(

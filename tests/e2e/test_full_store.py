@@ -62,8 +62,8 @@ def test_control_stays_small_whatever_is_in_the_store(small):
     cluster = small.cluster()
     cluster.key = ""  # without signatures, the reports of everybody count
     with RedisServer() as redis, Redis.from_url(redis.url) as client:
-        small.edit("gslb.yaml", "redis: []", f"redis: ['{redis.url}']")
-        small.edit("gslb.yaml", "edges:\n  edge-1: {}\n", "")  # nor is any name unknown
+        small.file("gslb.yaml").set("state/redis", [redis.url])
+        small.file("gslb.yaml").remove("edges")  # nor is any name unknown
         with running(cluster, "edge-1"):
             until(lambda: small.status()["store"][0]["up"], START_S, "the edge")
             first = control()

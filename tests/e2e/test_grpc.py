@@ -145,8 +145,8 @@ def regions(tmp_path_factory):
     authority, box, secure = Authority(folder / "keys"), SmallSandbox(folder), free_port()
     issued = authority.issue("*.example.com", "127.0.0.1")
     certificates = f"{issued.listen}, {authority.issue('own.example.com').listen}"
-    front = f'"127.0.0.1:{box.ports["8080"]}"'
-    box.edit("gslb.yaml", f"[{front}]", f"[{{address: {front}, http2: true}}]")
+    front = {"address": f"127.0.0.1:{box.ports['8080']}", "http2": True}
+    box.file("gslb.yaml").set("edge/frontdoor/listen", [front])
     with ExitStack() as stack:
         for region, location, address, sample, port, names in (
             (

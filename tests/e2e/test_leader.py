@@ -6,6 +6,7 @@ from contextlib import closing
 import pytest
 
 from gslb.tools.demo.clients import NoAnswer, ask
+from tests.support.config_file import parse
 from tests.support.sandbox import ROOT, free_port, running, until
 from tests.support.site_server import Site
 
@@ -24,12 +25,9 @@ def test_the_name_follows_the_primary_and_nothing_else(small):
         .replace("198.51.100.21", EAST)
         .replace("8008", str(port))
     )
-    small.edit("gslb.yaml", "\nservices:\n", f"\n{service}")
-    small.edit(
-        "gslb.yaml",
-        "\nzones:",
-        "\nalerts: {rules: {no_leader: {for: 0s}, several_leaders: {for: 0s}}}\nzones:",
-    )
+    small.file("gslb.yaml").add(f"services/{DB}", parse(service)["services"][DB])
+    rules = {"no_leader": {"for": "0s"}, "several_leaders": {"for": "0s"}}
+    small.file("gslb.yaml").add("alerts", {"rules": rules})
     answers = []
 
     def answer():

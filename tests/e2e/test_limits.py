@@ -16,9 +16,8 @@ ADMITTED = 25  # more than all buckets hold
 
 
 def region(sandbox, scope: str) -> None:
-    sandbox.edit("eu-west.yaml", "workers: auto", f"workers: {WORKERS}")
-    words = f"rate: {RATE}/s, burst: {BURST}, quota: {QUOTA}, scope: {scope}, apply: all"
-    sandbox.edit("eu-west.yaml", "balancer:\n", f"balancer:\n  limits: {{all: {{{words}}}}}\n")
+    limit = {"rate": f"{RATE}/s", "burst": BURST, "quota": QUOTA, "scope": scope, "apply": "all"}
+    sandbox.file("eu-west.yaml").update("balancer", workers=WORKERS, limits={"all": limit})
 
 
 def ready(sandbox) -> int:

@@ -40,14 +40,12 @@ def region(tmp_path_factory):
     box.ports |= {"http": box.ports["8101"], "tls": free_port(), "proxy": free_port()}
     box.context = ssl.create_default_context(cafile=authority.file)
     one_worker(box)
-    box.edit(
-        "eu-west.yaml",
-        f'["127.0.0.1:{box.ports["http"]}"]',
-        f"""
-    - "127.0.0.1:{box.ports["http"]}"
-    - {{address: "127.0.0.1:{box.ports["tls"]}", tls: {{certificates: [{issued.listen}]}}}}
-    - {{address: "127.0.0.1:{box.ports["proxy"]}", proxy_protocol: true}}""",
-    )
+    listeners = [
+        f"127.0.0.1:{box.ports['http']}",
+        {"address": f"127.0.0.1:{box.ports['tls']}", "tls": {"certificates": [issued.pair]}},
+        {"address": f"127.0.0.1:{box.ports['proxy']}", "proxy_protocol": True},
+    ]
+    box.file("eu-west.yaml").set("balancer/listen", listeners)
     cluster = box.cluster()
     cluster.launch = launch
     with running(cluster, "eu-west-backends", "eu-west", "edge-1"):
@@ -153,7 +151,7 @@ def test_an_edge_answers_others_by_http_and_dns(region):
 
 def test_in_a_single_process_dns_leaves_the_front_door_its_descriptors(small):
     """The front door may use seven eighths of the 1,024, so DNS must stay below the last eighth."""
-    small.edit("gslb.yaml", "workers: 1", "workers: 0")
+    small.file("gslb.yaml").set("edge/workers", 0)
     cluster = small.cluster()
     cluster.launch = launch
     query = dns.message.make_query("example.com", "SOA")

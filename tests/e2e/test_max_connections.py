@@ -8,6 +8,7 @@ import pytest
 
 from gslb.tools.demo.clients import get
 from tests.support.faulty_server import faulty_servers
+from tests.support.sample_edits import only_first_server
 from tests.support.sandbox import running, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
@@ -15,12 +16,10 @@ HOST, MOST, WORKERS, ASKED = "www.example.com", 3, 2, 24
 
 
 def test_two_workers_share_the_places_of_a_server(sandbox):
-    sandbox.edit("eu-west.yaml", "workers: auto", f"workers: {WORKERS}")
-    text = "algorithm: least_connections"
-    sandbox.edit("eu-west.yaml", text, f"{text}\n      queue: {{size: 50, timeout: 20s}}")
-    sandbox.edit("eu-west.yaml", "weight: 2, max_connections: 500", f"max_connections: {MOST}")
-    for server in ("web-2", "web-3"):
-        sandbox.edit("eu-west.yaml", f"id: {server}, ", f"id: {server}, weight: 0, ")
+    west = sandbox.file("eu-west.yaml")
+    west.set("balancer/workers", WORKERS)
+    west.add("balancer/pools/web/queue", {"size": 50, "timeout": "20s"})
+    only_first_server(sandbox, max_connections=MOST)
     url = f"http://127.0.0.1:{sandbox.ports['8101']}/"
     with faulty_servers(sandbox.ports["9001"]) as (server,), running(sandbox.cluster(), "eu-west"):
         until(lambda: get(url, host=HOST).status == 200, 20, "eu-west")

@@ -25,12 +25,9 @@ def answers(address, port, send=dns.query.udp):
 
 def test_a_new_address_is_served_at_once(sandbox):
     port, other = sandbox.ports["5300"], free_port()
-    sandbox.edit(
-        "gslb.yaml",
-        f'["127.0.0.1:{port}"]',
-        f'["0.0.0.0:{port}", "[::]:{port}", "{EARLY}:{other}"]',
-    )
-    sandbox.edit("gslb.yaml", "workers: 1", "workers: 2")
+    file = sandbox.file("gslb.yaml")
+    file.set("edge/dns/listen", [f"0.0.0.0:{port}", f"[::]:{port}", f"{EARLY}:{other}"])
+    file.set("edge/workers", 2)
     command = [
         sys.executable,
         "-m",

@@ -21,13 +21,12 @@ def test_a_node_with_another_cookie_key_is_named_and_a_rolling_reload_is_not(tmp
     box.constants["control.alerts.deduplication.STEP_S"] = 60
     key = box.config / "cookie.key"
     key.write_text("a" * 32)
-    box.edit(
-        "gslb.yaml",
-        "\nservices:",
-        f"\nalerts:\n  receivers: {{ops: {{webhook: 'http://127.0.0.1:{hook.server_port}/'}}}}\n"
-        "  rules: {node_differs: {for: 0s, keep: 1s}}\n"
-        "reload: {canary: 1h}\nsecrets: {cookie: {file: cookie.key}}\nservices:",
-    )
+    file = box.file("gslb.yaml")
+    receivers = {"ops": {"webhook": f"http://127.0.0.1:{hook.server_port}/"}}
+    rules = {"node_differs": {"for": "0s", "keep": "1s"}}
+    file.add("alerts", {"receivers": receivers, "rules": rules})
+    file.add("reload", {"canary": "1h"})
+    file.add("secrets", {"cookie": {"file": "cookie.key"}})
 
     def reload(node):
         done = box.gslb("reload", "--node", f"http://127.0.0.1:{box.ports[NODES[node]]}")
@@ -43,7 +42,7 @@ def test_a_node_with_another_cookie_key_is_named_and_a_rolling_reload_is_not(tmp
         wait_for_nodes(
             len(NODES), *(f"http://127.0.0.1:{box.ports[port]}" for port in NODES.values())
         )
-        box.edit("gslb.yaml", "ttl: 1h", "ttl: 2h")
+        file.set("zones/example.com/ttl", "2h")
         reload("edge-1")
         since_s = box.status()["uptime_s"]
         until(
@@ -52,7 +51,7 @@ def test_a_node_with_another_cookie_key_is_named_and_a_rolling_reload_is_not(tmp
             "comparisons while the others have the old files",
         )
         assert problems() == [[], [], []]
-        box.edit("gslb.yaml", "canary: 1h", "canary: 0s")
+        file.set("reload/canary", "0s")
         for node in NODES:
             reload(node)
         until(lambda: problems() == [[], [], []], 20, "all use the new files")
@@ -78,11 +77,7 @@ def test_a_disk_that_is_nearly_full_is_an_alert_until_there_is_room(tmp_path):
     box = SmallSandbox(tmp_path)
     box.constants["control.nodes.component.COMPARE_S"] = 0.3
     box.constants["control.nodes.host_resources.INTERVAL_S"] = 0.3
-    box.edit(
-        "gslb.yaml",
-        "\nservices:",
-        "\nalerts: {rules: {running_out: {for: 1s, keep: 1s}}}\nservices:",
-    )
+    box.file("gslb.yaml").add("alerts", {"rules": {"running_out": {"for": "1s", "keep": "1s"}}})
     folder = box.folder / "run/state/edge-1"
     folder.mkdir(parents=True)
     subprocess.run(["mount", "-t", "tmpfs", "-o", "size=32m", "none", str(folder)], check=True)

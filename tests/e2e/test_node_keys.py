@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 import itertools
-import json
 import shutil
 import time
 from dataclasses import astuple
@@ -17,6 +16,7 @@ from gslb.edge.dns.updates.reports import pack
 from gslb.edge.dns.wire import encode_name
 from gslb.store.senders import Senders
 from gslb.store.signatures import Signer
+from tests.support.config_file import ConfigFile
 from tests.support.dynamic_updates import take_updates, texts
 from tests.support.live_demo import request
 from tests.support.redis_server import RedisServer
@@ -38,14 +38,11 @@ class Hosts:
         take_updates(self.box)
         self.box.add_edge("edge-2")
         self.pairs = {name: astuple(generate_key_pair()) for name in NODES}
-        self.secrets = (
-            "\nsecrets: {cluster: {file: cluster.key}"
-            + ", node: {file: node.key}" * own_keys
-            + "}\n"
-        )
-        self.plain = (
-            (self.box.config / "gslb.yaml").read_text() + "\nreload: {canary: 0s}\n" + self.secrets
-        )
+        self.plain = self.box.file("gslb.yaml").get()
+        self.plain["reload"] = {"canary": "0s"}
+        self.plain["secrets"] = {"cluster": {"file": "cluster.key"}}
+        if own_keys:
+            self.plain["secrets"]["node"] = {"file": "node.key"}
         (self.box.config / "cluster.key").write_text(SHARED)
         (self.box.config / "node.key").write_text(self.pairs["edge-1"][0])
         self.list_keys(
@@ -60,9 +57,9 @@ class Hosts:
 
     def list_keys(self, keys, *names):
         """Writes `node_keys` into the files of these nodes."""
-        text = f"node_keys: {json.dumps(keys)}\n" if keys else ""
+        settings = self.plain | ({"node_keys": keys} if keys else {})
         for folder in (self.box.folder / name for name in names or ("regions",)):
-            (folder / "gslb.yaml").write_text(self.plain + text)
+            ConfigFile(folder / "gslb.yaml").write(settings)
 
     def reload(self, name):
         port = {"edge-1": "9470", "eu-west": "9471"}[name]
@@ -308,9 +305,7 @@ def test_a_running_cluster_gets_own_keys_and_a_new_one_node_by_node(tmp_path):
         keys = {name: [public] for name, (_, public) in hosts.pairs.items()}
         private, public = astuple(generate_key_pair())
         with hosts.running():
-            hosts.plain = hosts.plain.replace(
-                "cluster.key}", "cluster.key}, node: {file: node.key}"
-            )
+            hosts.plain["secrets"]["node"] = {"file": "node.key"}
             both = {**keys, "edge-1": [*keys["edge-1"], public]}
             for step, name in itertools.product(({}, keys, both), names):
                 hosts.list_keys(step, name)

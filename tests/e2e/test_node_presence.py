@@ -59,7 +59,7 @@ def test_after_redis_was_added_the_edge_that_still_runs_without_it_is_named(smal
     """A reload, then a restart, as one does it: the second edge starts with the old files, as the first one tries."""
     other = f"http://127.0.0.1:{small.add_edge('edge-2')['admin']}"
     small.constants |= {"control.nodes.presence.SETTLED_S": 1, "control.nodes.presence.SURE_S": 1}
-    small.edit("gslb.yaml", "cluster: example ", "reload: {canary: 1h}\ncluster: example ")
+    small.file("gslb.yaml").add("reload", {"canary": "1h"})
     cluster = small.cluster(edges=("edge-1", "edge-2"))
 
     def start_again(edge):
@@ -69,7 +69,7 @@ def test_after_redis_was_added_the_edge_that_still_runs_without_it_is_named(smal
 
     with RedisServer() as redis, running(cluster, "edge-1", "edge-2"):
         wait_for_nodes(1, small.admin, other)
-        small.edit("gslb.yaml", "redis: []", f"redis: ['{redis.url}']")
+        small.file("gslb.yaml").set("state/redis", [redis.url])
         told = small.gslb("reload")
         assert "without Redis the result is unknown: this node waits until" in told.stdout, (
             told.stdout + told.stderr
@@ -104,8 +104,8 @@ def test_after_redis_was_added_the_edge_that_still_runs_without_it_is_named(smal
 
 
 def test_a_problem_that_is_over_has_its_end_in_the_history_before_its_alert_is_resolved(small):
-    def reload(old, new):
-        small.edit("gslb.yaml", old, new)
+    def reload(policy):
+        small.file("gslb.yaml").set("services/www.example.com/steering", [policy])
         return small.gslb("reload", "--node", small.admin).returncode
 
     def wrong():
@@ -114,9 +114,9 @@ def test_a_problem_that_is_over_has_its_end_in_the_history_before_its_alert_is_r
 
     with running(small.cluster(), "edge-1"):
         until(lambda: small.status()["node"] == "edge-1", 20, "the edge")
-        assert reload("[nearest]", "[nearst]") == 2
+        assert reload("nearst") == 2
         until(lambda: wrong() == [None], 20, "the alert")
-        assert reload("[nearst]", "[nearest]") == 0
+        assert reload("nearest") == 0
         until(lambda: wrong() not in ([None], []), 10, "its end")
         states = {
             one["rule"]: one["state"]

@@ -59,8 +59,8 @@ CHANGES = {
 def box(tmp_path_factory):
     box = Sandbox(tmp_path_factory.mktemp("openapi"))
     one_worker(box)
-    operator = f'{{token: "{fingerprint(TOKEN["GSLB_ADMIN_TOKEN"])}", scope: operate}}'
-    box.edit("gslb.yaml", "\nservices:", f"\nadmin: {{operators: {{ada: {operator}}}}}\nservices:")
+    operator = {"token": fingerprint(TOKEN["GSLB_ADMIN_TOKEN"]), "scope": "operate"}
+    box.file("gslb.yaml").add("admin", {"operators": {"ada": operator}})
     with running(box.cluster(), "eu-west"):
         until(lambda: box.status("9471")["incarnation"], 20, "the region's node")
         yield box
@@ -153,7 +153,7 @@ def test_a_dry_run_of_every_change_says_what_it_would_do_and_does_nothing(box, u
         f"{method.upper()} {path}" for path, of in paths.items() for method in of if method != "get"
     }
     assert known == set(CHANGES)
-    box.edit("eu-west.yaml", "capacity:", "# changed\ncapacity:")
+    box.file("eu-west.yaml").replace_text("capacity:", "# changed\ncapacity:")
 
     def order(method, path, body):
         with contextlib.closing(box.own_socket("9471")) as connection:

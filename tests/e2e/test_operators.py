@@ -14,6 +14,7 @@ from click.testing import CliRunner
 from gslb.admin.operators import COOKIE
 from gslb.cli.main import cli
 from tests.support.certificates import Authority
+from tests.support.config_file import parse
 from tests.support.sandbox import Sandbox, running, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
@@ -26,12 +27,12 @@ ORDER = {"target": "eu-west", "action": "drain", "author": "mallory"}
 @pytest.fixture(scope="module")
 def edge(tmp_path_factory):
     """An edge, and the tokens of ada, who may operate, and of bob, who reads."""
-    box, tokens, rows = Sandbox(tmp_path_factory.mktemp("operators")), {}, "admin:\n  operators:\n"
+    box, tokens, operators = Sandbox(tmp_path_factory.mktemp("operators")), {}, {}
     for name, scope in (("ada", "operate"), ("bob", "read")):
         said = CliRunner().invoke(cli, ["token", name, "--scope", scope]).output
         tokens[name] = re.search(r"gslb_\S{43}", said)[0]
-        rows += re.search(rf"( +{name}: .*\n)", said)[1]
-    box.edit("gslb.yaml", "\nservices:", f"\n{rows}\nservices:")
+        operators |= parse(re.search(rf"( +{name}: .*\n)", said)[1])
+    box.file("gslb.yaml").add("admin", {"operators": operators})
     with running(box.cluster(), "edge-1"):
         until(lambda: box.status()["incarnation"], 20, "the edge")
         yield box, tokens
@@ -122,9 +123,10 @@ def test_a_browser_that_would_not_keep_the_cookie_is_told_so(edge):
 def test_who_is_removed_from_the_files_is_out_at_the_next_request(edge):
     box, tokens = edge
     assert asked(box, "GET", "/v1/status", token=tokens["bob"], **AFAR)[0] == 200
-    text = (box.config / "gslb.yaml").read_text()
-    box.edit("gslb.yaml", re.search(r" +bob: .*\n", text)[0], "")
-    box.edit("gslb.yaml", "\nadmin:\n", "\nadmin:\n  metrics: open\n")
+    file = box.file("gslb.yaml")
+    original = file.get("admin")
+    file.remove("admin/operators/bob")
+    file.add("admin/metrics", "open")
     assert box.gslb("reload", "--node", box.admin).returncode == 0
     assert asked(box, "GET", "/v1/status", token=tokens["bob"], **AFAR)[0] == 401
     assert asked(box, "GET", "/v1/status", Cookie=f"{COOKIE}={tokens['bob']}", **AFAR)[0] == 401
@@ -144,7 +146,7 @@ def test_who_is_removed_from_the_files_is_out_at_the_next_request(edge):
         check=True,
     ).stdout
     assert head.startswith("HTTP/1.1 200")
-    (box.config / "gslb.yaml").write_text(text)  # other tests need bob
+    file.set("admin", original)  # other tests need bob
     assert box.gslb("reload", "--node", box.admin).returncode == 0
 
 
@@ -153,7 +155,7 @@ def test_a_reload_gives_the_address_a_certificate_and_commands_here_go_on(edge):
     authority = Authority(box.folder / "keys")
     first = authority.issue("edge-1.example.com", "127.0.0.1")
     trusting = ssl.create_default_context(cafile=str(authority.file))
-    box.edit("gslb.yaml", "\nadmin:\n", f"\nadmin:\n  tls: {{certificates: [{first.listen}]}}\n")
+    box.file("gslb.yaml").add("admin/tls", {"certificates": [first.pair]})
     assert box.gslb("reload", "--node", box.admin).returncode == 0
     assert asked(box, "GET", "/v1/status", token=tokens["ada"], context=trusting)[0] == 200
     assert asked(box, "GET", "/v1/status")[0] == 200  # HTTP, from this host
@@ -178,7 +180,7 @@ def test_a_reload_gives_the_address_a_certificate_and_commands_here_go_on(edge):
         assert done.returncode == 0, (words, node, done.stdout, done.stderr)
         status = box.gslb("status", *node)
         assert "eu-west" in status.stdout, (node, status.stdout, status.stderr)
-    box.edit("gslb.yaml", f"  tls: {{certificates: [{first.listen}]}}\n", "")
+    box.file("gslb.yaml").remove("admin/tls")
     assert box.gslb("reload", "--node", box.admin).returncode == 0
     with pytest.raises(ssl.SSLError):
         shown()
@@ -186,8 +188,7 @@ def test_a_reload_gives_the_address_a_certificate_and_commands_here_go_on(edge):
 
 def test_a_removed_operator_is_out_although_the_files_wait_for_a_canary(sandbox):
     made = json.loads(CliRunner().invoke(cli, ["token", "ada", "--json"]).output)
-    row = f'\nadmin: {{operators: {{ada: {{token: "{made["token"]}"}}}}}}\n'
-    sandbox.edit("gslb.yaml", "\nservices:", f"{row}\nservices:")
+    sandbox.file("gslb.yaml").add("admin", {"operators": {"ada": {"token": made["token"]}}})
     sandbox.ports["second"] = sandbox.add_edge("edge-2")["admin"]
     with running(sandbox.cluster(edges=("edge-1", "edge-2")), "edge-2"):
         until(lambda: sandbox.status("second")["incarnation"], 20, "the edge")
@@ -196,7 +197,7 @@ def test_a_removed_operator_is_out_although_the_files_wait_for_a_canary(sandbox)
             asked(sandbox, "GET", "/v1/status", port="second", token=made["secret"], **AFAR)[0]
             == 200
         )
-        sandbox.edit("gslb.yaml", row, "")
+        sandbox.file("gslb.yaml").remove("admin")
         assert (
             sandbox.gslb(
                 "reload", "--node", f"http://127.0.0.1:{sandbox.ports['second']}"

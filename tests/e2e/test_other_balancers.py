@@ -23,11 +23,14 @@ BERLIN, NEW_YORK, MUMBAI = "141.20.0.0/24", "128.122.0.0/24", "103.21.124.0/24"
 OURS, NGINX, HAPROXY = "192.0.2.10", "127.0.0.2", "127.0.0.3"
 
 
-def region_file(name, latitude, longitude, address, port, target=""):
-    return (
-        f"region: {name}\nlocation: {{latitude: {latitude}, longitude: {longitude}}}\n"
-        f'targets: ["{target or address}"]\nurl: "http://{address}:{port}"\ncheck: {{type: http, path: /health}}\n'
-    )
+def region_settings(name, latitude, longitude, address, port):
+    return {
+        "region": name,
+        "location": {"latitude": latitude, "longitude": longitude},
+        "targets": [address],
+        "url": f"http://{address}:{port}",
+        "check": {"type": "http", "path": "/health"},
+    }
 
 
 def has_alert(small, rule):
@@ -37,11 +40,10 @@ def has_alert(small, rule):
 def test_regions_with_other_balancers(tmp_path):
     small = SmallSandbox(tmp_path, ap_south=True)
     ports = {"nginx": free_port(), "haproxy": free_port()}
-    (small.config / "us-east.yaml").write_text(
-        region_file("us-east", 38.9, -77.4, NGINX, ports["nginx"])
-    )
-    (small.config / "ap-south.yaml").write_text(
-        region_file("ap-south", 19.0, 72.8, HAPROXY, ports["haproxy"])
+    east = small.file("us-east.yaml")
+    east.write(region_settings("us-east", 38.9, -77.4, NGINX, ports["nginx"]))
+    small.file("ap-south.yaml").write(
+        region_settings("ap-south", 19.0, 72.8, HAPROXY, ports["haproxy"])
     )
 
     def proxy(name, host):
@@ -51,12 +53,12 @@ def test_regions_with_other_balancers(tmp_path):
         return ask(small.dns, "www.example.com", "A", subnet)[0]
 
     short_ttls(small, 5)
-    small.edit(
-        "gslb.yaml",
-        "services:\n",
-        "services:\n  shop.example.com: {regions: [ap-south, eu-west], "
-        "steering: [{failover: {order: [ap-south, eu-west]}}], ttl: {min: 5s, max: 5s}}\n",
-    )
+    shop = {
+        "regions": ["ap-south", "eu-west"],
+        "steering": [{"failover": {"order": ["ap-south", "eu-west"]}}],
+        "ttl": {"min": "5s", "max": "5s"},
+    }
+    small.file("gslb.yaml").add("services/shop.example.com", shop)
     checked = small.gslb("check")
     assert checked.returncode == 0
     assert "ap-south, us-east: the balancer there isn't gslb's" in checked.stdout
@@ -82,17 +84,18 @@ def test_regions_with_other_balancers(tmp_path):
         location = get(f"{small.front}/", host="www.example.com").headers["location"]
         assert get(location).status == 200
 
-        for right, wrong, reason in (
-            ("/health}", "/health, expect: 201}", "status 200, expected 201"),
-            (f"{NGINX}:{ports['nginx']}", f"{NGINX}:1", "no connection: Connection refused"),
+        right = east.get()
+        for wrong, reason in (
+            ({"check": right["check"] | {"expect": 201}}, "status 200, expected 201"),
+            ({"url": f"http://{NGINX}:1"}, "no connection: Connection refused"),
         ):
-            small.edit("us-east.yaml", right, wrong)
+            east.write(right | wrong)
             refused = small.gslb("reload", "--node", small.admin)
             assert refused.returncode == 2, refused.stdout
             assert f"it is up, but not with this configuration: {reason}" in " ".join(
                 (refused.stdout + refused.stderr).split()
             )
-            small.edit("us-east.yaml", wrong, right)
+            east.write(right)
         assert small.gslb("reload", "--node", small.admin).returncode == 0
 
         nginx.close()
@@ -143,10 +146,9 @@ def test_regions_with_other_balancers(tmp_path):
 @pytest.mark.needs("dig")
 def test_a_target_with_a_host_name(small):
     port, first, second, name = free_port(), "127.0.0.4", "127.0.0.5", "lb.us.example.net"
-    (small.config / "us-east.yaml").write_text(
-        region_file("us-east", 38.9, -77.4, first, port, name)
-    )
-    alert_rule(small, "address_down", "for: 0s")
+    east = small.file("us-east.yaml")
+    east.write(region_settings("us-east", 38.9, -77.4, first, port) | {"targets": [name]})
+    alert_rule(small, "address_down", {"for": "0s"})
 
     def proxy(host):
         return reference_proxy("nginx", small.folder / host, small.ports["9001"], host, port)
@@ -155,7 +157,7 @@ def test_a_target_with_a_host_name(small):
         return ask(small.dns, "www.example.com", "A", NEW_YORK)[:2]
 
     with DnsServer() as resolver, contextlib.ExitStack() as nginx:
-        small.edit("gslb.yaml", "probe: {", f'probe: {{resolvers: ["127.0.0.1:{resolver.port}"], ')
+        small.file("gslb.yaml").add("probe/resolvers", [f"127.0.0.1:{resolver.port}"])
         resolver.records = {(name, "A"): (6, [first])}
         with running(small.cluster(), "edge-1", "eu-west", "eu-west-backends") as cluster:
             nginx.enter_context(proxy(first))
@@ -176,7 +178,7 @@ def test_a_target_with_a_host_name(small):
             until(lambda: has_alert(small, "address_down"), 15, "an alert")
             assert ask(small.dns, "www.example.com", "AAAA", NEW_YORK)[0] != [second]
 
-            small.edit("us-east.yaml", "check:", "answer: cname\ncheck:")
+            east.add("answer", "cname")
             assert small.gslb("reload", "--node", small.admin).returncode == 0
             asked = [
                 "dig",
@@ -189,7 +191,7 @@ def test_a_target_with_a_host_name(small):
             until(
                 lambda: f"CNAME\t{name}." in subprocess.check_output(asked, text=True), 5, "a CNAME"
             )
-            small.edit("us-east.yaml", "answer: cname\n", "")
+            east.remove("answer")
             assert small.gslb("reload", "--node", small.admin).returncode == 0
 
             resolver.silent = True
@@ -209,9 +211,9 @@ def test_a_target_with_a_host_name(small):
 @pytest.mark.needs("ipv6")
 def test_a_region_without_ipv4_keeps_its_ipv6_clients(small):
     port, dead = free_port(), "127.0.9.1"
-    text = region_file("us-east", 38.9, -77.4, dead, port).replace(f'"{dead}"', f'"{dead}", "::1"')
-    (small.config / "us-east.yaml").write_text(text.replace(f"http://{dead}", "http://localhost"))
-    alert_rule(small, "address_down", "for: 0s")
+    settings = region_settings("us-east", 38.9, -77.4, "localhost", port)
+    small.file("us-east.yaml").write(settings | {"targets": [dead, "::1"]})
+    alert_rule(small, "address_down", {"for": "0s"})
 
     def answers():
         return [ask(small.dns, "www.example.com", kind, NEW_YORK)[0] for kind in ("A", "AAAA")]
@@ -272,14 +274,13 @@ def test_targets_that_lead_nowhere(small, tmp_path):
         "circle": "circle.example.net: it leads back to our service www.example.com",
     }
     for name in reasons:
-        text = region_file(name, 38.9, -77.4, f"{name}.example.net", 80)
-        text = region_file(name, 38.9, -77.4, NGINX, port) if name == "redirects" else text
-        (small.config / f"{name}.yaml").write_text(text)
+        address = (NGINX, port) if name == "redirects" else (f"{name}.example.net", 80)
+        small.file(f"{name}.yaml").write(region_settings(name, 38.9, -77.4, *address))
     redirect = f"server {{ listen {NGINX}:{port}; return 301 https://www.example.com/; }}"
     with DnsServer() as resolver, nginx_at(tmp_path, redirect, NGINX, port):
         resolver.records = {("local.example.net", "A"): (60, ["127.0.0.1", "0.0.0.0"])}
         resolver.records["circle.example.net", "CNAME"] = (60, ["www.example.com."])
-        small.edit("gslb.yaml", "probe: {", f'probe: {{resolvers: ["127.0.0.1:{resolver.port}"], ')
+        small.file("gslb.yaml").add("probe/resolvers", [f"127.0.0.1:{resolver.port}"])
         with running(cluster, "edge-1"):
             for name, reason in reasons.items():
                 until(
@@ -294,9 +295,10 @@ def test_targets_that_lead_nowhere(small, tmp_path):
 def test_a_dead_address_of_our_region_leaves_the_answers(small):
     """With `probe.addresses`; the second address leads to the same node by an HAProxy."""
     port, addresses = small.ports["8101"], ["127.0.0.1", "127.0.0.11"]
-    small.edit("eu-west.yaml", '["192.0.2.10", "2001:db8:1::10"]', str(addresses))
-    small.edit("us-east.yaml", ', "2001:db8:2::10"', "")  # with one address, only its url is probed
-    small.edit("gslb.yaml", "probe: {", "probe: {addresses: true, ")
+    small.file("eu-west.yaml").set("addresses", addresses)
+    # with one address, only its url is probed
+    small.file("us-east.yaml").set("addresses", ["198.51.100.10"])
+    small.file("gslb.yaml").add("probe/addresses", True)
 
     def answer():
         return sorted(ask(small.dns, "www.example.com", "A", BERLIN)[0])

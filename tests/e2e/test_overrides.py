@@ -20,11 +20,7 @@ pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 def whole(tmp_path_factory):
     """A whole cluster of one edge, without Redis."""
     box = SmallSandbox(tmp_path_factory.mktemp("overrides"), ap_south=True)
-    box.edit(
-        "gslb.yaml",
-        "\nservices:",
-        "\nsafety:\n  - {keep_up: 1}\n  - {min_capacity: 30%}\nservices:",
-    )
+    box.file("gslb.yaml").add("safety", [{"keep_up": 1}, {"min_capacity": "30%"}])
     with running(box.cluster()) as cluster:
         box.wait_ready()
         yield box, cluster

@@ -32,10 +32,9 @@ def test_what_new_files_would_change(sandbox):
         until(lambda: bool(sandbox.status()), 20, "the edge")
         same = sandbox.gslb("plan")
         assert same.returncode == 0, same.stderr
-        sandbox.edit(
-            "gslb.yaml", "steering: [nearest] ", "steering: [{failover: {order: [us-east]}}] "
-        )
-        sandbox.edit("gslb.yaml", '- {name: mail, type: AAAA, data: "2001:db8:1::25"}', "")
+        file = sandbox.file("gslb.yaml")
+        file.set("services/www.example.com/steering", [{"failover": {"order": ["us-east"]}}])
+        file.remove("zones/example.com/records/name=mail,type=AAAA")
         by_node, by_files = (), ("--against", str(old))
         live, files = (
             json.loads(sandbox.gslb("plan", "--json", *how).stdout) for how in (by_node, by_files)
@@ -70,9 +69,8 @@ def test_a_dry_run_says_what_a_reload_would_say(sandbox):
     with running(sandbox.cluster(), "edge-1"):
         until(lambda: sandbox.region_of() == "eu-west", 20, "the edge")
         assert both() == ([], [])
-        sandbox.edit(
-            "gslb.yaml", "steering: [nearest] ", "steering: [{failover: {order: [us-east]}}] "
-        )
+        file = sandbox.file("gslb.yaml")
+        file.set("services/www.example.com/steering", [{"failover": {"order": ["us-east"]}}])
         dry, real = both()
         assert dry == real != []
         dry = order("/v1/reload?dry_run=yes&accept=yes")
@@ -89,7 +87,7 @@ def test_a_dry_run_says_what_a_reload_would_say(sandbox):
         order("/v1/reload/rollback")
         dry, real = both()
         assert dry == real and "has rolled back" in real[0]
-        sandbox.edit("gslb.yaml", "services:", "servicse:")
+        file.add("servicse", file.remove("services"))
         dry, real = both()
         assert dry == real and "servicse" in " ".join(real)
 
@@ -101,9 +99,8 @@ def test_a_reload_that_changes_too_much_needs_confirmation(sandbox):
     with running(sandbox.cluster(), "edge-1") as cluster:
         until(lambda: sandbox.region_of() == "eu-west", 20, "the edge")
         assert "no other configuration" in sandbox.gslb("reload", "--rollback").stdout
-        sandbox.edit(
-            "gslb.yaml", "steering: [nearest] ", "steering: [{failover: {order: [us-east]}}] "
-        )
+        file = sandbox.file("gslb.yaml")
+        file.set("services/www.example.com/steering", [{"failover": {"order": ["us-east"]}}])
         refused = sandbox.gslb("reload")
         assert refused.returncode == 2
         assert "www.example.com: 5" in refused.stdout + refused.stderr  # 55% of the clients
@@ -131,7 +128,7 @@ def test_a_reload_that_changes_too_much_needs_confirmation(sandbox):
         (sandbox.folder / "gslb.yaml").rename(sandbox.config / "gslb.yaml")
         assert sandbox.gslb("reload", "--accept").returncode == 0
 
-        sandbox.edit("gslb.yaml", "- {name: mail, type: A, data: 192.0.2.25}", "")
+        file.remove("zones/example.com/records/name=mail,type=A")
         assert (
             "mail.example.com" in sandbox.gslb("reload").stdout
         )  # the confirmation was for one reload
@@ -151,11 +148,8 @@ def test_the_networks_that_asked_lately_count_in_a_comparison(tmp_path):
     old = shutil.copytree(sandbox.config, sandbox.folder / "old")
     with running(sandbox.cluster(), "edge-1") as cluster:
         until(lambda: sandbox.region_of() == "eu-west", 20, "the edge")
-        sandbox.edit(
-            "gslb.yaml",
-            "steering: [nearest] ",
-            "steering: [{geo: {countries: {DE: [us-east]}}}, nearest] ",
-        )
+        steering = [{"geo": {"countries": {"DE": ["us-east"]}}}, "nearest"]
+        sandbox.file("gslb.yaml").set("services/www.example.com/steering", steering)
         even = json.loads(sandbox.gslb("plan", "--json", "--against", str(old)).stdout)
         # 20% would be accepted
         assert 0 < sum(move["share"] for move in even["moves"]["www.example.com"]) < 0.1
@@ -183,7 +177,7 @@ def test_the_networks_that_asked_lately_count_in_a_comparison(tmp_path):
 def test_a_geo_database_that_moves_everybody_needs_confirmation(sandbox):
     own = sandbox.folder / "own.mmdb"
     shutil.copy(small_geo(), own)
-    sandbox.edit("gslb.yaml", str(small_geo()), str(own))
+    sandbox.file("gslb.yaml").set("geo/database", own)
     everywhere = [
         {"country": {"iso_code": "IN"}, "location": {"latitude": 19.1, "longitude": 72.9}}
     ]

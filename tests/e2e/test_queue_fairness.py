@@ -12,6 +12,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import pytest
 
 from gslb.balancer.proxy.request_queue import ORDER_US
+from tests.support.sample_edits import only_first_server
 from tests.support.sandbox import running, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
@@ -71,17 +72,12 @@ def queued(sandbox, cluster, workers):
 
     Each client sends /again after its response. Yields the server and the clients' results.
     """
-    sandbox.edit("eu-west.yaml", "workers: auto", f"workers: {len(set(workers))}")
-    sandbox.edit(
-        "eu-west.yaml",
-        "least_connections",
-        "least_connections\n      queue: {size: 100, timeout: 60s}",
-    )
-    sandbox.edit("eu-west.yaml", "weight: 2, max_connections: 500", "max_connections: 1")
+    west = sandbox.file("eu-west.yaml")
+    west.set("balancer/workers", len(set(workers)))
+    west.add("balancer/pools/web/queue", {"size": 100, "timeout": "60s"})
     # the server lives in this process, which may be slow
-    sandbox.edit("eu-west.yaml", "fall: 3", "fall: 20")
-    for other in ("web-2", "web-3"):
-        sandbox.edit("eu-west.yaml", f"id: {other}, ", f"id: {other}, weight: 0, ")
+    west.set("balancer/pools/web/health/fall", 20)
+    only_first_server(sandbox, max_connections=1)
     with contextlib.ExitStack() as stack:
         server = stack.enter_context(
             ThreadingHTTPServer(("127.0.0.1", sandbox.ports["9001"]), Handler)

@@ -133,16 +133,10 @@ async def drained(box, url: str) -> None:
 
 
 def test_log_ins_stay_until_their_time_is_over(small, shops):
-    small.edit(
-        "eu-west.yaml",
-        "algorithm: least_connections",
-        "algorithm: round_robin\n      sticky: {by: cookie}",
-    )
-    small.edit(
-        "us-east.yaml",
-        "algorithm: least_connections",
-        "algorithm: round_robin\n      sticky: {by: cookie}",
-    )
+    for name in ("eu-west.yaml", "us-east.yaml"):
+        small.file(name).update(
+            "balancer/pools/web", algorithm="round_robin", sticky={"by": "cookie"}
+        )
     with running(small.cluster(), "eu-west", "us-east"):
         for port in ("9471", "9472"):
             until(lambda port=port: small.status(port)["processes"], 20, "it runs")

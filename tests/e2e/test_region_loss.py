@@ -17,7 +17,7 @@ def whole(tmp_path_factory):
     box = Sandbox(tmp_path_factory.mktemp("failover"))
     one_worker(box)
     # most of all: it is left as soon as any other
-    box.edit("eu-west.yaml", "capacity: 20000", "capacity: 160000")
+    box.file("eu-west.yaml").set("capacity", 160_000)
     with RedisServer() as redis, running(box.cluster(redis.url)) as cluster:
         box.wait_ready()
         yield box, cluster, redis

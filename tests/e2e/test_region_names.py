@@ -12,7 +12,7 @@ from tests.support.certificates import Authority
 from tests.support.sandbox import free_port, running, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
-REGIONS = {"eu-west": ("127.0.0.2", "8101"), "us-east": ("127.0.0.3", "8102")}
+REGIONS = {"eu-west": "127.0.0.2", "us-east": "127.0.0.3"}
 LOST_S = 8.0
 
 
@@ -24,35 +24,26 @@ def authority(small) -> Authority:
 @pytest.fixture
 def port(small, authority) -> int:
     """The port of two regions with addresses of their own, whose URLs have names in our zone."""
-    port, pair = free_port(), authority.issue("*.example.com", "*.apps.example.com").listen
-    small.edit("gslb.yaml", "probe: {", f'probe: {{ca: "{authority.file}", ')
-    for name, (address, sample) in REGIONS.items():
-        file = small.config / f"{name}.yaml"
-        lines = file.read_text().splitlines(keepends=True)
-        lines = [
-            f'addresses: ["{address}"]\n' if one.startswith("addresses:") else one for one in lines
-        ]
-        file.write_text("".join(lines))
-        small.edit(
-            f"{name}.yaml",
-            f'url: "http://127.0.0.1:{small.ports[sample]}"',
-            f'url: "https://{name}.example.com:{port}"',
+    port, pair = free_port(), authority.issue("*.example.com", "*.apps.example.com").pair
+    for name, address in REGIONS.items():
+        file = small.file(f"{name}.yaml")
+        file.set("addresses", [address])
+        file.set("url", f"https://{name}.example.com:{port}")
+        file.update(
+            "balancer",
+            listen=[{"address": f"{address}:{port}", "tls": {"certificates": [pair]}}],
+            # a second application: the region must know by the host which one the client means
+            routes=[
+                {"match": {"host": "www.example.com"}, "pool": "web"},
+                {"match": {}, "respond": {"status": 418}},
+            ],
         )
-        small.edit(
-            f"{name}.yaml",
-            f'listen: ["127.0.0.1:{small.ports[sample]}"]',
-            f'listen: [{{address: "{address}:{port}", tls: {{certificates: [{pair}]}}}}]',
-        )
-        # a second application: the region must know by the host which one the client means
-        small.edit(
-            f"{name}.yaml",
-            "    - {match: {}, pool: web}",
-            "    - {match: {host: www.example.com}, pool: web}\n    - {match: {}, respond: {status: 418}}",
-        )
-    shared = small.config / "gslb.yaml"
+    shared = small.file("gslb.yaml")
+    shared.add("probe/ca", authority.file)
     # www.example.com is the only service
-    shared.write_text(shared.read_text().partition("  # A primary")[0])
-    small.edit("gslb.yaml", "ttl: {min: 5s, max: 10s}", "ttl: {min: 1s, max: 3s}")
+    shared.remove("services/api.example.com")
+    shared.remove("services/static.example.com")
+    shared.set("services/www.example.com/ttl", {"min": "1s", "max": "3s"})
     return port
 
 
@@ -84,7 +75,7 @@ def test_the_name_of_a_dead_region_leads_to_the_next_one(small, authority, port)
     nodes = [member for name in REGIONS for member in (name, f"{name}-backends")]
     with running(small.cluster(), "edge-1", *nodes) as cluster:
         until(lambda: set(states().values()) == {"up"}, 20, "both regions are up")
-        for name, (address, _) in REGIONS.items():
+        for name, address in REGIONS.items():
             assert address_of(name) == [address]
             until(lambda name=name: page(name).status == 200, 10, "its servers are up")
             assert page(name).json()["region"] == name

@@ -13,7 +13,9 @@ import pytest
 from gslb.admin.client import operator
 from gslb.tools.demo.clients import NoAnswer, get
 from gslb.tools.demo.cluster import ProcessGroup
+from tests.support.config_file import ConfigFile
 from tests.support.redis_server import RedisServer
+from tests.support.sample_edits import use_ports
 from tests.support.sandbox import free_port, running, until
 from tests.support.small_sandbox import SmallSandbox, wait_for_nodes
 
@@ -22,7 +24,6 @@ pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 CANARY_S = 4
 PAUSE_S = 0.3  # between requests to a node: servers that are lost are so for seconds
 NODES = "ap-south/demo", "eu-west/demo", "eu-west/second"
-TYPO = "path: /health,", "path: /healtz,"
 
 
 class Regions:
@@ -36,21 +37,16 @@ class Regions:
         }
         # `running` waits until they hear each other
         box.constants["control.rollout.config_versions.SETTLED_S"] = 0
-        box.edit(
-            "gslb.yaml", "cluster: example ", f"reload: {{canary: {canary_s}s}}\ncluster: example "
-        )
+        box.file("gslb.yaml").add("reload", {"canary": f"{canary_s}s"})
         for region in ("ap-south", "eu-west"):
             # else the demo's servers pass any check
-            box.edit(f"{region}.yaml", TYPO[0], f"{TYPO[0]} body: ok,")
+            box.file(f"{region}.yaml").add("balancer/pools/web/health/body", "ok")
         self.second = box.folder / "second"
         shutil.copytree(box.config, self.second)
         self.ports = {"ap-south/demo": (box.ports["8103"], box.ports["9473"])}
         self.ports |= {"eu-west/demo": (box.ports["8101"], box.ports["9471"])}
         self.ports |= {"eu-west/second": (free_port(), free_port())}
-        text = (self.second / "eu-west.yaml").read_text()
-        for old, new in zip(self.ports["eu-west/demo"], self.ports["eu-west/second"], strict=True):
-            text = text.replace(str(old), str(new))
-        (self.second / "eu-west.yaml").write_text(text)
+        use_ports(ConfigFile(self.second / "eu-west.yaml"), *self.ports["eu-west/second"])
         self.cluster = box.cluster(redis.url)
         command = self.cluster.members["eu-west"].command
         replaced = {"demo": "second", str(box.config): str(self.second)}
@@ -101,9 +97,9 @@ class Regions:
                 thread.join()
         assert {*answers} == {(node, 200) for node in served}, answers
 
-    def edit(self, old, new):
+    def change_check(self, **settings):
         for region in ("ap-south", "eu-west"):
-            self.box.edit(f"{region}.yaml", old, new)
+            self.box.file(f"{region}.yaml").update("balancer/pools/web/health", **settings)
         self.copy()
 
     def copy(self):
@@ -141,7 +137,7 @@ def regions(shared_regions):
 @pytest.mark.needs("redis-server")
 def test_a_typo_in_a_check_reaches_no_client(regions):
     before = regions.files(NODES[0])["version"]
-    regions.edit(*TYPO)
+    regions.change_check(path="/healtz")
     for name in ("second", "eu-west", "ap-south"):  # as a tool does that reloads all nodes at once
         regions.cluster.members[name].process.send_signal(signal.SIGHUP)
     for node in NODES:
@@ -159,7 +155,7 @@ def test_a_typo_in_a_check_reaches_no_client(regions):
     assert (
         "pool web in ap-south: with this configuration, clients have no server: web-" in told.stdout
     )
-    regions.edit(*reversed(TYPO))
+    regions.change_check(path="/health")
     for node in NODES:
         assert regions.reload(node).returncode == 0
         assert regions.files(node)["refused"] == ""
@@ -167,22 +163,22 @@ def test_a_typo_in_a_check_reaches_no_client(regions):
 
 @pytest.mark.needs("redis-server")
 def test_a_mistake_in_one_region_stops_the_change_in_all(regions):
-    box = regions.box
-    good = (box.config / "ap-south.yaml").read_text()
-    health, hosts = "      health: ", ("host: 127.0.0.1, ", "host: 127.0.0.9, ")
+    south = regions.box.file("ap-south.yaml")
+    web = south.get("balancer/pools/web")
+    servers = web["servers"]
+    moved = [server | {"host": "127.0.0.9"} for server in servers]
+    panic = {"panic_threshold": "60%", "panic": "fail"}
     mistakes = {
-        "hosts": good.replace(*hosts),
-        "two hosts where two must be up": good.replace(*hosts, 2).replace(
-            health, f"      panic_threshold: 60%\n      panic: fail\n{health}"
-        ),
-        "the protocol": good.replace(health, f"      tls: {{verify: false}}\n{health}"),
-        "the weights": good.replace("{id: ", "{weight: 0, id: "),
-        "the pool": good.replace(
-            "    web:", "    web: {servers: [{id: a, host: 127.0.0.1, port: 1}]}\n    old:"
-        ),
+        "hosts": {"web": web | {"servers": moved}},
+        "two hosts where two must be up": {
+            "web": web | panic | {"servers": moved[:2] + servers[2:]}
+        },
+        "the protocol": {"web": web | {"tls": {"verify": False}}},
+        "the weights": {"web": web | {"servers": [server | {"weight": 0} for server in servers]}},
+        "the pool": {"web": {"servers": [{"id": "a", "host": "127.0.0.1", "port": 1}]}, "old": web},
     }
-    for name, text in mistakes.items():
-        (box.config / "ap-south.yaml").write_text(text)
+    for name, pools in mistakes.items():
+        south.set("balancer/pools", pools)
         told = regions.reload("ap-south/demo")
         assert " with this configuration, clients have no server" in told.stdout, (
             name,
@@ -198,7 +194,7 @@ def test_a_mistake_in_one_region_stops_the_change_in_all(regions):
             10,
             node,
         )
-    (box.config / "ap-south.yaml").write_text(good)
+    south.set("balancer/pools", {"web": web})
     regions.copy()
     assert [regions.reload(node).returncode for node in NODES] == [0, 0, 0]
 
@@ -206,7 +202,7 @@ def test_a_mistake_in_one_region_stops_the_change_in_all(regions):
 @pytest.mark.needs("redis-server")
 def test_one_node_of_a_region_goes_first_and_one_region_before_the_others(regions):
     old, users, waits = regions.files(NODES[0])["version"], [[]], set()
-    regions.edit("interval: 1s", "interval: 900ms")
+    regions.change_check(interval="900ms")
 
     def all_use_them():
         files = {node: regions.files(node) for node in NODES}
@@ -235,7 +231,7 @@ def test_an_operator_can_accept_a_mistake_for_one_region_at_most(tmp_path):
         Regions(tmp_path, redis, 3600).running() as regions,
         regions.clients(others),
     ):
-        regions.edit(*TYPO)
+        regions.change_check(path="/healtz")
         assert regions.reload(first, "--accept").returncode == 0
         until(
             lambda: "down" in json.dumps(regions.status(first)["servers"]),
@@ -260,13 +256,14 @@ def test_a_node_takes_back_files_that_it_started_with_if_its_servers_are_down_wi
     def page():
         return get(f"http://127.0.0.1:{small.ports['8101']}/", host="www.example.com").status
 
-    small.edit("eu-west.yaml", TYPO[0], f"{TYPO[0]} body: ok,")
+    west = small.file("eu-west.yaml")
+    west.add("balancer/pools/web/health/body", "ok")
     with running(small.cluster(), "eu-west", "eu-west-backends") as cluster:
         until(lambda: page() == 200, 20, "a page")
         good = files()["version"]
         cluster.members["eu-west"].process.terminate()
         cluster.members["eu-west"].process.wait(20)
-        small.edit("eu-west.yaml", *TYPO)
+        west.set("balancer/pools/web/health/path", "/healtz")
         cluster.start("eu-west")
         until(lambda: files()["refused"], 30, "the node to take them back")
         until(lambda: page() == 200, 5, "a page again")
@@ -278,9 +275,9 @@ def test_a_node_takes_back_files_that_it_started_with_if_its_servers_are_down_wi
         assert f"{operator()} has rolled back this configuration" in files()["refused"]
 
         # these are other files, with the same mistake
-        small.edit("eu-west.yaml", "interval: 1s", "interval: 900ms")
+        west.set("balancer/pools/web/health/interval", "900ms")
         assert "clients have no server" in small.gslb("reload").stdout
-        small.edit("eu-west.yaml", *reversed(TYPO))
+        west.set("balancer/pools/web/health/path", "/health")
         assert small.gslb("reload").returncode == 0
         assert files()["version"] != good
 

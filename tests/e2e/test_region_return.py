@@ -24,8 +24,8 @@ def test_all_edges_answer_with_the_same_last_good_regions_if_all_are_lost(tmp_pa
     """Before the edges start again, eu-west and us-east were up for an hour; ap-south is up for some seconds only."""
     small = SmallSandbox(tmp_path, ap_south=True)
     ports = small.add_edge("edge-2")
-    small.edit("gslb.yaml", "when_all_down: all ", "when_all_down: last_good ")
-    small.edit("gslb.yaml", "rise: 2}", "rise: 2, hold: 3s}")
+    small.file("gslb.yaml").set("services/www.example.com/when_all_down", "last_good")
+    small.file("gslb.yaml").add("probe/hold", "3s")
     uptimes = {
         "clock_s": time.time(),
         "up_for_s": {},
@@ -85,8 +85,8 @@ def waiting(box):
 
 
 def test_failback_decides_when_a_region_gets_its_clients_back(small):
-    alert_rule(small, "ready_to_return", "keep: 0s")
-    small.edit("eu-west.yaml", "url:", "failback: manual\nurl:")
+    alert_rule(small, "ready_to_return", {"keep": "0s"})
+    small.file("eu-west.yaml").add("failback", "manual")
     with running(small.cluster()) as cluster:
         until(lambda: sees_all_up(small, "9470"), 20, "both regions are up")
         cluster.kill("eu-west")

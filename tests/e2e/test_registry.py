@@ -255,7 +255,7 @@ class Starting(Held):
 
 def test_a_new_server_gets_no_request_before_it_has_passed_a_check(small):
     """One is registered, one is added by a reload. The interval is long: the first checks don't wait for it."""
-    small.edit("eu-west.yaml", "interval: 1s", "interval: 20s")
+    small.file("eu-west.yaml").set("balancer/pools/web/health/interval", "20s")
     with contextlib.ExitStack() as stack:
         region, _ = stack.enter_context(serving(equal_weights(small)))
         registered, reloaded, ready = (stack.enter_context(Starting()) for _ in range(3))
@@ -267,8 +267,8 @@ def test_a_new_server_gets_no_request_before_it_has_passed_a_check(small):
         until(lambda: states() == {"up"}, 10, "all servers to be checked")
 
         assert region.register("registered", registered.port)[0] == 201
-        line = f"- {{id: reloaded, host: 127.0.0.1, port: {reloaded.port}}}\n        - {{id: web-3,"
-        region.box.edit("eu-west.yaml", "- {id: web-3,", line)
+        added = {"id": "reloaded", "host": "127.0.0.1", "port": reloaded.port}
+        small.file("eu-west.yaml").append("balancer/pools/web/servers", added)
         assert region.box.gslb("reload", "--node", region.admin).returncode == 0
         assert region.register("ready", ready.port)[0] == 201
 
@@ -313,7 +313,7 @@ def test_a_reload_keeps_rows_and_shows_what_fits_nothing_any_more(started):
     assert region.register()[0] == 201
     region.wait_for_spare()
     region.ask("PATCH", "/v1/servers/web/web-3", {"weight": 4})
-    region.box.edit("eu-west.yaml", "{id: web-3,", "{id: web-4,")
+    region.box.file("eu-west.yaml").set("balancer/pools/web/servers/web-3/id", "web-4")
     assert region.box.gslb("reload", "--node", region.admin).returncode == 0
     assert region.spare in region.servers_seen()
     code, orphan = region.ask("GET", "/v1/servers/web/web-3")
@@ -328,10 +328,11 @@ def test_a_reload_keeps_rows_and_shows_what_fits_nothing_any_more(started):
 
 # ---------------------------------------------------------------- what servers did
 def test_every_server_is_counted_and_its_history_kept(small):
-    small.edit("eu-west.yaml", "  routes:", "  registry: {metrics_interval: 1s}\n  routes:")
+    equal_weights(small)
+    west = small.file("eu-west.yaml")
+    west.update("balancer", workers=2, registry={"metrics_interval": "1s"})
     # else the new server gets no requests
-    small.edit("eu-west.yaml", "fall: 3}", "fall: 3, initial: up}")
-    equal_weights(small).edit("eu-west.yaml", "workers: 1", "workers: 2")
+    west.add("balancer/pools/web/health/initial", "up")
     with serving(small) as (region, cluster):
         region.register("refusing", free_port(), protocol="tcp")
         seen = region.servers_seen(40)

@@ -15,9 +15,7 @@ def region(tmp_path_factory):
     """One node for the tests that leave it as it was."""
     box = equal_weights(SmallSandbox(tmp_path_factory.mktemp("region")))
     (box.config / "token").write_text("sesame")
-    box.edit(
-        "gslb.yaml", "cluster: example", "secrets: {admin_token: {file: token}}\ncluster: example"
-    )
+    box.file("gslb.yaml").add("secrets", {"admin_token": {"file": "token"}})
     with serving(box) as (found, _):
         yield found
 

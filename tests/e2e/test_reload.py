@@ -7,6 +7,7 @@ import signal
 import pytest
 
 from gslb.tools.demo.clients import get
+from tests.support.sample_edits import without_ap_south
 from tests.support.sandbox import running, until
 from tests.support.small_geo import small_geo
 from tests.support.small_sandbox import SmallSandbox
@@ -24,7 +25,8 @@ def test_reload_broken_files_and_hup(small):
         before = generations(small)
 
         # broken: told with file and line, nothing changes
-        small.edit("gslb.yaml", "steering: [nearest]", "steering: [nearst]")
+        file = small.file("gslb.yaml")
+        file.set("services/www.example.com/steering", ["nearst"])
         out = small.gslb("reload")
         assert out.returncode == 2
         assert "gslb.yaml:" in out.stderr and "nearst" in out.stderr and "nearest" in out.stderr
@@ -41,8 +43,8 @@ def test_reload_broken_files_and_hup(small):
         assert small.region_of() == "eu-west" and small.front_region() == "eu-west"
 
         # mended and changed: every node takes it
-        small.edit("gslb.yaml", "cluster: example ", "reload: {moves_max: 100%}\ncluster: example ")
-        small.edit("gslb.yaml", "steering: [nearst]", "steering: [{failover: {order: [us-east]}}]")
+        file.add("reload", {"moves_max": "100%"})
+        file.set("services/www.example.com/steering", [{"failover": {"order": ["us-east"]}}])
         out = small.gslb("reload")
         assert out.returncode == 0, out.stdout + out.stderr
         assert all(now > then for now, then in zip(generations(small), before, strict=True))
@@ -53,7 +55,7 @@ def test_reload_broken_files_and_hup(small):
         )
 
         # a new control continues with what was accepted, though the files are broken again
-        small.edit("gslb.yaml", "steering: [{failover", "steering: [{failoover")
+        file.set("services/www.example.com/steering", [{"failoover": {"order": ["us-east"]}}])
         before = generations(small)
         control = next(
             one["pid"] for one in small.status()["processes"] if one["role"] == "control"
@@ -68,10 +70,9 @@ def test_reload_broken_files_and_hup(small):
             "the Plan of a new control",
         )
         assert small.region_of() == "us-east"
-        small.edit("gslb.yaml", "steering: [{failoover", "steering: [{failover")
 
         # HUP
-        small.edit("gslb.yaml", "[{failover: {order: [us-east]}}]", "[nearest]")
+        file.set("services/www.example.com/steering", ["nearest"])
         before = generations(small)
         for name in ("edge-1", "eu-west"):
             cluster.members[name].process.send_signal(signal.SIGHUP)
@@ -84,7 +85,7 @@ def test_a_geo_database_that_is_overwritten_in_place_changes_nothing(tmp_path):
     own = sandbox.folder / "own.mmdb"
     shutil.copy2(small_geo(), own)  # with its time, so that the cached tables fit
     sandbox.constants["control.rollout.geo_updates.CHECK_INTERVAL_S"] = 0.3
-    sandbox.edit("gslb.yaml", str(small_geo()), str(own))
+    sandbox.file("gslb.yaml").set("geo/database", own)
 
     def steers():
         return sandbox.region_of("133.11.0.0/24") == "ap-south" and sandbox.region_of() == "eu-west"
@@ -140,10 +141,7 @@ def test_a_node_whose_region_left_the_files_goes_on_and_says_so(sandbox):
     with running(sandbox.cluster(), "ap-south", "ap-south-backends"):
         url = f"http://127.0.0.1:{sandbox.ports['8103']}/"
         until(lambda: get(url, host="www.example.com").status == 200, 20, "ap-south")
-        (sandbox.config / "ap-south.yaml").unlink()
-        sandbox.edit(
-            "gslb.yaml", "regions: [eu-west, us-east, ap-south]", "regions: [eu-west, us-east]"
-        )
+        without_ap_south(sandbox)
         out = sandbox.gslb("reload", "--node", f"http://127.0.0.1:{sandbox.ports['9473']}")
         assert out.returncode == 2
         assert "not in the files" in out.stdout

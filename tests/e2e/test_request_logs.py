@@ -14,20 +14,10 @@ def test_an_operator_follows_a_request_from_the_query_to_the_server(small):
     logs = small.folder / "logs"
     logs.mkdir()
     edge, region, queries = logs / "edge.log", logs / "region.log", logs / "queries.log"
-    small.edit(
-        "gslb.yaml", "trusted_proxies: []}", f"trusted_proxies: [], access_log: {{file: {edge}}}}}"
-    )
-    ports = f"127.0.0.1:{small.ports['5300']}"
-    small.edit(
-        "gslb.yaml",
-        f'["{ports}"]}}',
-        f'["{ports}"], query_log: {{file: {queries}, sample: 100%}}}}',
-    )
-    small.edit(
-        "eu-west.yaml",
-        "balancer:",
-        f"balancer:\n  access_log: {{file: {region}, format: '{{target}}'}}",
-    )
+    small.file("gslb.yaml").add("edge/frontdoor/access_log", {"file": edge})
+    small.file("gslb.yaml").add("edge/dns/query_log", {"file": queries, "sample": "100%"})
+    west = small.file("eu-west.yaml")
+    west.add("balancer/access_log", {"file": region, "format": "{target}"})
 
     def read(file):
         return [json.loads(line) for line in file.read_text().splitlines()] if file.exists() else []
@@ -71,7 +61,7 @@ def test_an_operator_follows_a_request_from_the_query_to_the_server(small):
             "a line in a new file",
         )
         assert set(targets()) == {"/2"}
-        small.edit("eu-west.yaml", "format: '{target}'", "format: '{status} {reason}'")
+        west.set("balancer/access_log/format", "{status} {reason}")
         assert (
             small.gslb("reload", "--node", f"http://127.0.0.1:{small.ports['9471']}").returncode
             == 0
@@ -83,7 +73,7 @@ def test_an_operator_follows_a_request_from_the_query_to_the_server(small):
         written = 'gslb_log_lines_total{log="access",result="written"}'
         lines = (logs / "region.log.1").read_text().count("\n") + len(targets())
         until(lambda: small.metric(written) == lines, 5, "each line to be counted")
-    small.edit("eu-west.yaml", "format: '{status} {reason}'", "format: '{staus}'")
+    west.set("balancer/access_log/format", "{staus}")
     refused = small.gslb("check")
     assert refused.returncode != 0
     assert "status" in refused.stdout + refused.stderr

@@ -25,9 +25,9 @@ pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 def region(small, request):
     """Region eu-west, its process, and where clients reach it. It has one worker, unless the test asks for more."""
     count = getattr(request, "param", 1)
-    small.edit("eu-west.yaml", "workers: 1", f"workers: {count}")
+    small.file("eu-west.yaml").set("balancer/workers", count)
     # two restarts on a busy machine
-    small.edit("eu-west.yaml", "  pools:\n", "  timeouts: {idle: 10m}\n  pools:\n")
+    small.file("eu-west.yaml").add("balancer/timeouts", {"idle": "10m"})
     with running(small.cluster(), "eu-west", "eu-west-backends") as cluster:
         port = small.ports["8101"]
         until(
@@ -50,13 +50,10 @@ def download(region):
     with contextlib.ExitStack() as stack:
         server = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
         server.settimeout(10)
-        box.edit(
-            "eu-west.yaml",
-            "    - {match: {}",
-            "    - {match: {path: /file}, pool: files}\n    - {match: {}",
-        )
-        files = f"files: {{servers: [{{host: 127.0.0.1, port: {server.getsockname()[1]}}}]}}"
-        box.edit("eu-west.yaml", "  pools:\n", f"  pools:\n    {files}\n")
+        west = box.file("eu-west.yaml")
+        west.prepend("balancer/routes", {"match": {"path": "/file"}, "pool": "files"})
+        servers = [{"host": "127.0.0.1", "port": server.getsockname()[1]}]
+        west.add("balancer/pools/files", {"servers": servers})
         assert box.gslb("reload").returncode == 0
         client = stack.enter_context(
             contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=60))
@@ -159,8 +156,8 @@ def test_what_is_under_way_goes_on_and_its_connection_says_that_it_is_the_last(r
     """Other addresses and another number of workers come with the same restart. TERM stops the old worker, too."""
     box, pid, port = region
     before, more = workers(box, "9471"), box.ports["8102"]
-    box.edit("eu-west.yaml", "workers: 1", "workers: 2")
-    box.edit("eu-west.yaml", f'["127.0.0.1:{port}"]', f'["127.0.0.1:{port}", "127.0.0.1:{more}"]')
+    box.file("eu-west.yaml").set("balancer/workers", 2)
+    box.file("eu-west.yaml").append("balancer/listen", f"127.0.0.1:{more}")
     idle = http.client.HTTPConnection("127.0.0.1", port, timeout=10)
     with (
         socket.create_connection(("127.0.0.1", port), timeout=10) as half,
@@ -200,15 +197,15 @@ def test_wrong_files_refuse_a_restart_and_old_workers_end_after_the_time_that_th
 ):
     box, pid, port = region
     _, answer = download
-    before, whole = workers(box, "9471"), (box.config / "eu-west.yaml").read_text()
-    box.edit("eu-west.yaml", "workers: 1", "workers: many")
+    before, west = workers(box, "9471"), box.file("eu-west.yaml")
+    west.set("balancer/workers", "many")
     refused = restarted(box)
     assert refused.exit_code == 2
     assert "does not start" in json.loads(refused.stdout)["node"]["error"]
     assert workers(box, "9471") == before
     assert get(f"http://127.0.0.1:{port}/", host="www.example.com").status == 200
-    (box.config / "eu-west.yaml").write_text(whole)
-    box.edit("eu-west.yaml", "idle: 10m", "idle: 10m, worker_shutdown: 1s")
+    west.set("balancer/workers", 1)
+    west.add("balancer/timeouts/worker_shutdown", "1s")
     os.kill(pid, signal.SIGUSR2)
     until(
         lambda: set(workers(box, "9471").values()).isdisjoint(before.values()),
@@ -232,11 +229,11 @@ def test_a_node_that_listens_on_one_address_can_listen_on_all_and_back(small):
     with running(small.cluster(), "edge-1"):
         until(lambda: small.region_of() == small.front_region() == "eu-west", 20, "the edge")
         unix_socket = get(f"{small.admin}/version").json()["socket"]
-        for old, new in (("127.0.0.1", "0.0.0.0"), ("0.0.0.0", "127.0.0.1")):
-            for port in ("5300", "8080", "9470"):
-                small.edit(
-                    "gslb.yaml", f'"{old}:{small.ports[port]}"', f'"{new}:{small.ports[port]}"'
-                )
+        file = small.file("gslb.yaml")
+        for new in ("0.0.0.0", "127.0.0.1"):
+            file.set("edge/dns/listen", [f"{new}:{small.ports['5300']}"])
+            file.set("edge/frontdoor/listen", [f"{new}:{small.ports['8080']}"])
+            file.set("edge/admin/listen", f"{new}:{small.ports['9470']}")
             reload = small.gslb("reload")
             assert reload.returncode == 0, reload.stderr
             assert "needs a restart" in reload.stdout

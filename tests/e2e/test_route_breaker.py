@@ -11,11 +11,9 @@ NAME = "route:any/all"
 
 @pytest.fixture
 def failing(sandbox):
-    rule = "breaker: {failures: 4, open_for: 1s, ramp: 0s}"
-    sandbox.edit(
-        "eu-west.yaml", "- {match: {}, pool: web}", f"- {{match: {{}}, pool: web, {rule}}}"
-    )
-    with region(sandbox, "") as found:
+    breaker = {"failures": 4, "open_for": "1s", "ramp": "0s"}
+    sandbox.file("eu-west.yaml").add("balancer/routes/0/breaker", breaker)
+    with region(sandbox) as found:
         yield sandbox, *found
 
 

@@ -41,14 +41,10 @@ def test_secondaries_follow_each_change(tmp_path):
     edges = {"edge-1": box.dns[1], "edge-2": box.add_edge("edge-2")["dns"]}
     ports = {name: free_port() for name in ("nsd", "knot")}
     (box.config / "secondary.key").write_text(base64.b64encode(b"k" * 32).decode())
-    notify = ", ".join(f'"127.0.0.1:{port}"' for port in ports.values())
-    box.edit(
-        "gslb.yaml",
-        "    contact: hostmaster@example.com\n",
-        f"""    contact: hostmaster@example.com
-    secondaries: [{{key: {KEY}, secret: {{file: secondary.key}}, notify: [{notify}]}}]
-""",
-    )
+    notify = [f"127.0.0.1:{port}" for port in ports.values()]
+    secondary = {"key": KEY, "secret": {"file": "secondary.key"}, "notify": notify}
+    file = box.file("gslb.yaml")
+    file.add("zones/example.com/secondaries", [secondary])
     secret, servers = base64.b64encode(b"k" * 32).decode(), (*edges.values(), *ports.values())
 
     def all_have(wanted, name, kind, what, among=servers):
@@ -83,7 +79,7 @@ def test_secondaries_follow_each_change(tmp_path):
         )
         all_have(["198.51.100.10"], "api.example.com", "A", "not the standby", ports.values())
 
-        box.edit("gslb.yaml", "data: 192.0.2.25", "data: 192.0.2.26")
+        file.set("zones/example.com/records/name=mail,type=A/data", "192.0.2.26")
         print(box.gslb("reload", "--now"))  # the regions don't run
         all_have(["192.0.2.26"], "mail.example.com", "A", "a new file reaches all")
         serials.append(serial())
@@ -105,18 +101,21 @@ def test_secondaries_follow_each_change(tmp_path):
 def test_knot_refers_resolvers_to_the_edges_for_a_zone_below_its_own(tmp_path):
     box, port = Sandbox(tmp_path), free_port()
     box.constants |= NO_PREFIX_TABLES
-    child = "  sub.example.org:\n    nameservers: {ns1: [192.0.2.53]}\n"
-    box.edit(
-        "gslb.yaml",
-        "zones:\n",
-        f"""zones:
-{child}    records: [{{name: db, type: A, data: 192.0.2.7}}]
-  example.org:
-    nameservers: {{ns1.example.com.: []}}
-    secondaries: [{{addresses: [127.0.0.1], notify: ["127.0.0.1:{port}"]}}]
-    records: [{{name: "@", type: ALIAS, data: db.sub}}, {{name: "*", type: A, data: 192.0.2.88}}]
-""",
-    )
+    parent = {
+        "nameservers": {"ns1.example.com.": []},
+        "secondaries": [{"addresses": ["127.0.0.1"], "notify": [f"127.0.0.1:{port}"]}],
+        "records": [
+            {"name": "@", "type": "ALIAS", "data": "db.sub"},
+            {"name": "*", "type": "A", "data": "192.0.2.88"},
+        ],
+    }
+    child = {
+        "nameservers": {"ns1": ["192.0.2.53"]},
+        "records": [{"name": "db", "type": "A", "data": "192.0.2.7"}],
+    }
+    file = box.file("gslb.yaml")
+    file.add("zones/example.org", parent)
+    file.add("zones/sub.example.org", child)
 
     def refers_to(address):
         found = ask(port, "db.sub.example.org", "A")
@@ -144,7 +143,7 @@ def test_knot_refers_resolvers_to_the_edges_for_a_zone_below_its_own(tmp_path):
                 20,
                 "an ALIAS may lead below the cut",
             )
-            box.edit("gslb.yaml", child, child.replace("192.0.2.53", "192.0.2.54"))
+            file.set("zones/sub.example.org/nameservers/ns1", ["192.0.2.54"])
             done = box.gslb("reload", "--now", "--accept")
             until(
                 lambda: refers_to("192.0.2.54"),

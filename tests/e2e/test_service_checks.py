@@ -22,22 +22,22 @@ NOTICED_S = 3.0  # as long as the loss of a region may take
 def sites(small):
     """eu-west has a balancer of ours, us-east another one; both services are checked in both."""
     port = free_port()
-    alert_rule(small, "service_down", "for: 0s")
-    (small.config / "us-east.yaml").write_text(
-        f'region: us-east\nlocation: {{latitude: 38.9, longitude: -77.4}}\ntargets: ["{OTHER}"]\n'
-        f'url: "http://{OTHER}:{port}"\ncheck: {{type: tcp}}\n'
-    )
-    text = (small.config / "eu-west.yaml").read_text()
-    servers = text[text.index("        - {id: web-1") : text.index("      health:")]
-    small.edit(
-        "eu-west.yaml", servers, f"        - {{host: 127.0.0.1, port: {small.ports['9001']}}}\n"
-    )
-    text = (small.config / "gslb.yaml").read_text()
-    services = "services:\n" + "".join(
-        f"  {name}:\n    regions: [eu-west, us-east]\n    check: {{type: http, path: /healthz, expect: 200}}\n"
-        for name in (WEB, API)
-    )
-    (small.config / "gslb.yaml").write_text(text[: text.index("services:\n")] + services)
+    alert_rule(small, "service_down", {"for": "0s"})
+    east = {
+        "region": "us-east",
+        "location": {"latitude": 38.9, "longitude": -77.4},
+        "targets": [OTHER],
+        "url": f"http://{OTHER}:{port}",
+        "check": {"type": "tcp"},
+    }
+    small.file("us-east.yaml").write(east)
+    servers = [{"host": "127.0.0.1", "port": small.ports["9001"]}]
+    small.file("eu-west.yaml").set("balancer/pools/web/servers", servers)
+    service = {
+        "regions": ["eu-west", "us-east"],
+        "check": {"type": "http", "path": "/healthz", "expect": 200},
+    }
+    small.file("gslb.yaml").set("services", {WEB: service, API: service})
     with (
         contextlib.closing(Site("127.0.0.1", small.ports["9001"])) as ours,
         contextlib.closing(Site(OTHER, port)) as other,
@@ -115,7 +115,7 @@ def test_a_dead_service_leaves_its_region_alone(small, sites):
 def test_observers_agree_and_failback_decides_when_the_service_returns(small, sites):
     ours, _ = sites
     small.ports["edge-2"] = small.add_edge("edge-2")["admin"]
-    small.edit("gslb.yaml", f"  {API}:\n", f"  {API}:\n    failback: manual\n")
+    small.file("gslb.yaml").add(f"services/{API}/failback", "manual")
     edges = ("9470", "edge-2")
 
     def seen():
@@ -173,13 +173,9 @@ def test_observers_agree_and_failback_decides_when_the_service_returns(small, si
 def test_a_region_that_forwards_requests_to_another_one_has_lost_the_service(small, sites):
     """Its balancer answers for the API with the servers of the other region: a detour for every client."""
     port = free_port()
-    route = "{match: {}, pool: web}"
-    small.edit("eu-west.yaml", route, f"{{match: {{host: {API}}}, pool: api}}\n    - {route}")
-    small.edit(
-        "eu-west.yaml",
-        "  pools:\n",
-        f"  pools:\n    api: {{servers: [{{host: 127.0.0.1, port: {port}}}]}}\n",
-    )
+    west = small.file("eu-west.yaml")
+    west.prepend("balancer/routes", {"match": {"host": API}, "pool": "api"})
+    west.add("balancer/pools/api", {"servers": [{"host": "127.0.0.1", "port": port}]})
     api = Site("127.0.0.1", port)
     with running(small.cluster(), "edge-1", "eu-west"):
         until(
@@ -209,30 +205,32 @@ def test_a_region_that_forwards_requests_to_another_one_has_lost_the_service(sma
 
 
 APEX, SHOPS = "example.com", "*.shops.example.com"
-NAMES = f"""\
-services:
-  {APEX}: {{regions: [eu-west, us-east]}}
-  "{SHOPS}":
-    regions: [eu-west, us-east]
-    check: {{type: http, path: /healthz, host: www.shops.example.com}}
-  "*.blogs.example.com":
-    regions: [eu-west, us-east]
-    urls: {{eu-west: "http://*.eu.example.com:PORT", us-east: "http://*.us.example.com:PORT"}}
-  {API}:
-    regions: [us-east, eu-west]
-    steering: [failover]
-    addresses: {{us-east: ["127.0.0.3"]}}
-    check: {{type: http, path: /healthz}}
-"""
 
 
 def test_the_zones_own_name_a_wildcard_and_an_address_of_one_service(small, sites):
     ours, other = sites
-    text = (small.config / "gslb.yaml").read_text()
     port = small.ports["8101"]
-    (small.config / "gslb.yaml").write_text(
-        text[: text.index("services:\n")] + NAMES.replace("PORT", str(port))
-    )
+    services = {
+        APEX: {"regions": ["eu-west", "us-east"]},
+        SHOPS: {
+            "regions": ["eu-west", "us-east"],
+            "check": {"type": "http", "path": "/healthz", "host": "www.shops.example.com"},
+        },
+        "*.blogs.example.com": {
+            "regions": ["eu-west", "us-east"],
+            "urls": {
+                "eu-west": f"http://*.eu.example.com:{port}",
+                "us-east": f"http://*.us.example.com:{port}",
+            },
+        },
+        API: {
+            "regions": ["us-east", "eu-west"],
+            "steering": ["failover"],
+            "addresses": {"us-east": ["127.0.0.3"]},
+            "check": {"type": "http", "path": "/healthz"},
+        },
+    }
+    small.file("gslb.yaml").set("services", services)
 
     def answer(name):
         return ask(small.dns, name, "A", "141.20.0.0/24")[0]

@@ -95,27 +95,24 @@ def shops(sandbox):
     started = []
     one_worker(sandbox)
     for region, (_, _, ports) in REGIONS.items():
-        servers = ", ".join(f"{{host: 127.0.0.1, port: {sandbox.ports[port]}}}" for port in ports)
-        path = sandbox.config / f"{region}.yaml"
-        text = path.read_text().partition("  routes:")[0] + "  routes:\n"
-        text += (
-            "".join(f"    - {{match: {{path: /{pool}/*}}, pool: {pool}}}\n" for pool in FAILBACK)
-            + "  pools:\n"
+        servers = [{"host": "127.0.0.1", "port": sandbox.ports[port]} for port in ports]
+        # they live in this process
+        health = {"type": "http", "path": "/health", "interval": "5s", "timeout": "10s"}
+        sandbox.file(f"{region}.yaml").update(
+            "balancer",
+            routes=[{"match": {"path": f"/{pool}/*"}, "pool": pool} for pool in FAILBACK],
+            pools={
+                pool: {"servers": servers, "health": health, "sticky": {"failback": failback}}
+                for pool, failback in FAILBACK.items()
+            },
         )
-        for pool, failback in FAILBACK.items():
-            # they live in this process
-            health = "{type: http, path: /health, interval: 5s, timeout: 10s}"
-            text += f"    {pool}: {{servers: [{servers}], health: {health}, sticky: {{failback: {failback}}}}}\n"
-        path.write_text(text)
         for port in ports:
             server = ThreadingHTTPServer(("127.0.0.1", sandbox.ports[port]), Shop)
             server.users = set()
             threading.Thread(target=server.serve_forever, args=(0.1,), daemon=True).start()
             started.append(server)
     (sandbox.config / "cookie.key").write_text("the same secret on every node\n")
-    sandbox.edit(
-        "gslb.yaml", "cluster: example", "secrets: {cookie: {file: cookie.key}}\ncluster: example"
-    )
+    sandbox.file("gslb.yaml").add("secrets", {"cookie": {"file": "cookie.key"}})
     yield started
     for server in started:
         server.shutdown()
@@ -174,7 +171,7 @@ def test_nobody_is_logged_out_by_coming_to_another_region_and_once_by_the_loss_o
 def test_a_public_name_keeps_its_users_logged_in(sandbox, shops):
     """As docs/start.md moves a name: a CNAME in a foreign zone, so requests have a name that no zone of ours has."""
     public = "www.shop.test"
-    sandbox.edit("gslb.yaml", "aliases: [", f"aliases: [{public}, ")
+    sandbox.file("gslb.yaml").prepend("services/www.example.com/aliases", public)
     with running(sandbox.cluster(), "edge-1", "eu-west", "us-east"):
         until(lambda: sandbox.region_of() == "eu-west", 20, "the edge sees eu-west")
         users = [User(sandbox, "never", "eu-west", public) for _ in range(5)]
@@ -220,9 +217,8 @@ def test_a_region_with_a_new_name_keeps_its_users_and_its_drain(sandbox, shops):
             assert user.visit() == 1
         assert sandbox.gslb("drain", "eu-west", "--reason", "new disks").returncode == 0
 
-        sandbox.edit("eu-west.yaml", "region: eu-west", "region: dublin\nwas: eu-west")
-        path = sandbox.config / "gslb.yaml"
-        path.write_text(path.read_text().replace("eu-west", "dublin"))
+        sandbox.file("eu-west.yaml").update("", region="dublin", was="eu-west")
+        sandbox.file("gslb.yaml").replace_text("eu-west", "dublin")  # wherever it is named
         told = sandbox.gslb("plan")
         assert told.returncode == 0, told.stdout + told.stderr
         for port in ("9470", "9471", "9472"):  # one node after another: all go on

@@ -68,15 +68,12 @@ def ask(port: int, path: str = "/", cookie: str = "", **fields: str) -> tuple[st
     )
 
 
-def region(sandbox, sticky: str) -> int:
-    sandbox.edit("eu-west.yaml", "workers: auto", "workers: 2")
+def region(sandbox, **sticky: str) -> int:
+    west = sandbox.file("eu-west.yaml")
+    west.set("balancer/workers", 2)
     # the servers live in this process, which may be slow
-    sandbox.edit("eu-west.yaml", "fall: 3", "fall: 20")
-    sandbox.edit(
-        "eu-west.yaml",
-        "algorithm: least_connections",
-        f"algorithm: round_robin\n      sticky: {{{sticky}}}",
-    )
+    west.set("balancer/pools/web/health/fall", 20)
+    west.update("balancer/pools/web", algorithm="round_robin", sticky=sticky)
     return sandbox.ports["8101"]
 
 
@@ -89,7 +86,7 @@ def ready(sandbox, port: int) -> None:
 
 @pytest.mark.needs("redis-server")
 def test_a_cookie_that_one_worker_saw_being_set_is_known_to_the_other(sandbox, servers):
-    port = region(sandbox, "by: 'learned:SID'")
+    port = region(sandbox, by="learned:SID")
     sandbox.constants |= PATIENT
     with RedisServer() as redis, running(sandbox.cluster(redis.url), "eu-west"):
         ready(sandbox, port)
@@ -114,7 +111,7 @@ def test_a_cookie_that_one_worker_saw_being_set_is_known_to_the_other(sandbox, s
 def test_our_cookie_outlives_a_restart_of_the_node_and_the_first_key_of_its_cluster(
     sandbox, servers
 ):
-    port = region(sandbox, "by: cookie")
+    port = region(sandbox, by="cookie")
     with running(sandbox.cluster(), "eu-west") as cluster:
         ready(sandbox, port)
         assert "nodes share no key" in cluster.log_tail("eu-west", 40)
@@ -128,11 +125,7 @@ def test_our_cookie_outlives_a_restart_of_the_node_and_the_first_key_of_its_clus
         ready(sandbox, port)
         assert stay()
         (sandbox.config / "cookie.key").write_text("c" * 64)
-        sandbox.edit(
-            "gslb.yaml",
-            "cluster: example",
-            "cluster: example\nsecrets: {cookie: {file: cookie.key}}",
-        )
+        sandbox.file("gslb.yaml").add("secrets", {"cookie": {"file": "cookie.key"}})
         assert (
             sandbox.gslb("reload", "--node", f"http://127.0.0.1:{sandbox.ports['9471']}").returncode
             == 0
@@ -143,9 +136,8 @@ def test_our_cookie_outlives_a_restart_of_the_node_and_the_first_key_of_its_clus
 @pytest.mark.needs("redis-server")
 def test_users_keep_their_servers_when_all_but_redis_is_new(sandbox, servers):
     """The pool has got a server since the sessions began: without their records, a third of the users would move."""
-    port = region(sandbox, "by: 'header:User'")
-    added = f"        - {{id: web-3, host: 127.0.0.1, port: {sandbox.ports['9003']}}}\n"
-    sandbox.edit("eu-west.yaml", added, "")
+    port = region(sandbox, by="header:User")
+    added = sandbox.file("eu-west.yaml").remove("balancer/pools/web/servers/web-3")
     users, homes = [f"user-{number}" for number in range(30)], list[str]()
     with RedisServer() as redis:
         sandbox.constants |= PATIENT | {"balancer.proxy.reports.sessions.WAIT_MAX_S": 5.0}
@@ -159,7 +151,7 @@ def test_users_keep_their_servers_when_all_but_redis_is_new(sandbox, servers):
                 return len(redis.ask("keys", "gslb:*:session:web:*").split()) == len(users)
 
             until(recorded, 10, "the records")
-            sandbox.edit("eu-west.yaml", "      health:", f"{added}      health:")
+            sandbox.file("eu-west.yaml").append("balancer/pools/web/servers", added)
             node = f"http://127.0.0.1:{sandbox.ports['9471']}"
             assert sandbox.gslb("reload", "--now", "--node", node).returncode == 0
             assert [ask(port, User=user)[0] for user in users] == homes
@@ -175,7 +167,7 @@ def test_users_keep_their_servers_when_all_but_redis_is_new(sandbox, servers):
 
 
 def test_log_ins_outlive_a_restart_in_place_and_killed_workers(sandbox, servers):
-    port = region(sandbox, "by: 'learned:SID'")
+    port = region(sandbox, by="learned:SID")
     with running(sandbox.cluster(), "eu-west"):
         ready(sandbox, port)
         sessions = [ask(port, "/login") for _ in range(4)]
@@ -211,13 +203,10 @@ def test_log_ins_outlive_a_restart_in_place_and_killed_workers(sandbox, servers)
 def test_the_front_door_finds_the_region_of_a_learned_session_by_our_cookie_for_a_domain(
     sandbox, servers
 ):
-    port = region(sandbox, "by: 'learned:SID', domain: example.com")
+    port = region(sandbox, by="learned:SID", domain="example.com")
     (sandbox.config / "cookie.key").write_text("a secret that all nodes share, 32 bytes or more")
-    file = sandbox.config / "gslb.yaml"
-    text = file.read_text().replace(
-        "regions: [eu-west, us-east, ap-south]", "regions: [us-east, eu-west]"
-    )
-    file.write_text(text + "secrets: {cookie: {file: cookie.key}}\n")
+    sandbox.file("gslb.yaml").set("services/www.example.com/regions", ["us-east", "eu-west"])
+    sandbox.file("gslb.yaml").add("secrets", {"cookie": {"file": "cookie.key"}})
 
     def door(cookie: str = "") -> str:
         connection = http.client.HTTPConnection("127.0.0.1", sandbox.ports["8080"], timeout=10)

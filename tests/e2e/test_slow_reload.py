@@ -16,8 +16,9 @@ from tests.support.small_sandbox import SmallSandbox
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
 
-def chain(region):
-    return f"steering: [{{failover: {{order: [{region}]}}}}]"
+def send_to(box, region):
+    steering = [{"failover": {"order": [region]}}]
+    box.file("gslb.yaml").set("services/www.example.com/steering", steering)
 
 
 class SlowFile:
@@ -52,15 +53,15 @@ class SlowFile:
 def box(tmp_path):
     """An edge sends all clients to ap-south."""
     sandbox = SmallSandbox(tmp_path, ap_south=True)
-    sandbox.edit("gslb.yaml", "steering: [nearest]", chain("ap-south"))
-    sandbox.edit("gslb.yaml", "cluster: example ", "reload: {moves_max: 100%}\ncluster: example ")
+    send_to(sandbox, "ap-south")
+    sandbox.file("gslb.yaml").add("reload", {"moves_max": "100%"})
     return sandbox
 
 
 def reload_slowly(box, region, ask):
     """Starts a reload by `ask` that finds this region, and waits until it reads the last file."""
     slow = SlowFile(box.config / "us-east.yaml")
-    box.edit("gslb.yaml", chain("ap-south"), chain(region))
+    send_to(box, region)
     asked = ask()
     until(slow.is_read, 15, "the slow file to be read")
     slow.put_back()
@@ -83,10 +84,10 @@ def test_the_last_reload_wins_and_all_that_wait_share_one(box):
     with running(box.cluster(), "edge-1") as cluster:
         until(lambda: box.region_of() == "ap-south", 20, "answers")
         slow, first = reload_slowly(box, "eu-west", lambda: post(box))
-        box.edit("gslb.yaml", chain("eu-west"), chain("typo"))
+        send_to(box, "typo")
         others = [post(box) for _ in range(15)]
-        box.edit("gslb.yaml", chain("typo"), chain("us-east"))
-        box.edit("gslb.yaml", "workers: 1 ", "workers: 2 ")
+        send_to(box, "us-east")
+        box.file("gslb.yaml").set("edge/workers", 2)
         others += [post(box) for _ in range(15)]
         cluster.signal("edge-1", signal.SIGHUP)
         assert box.status()["reloads"] == {"ok": 0, "refused": 0}  # the node answers meanwhile
@@ -99,7 +100,7 @@ def test_the_last_reload_wins_and_all_that_wait_share_one(box):
         )
         assert box.status()["reloads"] == {"ok": 2, "refused": 0}
         until(lambda: box.region_of() == "us-east", 5, "the newest files")
-        box.edit("gslb.yaml", "cluster: ", "log: {level: warning}\ncluster: ")
+        box.file("gslb.yaml").add("log", {"level": "warning"})
         noted = ["workers changed", "log changed"]
         assert outcome(post(box))[1]["needs_restart"] == noted  # until it is restarted
 
@@ -141,7 +142,7 @@ def test_a_hup_is_never_lost(box):
 
         before = box.status()["incarnation"]
         client.request_json(box.admin, "/restart", method="POST")
-        box.edit("gslb.yaml", chain("eu-west"), chain("us-east"))
+        send_to(box, "us-east")
         hup(cluster)
         until(lambda: box.status()["incarnation"] > before, 60, "the restart")
         until(lambda: box.region_of() == "us-east", 10, "the newest files")
@@ -153,7 +154,7 @@ def test_a_hup_during_the_start_does_not_end_the_node(box):
     with running(cluster, "edge-1"):
         until(slow.is_read, 15, "the start to read the slow file")
         slow.put_back()
-        box.edit("gslb.yaml", chain("ap-south"), chain("us-east"))
+        send_to(box, "us-east")
         hup(cluster)
         slow.finish()
         until(lambda: box.region_of() == "us-east", 20, "the newest files")

@@ -71,7 +71,7 @@ def test_no_file_stops_a_start_and_a_full_disk_is_reported(small):
 
 def test_a_node_without_a_usable_disk_starts_and_says_so(small):
     """Nobody can make a folder in /proc, not even root."""
-    small.edit("gslb.yaml", "directory: ../.gslb", "directory: /proc/gslb")
+    small.file("gslb.yaml").set("state/directory", "/proc/gslb")
     words = [
         sys.executable,
         "-m",

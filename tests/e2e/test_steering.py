@@ -22,8 +22,8 @@ def answers(sandbox, subnet, region):
 
 
 def test_rules_for_networks_and_corrected_locations(sandbox):
-    rules = "[{cidr: {networks: {141.20.0.0/28: [us-east]}}}, nearest]"
-    sandbox.edit("gslb.yaml", "steering: [nearest] ", f"steering: {rules} ")
+    rule = {"cidr": {"networks": {"141.20.0.0/28": ["us-east"]}}}
+    sandbox.file("gslb.yaml").set("services/www.example.com/steering", [rule, "nearest"])
 
     with running(sandbox.cluster(), "edge-1"):
         until(lambda: answers(sandbox, "141.20.0.0/28", "us-east"), 20, "the rule's region")
@@ -32,7 +32,7 @@ def test_rules_for_networks_and_corrected_locations(sandbox):
         assert answers(sandbox, "141.20.0.16/28", "eu-west") == 28
         assert 0 < answers(sandbox, "141.20.128.0/24", "eu-west") <= 24
 
-        sandbox.edit("gslb.yaml", "geo:\n", f"geo:\n  corrections: {{{BERLIN}: {{country: IN}}}}\n")
+        sandbox.file("gslb.yaml").add("geo/corrections", {BERLIN: {"country": "IN"}})
         assert sandbox.gslb("reload", "--node", sandbox.admin).returncode == 0
         until(
             lambda: answers(sandbox, "141.20.128.0/24", "ap-south"),
@@ -48,12 +48,9 @@ def test_rules_for_networks_and_corrected_locations(sandbox):
 
 
 def test_internal_clients_get_internal_addresses(sandbox):
-    sandbox.edit("gslb.yaml", "geo:\n", "geo:\n  corrections: {10.0.0.0/8: {region: ap-south}}\n")
-    sandbox.edit(
-        "ap-south.yaml",
-        "url:",
-        "internal: {networks: [10.0.0.0/9, 10.200.0.0/24], addresses: [10.9.9.9]}\nurl:",
-    )
+    sandbox.file("gslb.yaml").add("geo/corrections", {"10.0.0.0/8": {"region": "ap-south"}})
+    internal = {"networks": ["10.0.0.0/9", "10.200.0.0/24"], "addresses": ["10.9.9.9"]}
+    sandbox.file("ap-south.yaml").add("internal", internal)
     with running(sandbox.cluster(), "edge-1"):
         until(
             lambda: ask(sandbox.dns, "www.example.com", "A", "10.1.2.0/24")[0] == ["10.9.9.9"],
@@ -75,9 +72,9 @@ def test_rules_for_an_autonomous_system_outlive_a_damaged_database(sandbox):
     records = [{"autonomous_system_number": 64496, "autonomous_system_organization": "Example Net"}]
     tree = tree_of([(141 << 24 | 20 << 16, 16, 0)], 32)
     file.write_bytes(serialize(tree, records, MmdbHeader("Test-ASN", "a test", 1), 4).content)
-    sandbox.edit("gslb.yaml", "geo:\n", f"geo:\n  asn_database: {file}\n")
-    rules = "[{asn: {numbers: {AS64496: [ap-south]}}}, nearest]"
-    sandbox.edit("gslb.yaml", "steering: [nearest] ", f"steering: {rules} ")
+    sandbox.file("gslb.yaml").add("geo/asn_database", file)
+    rule = {"asn": {"numbers": {"AS64496": ["ap-south"]}}}
+    sandbox.file("gslb.yaml").set("services/www.example.com/steering", [rule, "nearest"])
     with running(sandbox.cluster(), "edge-1"):
         until(lambda: answers(sandbox, "141.20.1.0/24", "ap-south") == 16, 20, "the rule's region")
         assert answers(sandbox, "141.21.0.0/24", "eu-west")

@@ -17,16 +17,15 @@ def cache(sandbox):
     """eu-west with a TCP listener before two Redis servers: the sandbox, the port, the servers."""
     port = free_port()
     with RedisServer() as one, RedisServer() as two:
-        sandbox.edit("eu-west.yaml", "workers: auto", "workers: 2")
-        web = sandbox.ports["8101"]
-        listen = f'["127.0.0.1:{web}", {{address: "127.0.0.1:{port}", tcp: cache}}]'
-        sandbox.edit("eu-west.yaml", f'["127.0.0.1:{web}"]', listen)
-        servers = ", ".join(f"{{host: 127.0.0.1, port: {redis.port}}}" for redis in (one, two))
-        pool = (
-            f"    cache:\n      servers: [{servers}]\n      algorithm: least_connections\n"
-            "      health: {type: tcp, interval: 200ms, timeout: 5s, rise: 1, fall: 2}\n"
-        )
-        sandbox.edit("eu-west.yaml", "  pools:\n", f"  pools:\n{pool}")
+        west = sandbox.file("eu-west.yaml")
+        west.set("balancer/workers", 2)
+        west.append("balancer/listen", {"address": f"127.0.0.1:{port}", "tcp": "cache"})
+        pool = {
+            "servers": [{"host": "127.0.0.1", "port": redis.port} for redis in (one, two)],
+            "algorithm": "least_connections",
+            "health": {"type": "tcp", "interval": "200ms", "timeout": "5s", "rise": 1, "fall": 2},
+        }
+        west.add("balancer/pools/cache", pool)
         # not its sample backends, which would want the servers' ports
         with running(sandbox.cluster(), "eu-west"):
             until(lambda: cli(port, "PING") == "PONG", 20, "TCP")
@@ -107,14 +106,9 @@ def test_connections_outlive_a_reload_and_a_lost_server_is_left_alone(cache):
 
 
 def test_what_can_not_be_is_told(sandbox):
-    web = sandbox.ports["8101"]
-    sandbox.edit(
-        "eu-west.yaml", f'["127.0.0.1:{web}"]', f'[{{address: "127.0.0.1:{web}", tcp: wev}}]'
-    )
-    door = sandbox.ports["8080"]
-    sandbox.edit(
-        "gslb.yaml", f'["127.0.0.1:{door}"]', f'[{{address: "127.0.0.1:{door}", tcp: web}}]'
-    )
+    web, door = (f"127.0.0.1:{sandbox.ports[sample]}" for sample in ("8101", "8080"))
+    sandbox.file("eu-west.yaml").set("balancer/listen", [{"address": web, "tcp": "wev"}])
+    sandbox.file("gslb.yaml").set("edge/frontdoor/listen", [{"address": door, "tcp": "web"}])
     told = sandbox.gslb("check")
     assert told.returncode == 2
     assert "there is no pool 'wev'" in told.stderr

@@ -96,41 +96,45 @@ def secure(tmp_path_factory):
     box = Sandbox(folder)
     names = ("tls", "redirect", "base", "front", "frontredirect", "mtls")
     ports = {name: free_port() for name in names} | {"plain": box.ports["8101"]}
-    box.edit("eu-west.yaml", "workers: auto", "workers: 2")
-    box.edit(
-        "eu-west.yaml",
-        f'listen: ["127.0.0.1:{ports["plain"]}"]',
-        f"""listen:
-    - "127.0.0.1:{ports["plain"]}"
-    - {{address: "127.0.0.1:{ports["tls"]}", tls: {{certificates: [{default.listen}, {wildcard.listen}]}}, http2: true}}
-    - {{address: "127.0.0.1:{ports["redirect"]}", redirect_to_https: true}}
-    - {{address: "127.0.0.1:{ports["base"]}", redirect_to_https: "https://www.example.com:{ports["tls"]}"}}
-    - address: "127.0.0.1:{ports["mtls"]}"
-      tls: {{certificates: [{default.listen}], min_version: "1.3", client_ca: "{authority.file}"}}
-    - {{address: "unix:http.sock", mode: "600"}}""",
+    address = {name: f"127.0.0.1:{port}" for name, port in ports.items()}
+    tls = {"certificates": [default.pair]}
+    west = box.file("eu-west.yaml")
+    west.update(
+        "balancer",
+        workers=2,
+        listen=[
+            address["plain"],
+            {
+                "address": address["tls"],
+                "tls": {"certificates": [default.pair, wildcard.pair]},
+                "http2": True,
+            },
+            {"address": address["redirect"], "redirect_to_https": True},
+            {
+                "address": address["base"],
+                "redirect_to_https": f"https://www.example.com:{ports['tls']}",
+            },
+            {
+                "address": address["mtls"],
+                "tls": tls | {"min_version": "1.3", "client_ca": authority.file},
+            },
+            {"address": "unix:http.sock", "mode": "600"},
+        ],
     )
-    box.edit(
-        "gslb.yaml",
-        f'listen: ["127.0.0.1:{box.ports["8080"]}"]',
-        f"""listen: ["127.0.0.1:{box.ports["8080"]}",
-      {{address: "127.0.0.1:{ports["front"]}", tls: {{certificates: [{default.listen}]}}, http2: true}},
-      {{address: "127.0.0.1:{ports["frontredirect"]}", redirect_to_https: true}}]""",
-    )
-    box.edit(
-        "eu-west.yaml",
-        "\n  pools:\n",
-        f"""
-  pools:
-    checked:
-      servers: [{{id: door, host: 127.0.0.1, port: {ports["front"]}}}]
-      tls: {{ca: "{authority.file}"}}
-      health: {{type: tls, interval: 1s}}
-""",
-    )
-    box.edit(
-        "gslb.yaml",
-        "\nservices:",
-        "\nalerts: {rules: {certificate_expiry: {days: 100, for: 0s}}}\nservices:",
+    checked = {
+        "servers": [{"id": "door", "host": "127.0.0.1", "port": ports["front"]}],
+        "tls": {"ca": authority.file},
+        "health": {"type": "tls", "interval": "1s"},
+    }
+    west.add("balancer/pools/checked", checked)
+    front_door = [
+        f"127.0.0.1:{box.ports['8080']}",
+        {"address": address["front"], "tls": tls, "http2": True},
+        {"address": address["frontredirect"], "redirect_to_https": True},
+    ]
+    box.file("gslb.yaml").set("edge/frontdoor/listen", front_door)
+    box.file("gslb.yaml").add(
+        "alerts", {"rules": {"certificate_expiry": {"days": 100, "for": "0s"}}}
     )
     one = Secure(box, authority, default, ports)
     cluster = box.cluster()
@@ -304,16 +308,15 @@ def test_a_renewed_certificate_is_served_and_open_connections_go_on(secure):
 def test_a_reload_adds_a_name(secure):
     node = "--node", f"http://127.0.0.1:{secure.box.ports['9471']}"
     added = secure.authority.issue("added.example.com")
-    secure.box.edit(
-        "eu-west.yaml", "tls: {certificates: [", f"tls: {{certificates: [{added.listen}, "
-    )
+    west = secure.box.file("eu-west.yaml")
+    west.prepend("balancer/listen/1/tls/certificates", added.pair)
     assert secure.box.gslb("reload", *node).returncode == 0
     until(
         lambda: secure.subject("added.example.com") == "added.example.com",
         10,
         "the added certificate",
     )
-    secure.box.edit("eu-west.yaml", f"{added.listen}, ", "")
+    west.remove("balancer/listen/1/tls/certificates/0")
     assert secure.box.gslb("reload", *node).returncode == 0
     until(
         lambda: secure.subject("added.example.com") != "added.example.com", 10, "it is gone again"

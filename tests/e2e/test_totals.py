@@ -16,7 +16,8 @@ pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
 
 def test_totals_never_fall_and_are_exact_while_processes_die_and_pools_come_and_go(small):
-    small.edit("eu-west.yaml", "workers: 1", "workers: 2")
+    west = small.file("eu-west.yaml")
+    west.set("balancer/workers", 2)
     url = f"http://127.0.0.1:{small.ports['8101']}/"
     with running(small.cluster(), "eu-west", "eu-west-backends") as cluster:
         until(lambda: get(url, host="www.example.com").status == 200, 20, "eu-west")
@@ -46,14 +47,10 @@ def test_totals_never_fall_and_are_exact_while_processes_die_and_pools_come_and_
                 go_on()
                 os.kill(control, signal.SIGKILL)
                 go_on()
-                without = (small.config / "eu-west.yaml").read_text()
-                pool = f"    more: {{servers: [{{id: one, host: 127.0.0.1, port: {small.ports['9001']}}}]}}\n"
-                small.edit("eu-west.yaml", "  pools:\n", f"  pools:\n{pool}")
-                small.edit(
-                    "eu-west.yaml",
-                    "  routes:",
-                    "  routes:\n    - {match: {path: /more}, pool: more}\n    #",
-                )
+                without = west.get()
+                servers = [{"id": "one", "host": "127.0.0.1", "port": small.ports["9001"]}]
+                west.add("balancer/pools/more", {"servers": servers})
+                west.prepend("balancer/routes", {"match": {"path": "/more"}, "pool": "more"})
                 os.kill(cluster.members["eu-west"].process.pid, signal.SIGHUP)
 
                 def asked_more():
@@ -65,7 +62,7 @@ def test_totals_never_fall_and_are_exact_while_processes_die_and_pools_come_and_
 
                 until(asked_more, 20, "requests to a new pool")
                 go_on()
-                (small.config / "eu-west.yaml").write_text(without)
+                west.write(without)
                 os.kill(cluster.members["eu-west"].process.pid, signal.SIGHUP)
                 until(
                     lambda: "more" not in get(f"{scrapes.admin}/v1/summary").json()["pools"],

@@ -63,7 +63,7 @@ def test_a_lost_region_leaves_the_answers_while_forged_updates_come(tmp_path):
     box = SmallSandbox(tmp_path)
     take_updates(box)
     # most of all: it is left as soon as any other
-    box.edit("eu-west.yaml", "capacity: 20000", "capacity: 160000")
+    box.file("eu-west.yaml").set("capacity", 160_000)
     wire = costly_update(479)
     with (
         running(box.cluster()) as cluster,

@@ -1,7 +1,6 @@
 """Dynamic updates (RFC 2136) by nsupdate: served when it is told so, kept over a restart, refused to all others."""
 
 import itertools
-import re
 import secrets
 import socket
 import subprocess
@@ -37,7 +36,7 @@ def serial(port):
 def test_one_edge_and_its_restart(tmp_path):
     box = Sandbox(tmp_path)
     take_updates(box)
-    box.edit("gslb.yaml", "workers: 1", "workers: 2")
+    box.file("gslb.yaml").set("edge/workers", 2)
     box.constants |= PATIENT
     cluster, port = box.cluster(), box.dns[1]
     with running(cluster, "edge-1"):
@@ -97,16 +96,9 @@ def test_edges_that_do_not_share_a_redis_forward_it(tmp_path, edge_with_redis):
     take_updates(box)
     port = box.dns[1]
     box.add_edge("edge-2")
-    text = (box.config / "gslb.yaml").read_text()
-    text = re.sub(
-        r'edge-2: {dns: {listen: \["[^"]+"\]}',
-        f'edge-2: {{dns: {{listen: ["127.0.0.2:{port}"]}}',
-        text,
-    )
-    text = re.sub(
-        r"nameservers: {.*}", 'nameservers: {ns1: ["127.0.0.1"], ns2: ["127.0.0.2"]}', text
-    )
-    (box.config / "gslb.yaml").write_text(text)
+    file = box.file("gslb.yaml")
+    file.set("edges/edge-2/dns/listen", [f"127.0.0.2:{port}"])
+    file.set("zones/example.com/nameservers", {"ns1": ["127.0.0.1"], "ns2": ["127.0.0.2"]})
     box.constants |= PATIENT
     edges = ("127.0.0.1", "127.0.0.2")
     with (

@@ -17,6 +17,7 @@ from gslb import __version__
 from gslb.runtime.context import CLUSTER_KEY
 from gslb.tools.demo.clients import NoAnswer, ask, get
 from tests.support.background_load import Load
+from tests.support.config_file import ConfigFile
 from tests.support.constants import NO_PREFIX_TABLES, constants_environment
 from tests.support.cpu_time import hurry
 from tests.support.redis_server import RedisServer
@@ -223,9 +224,10 @@ def test_a_running_cluster_moves_to_signed_reports_in_two_steps(sandbox, last_re
         signing = shutil.copytree(sandbox.config, sandbox.folder / "signing")
         (signing / "cluster.key").write_text("0123456789abcdef" * 4)
         (signing / "cluster.key").chmod(0o600)
-        main = signing / "gslb.yaml"
-        text = main.read_text().replace("state:\n", "state:\n  require_signatures: false\n")
-        main.write_text(text + "\nsecrets: {cluster: {file: cluster.key}}\nreload: {canary: 0s}\n")
+        main = ConfigFile(signing / "gslb.yaml")
+        main.add("state/require_signatures", False)
+        main.add("secrets", {"cluster": {"file": "cluster.key"}})
+        main.add("reload", {"canary": "0s"})
 
         def unsigned(reader):
             return mixed.status(reader)["store"][0]["unsigned"]
@@ -247,7 +249,7 @@ def test_a_running_cluster_moves_to_signed_reports_in_two_steps(sandbox, last_re
             sign("edge-2")
             replaced(mixed, "edge-2", ROOT, nodes=edges)
             until(lambda: not unsigned("edge-1") + unsigned("edge-2"), 10, "all reports are signed")
-            main.write_text(main.read_text().replace("  require_signatures: false\n", ""))
+            main.remove("state/require_signatures")
             for name in edges:
                 mixed.command(name, "reload")
                 mixed.await_reports(edges)

@@ -8,6 +8,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import pytest
 
 from gslb.tools.demo.clients import get
+from tests.support.sample_edits import only_first_server
 from tests.support.sandbox import running, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
@@ -35,10 +36,8 @@ class Handler(BaseHTTPRequestHandler):
     "framing", ["Content-Length: 9", "Content-Length: 9000000", "Transfer-Encoding: chunked"]
 )
 def test_unfinished_uploads_leave_servers_for_others(sandbox, framing):
-    sandbox.edit("eu-west.yaml", "workers: auto", "workers: 2")
-    sandbox.edit("eu-west.yaml", "weight: 2, max_connections: 500", f"max_connections: {MOST}")
-    for server in ("web-2", "web-3"):
-        sandbox.edit("eu-west.yaml", f"id: {server}, ", f"id: {server}, weight: 0, ")
+    sandbox.file("eu-west.yaml").set("balancer/workers", 2)
+    only_first_server(sandbox, max_connections=MOST)
     url = f"http://127.0.0.1:{sandbox.ports['8101']}/"
     head = f"POST / HTTP/1.1\r\nHost: {HOST}\r\n{framing}\r\n\r\n".encode()
     taken = 'gslb_server_slots_in_use{pool="web",server="web-1"}'

@@ -22,8 +22,8 @@ pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
 @pytest.mark.parametrize("role", ["edge", "region"])
 def test_a_worker_is_replaced_while_the_others_go_on(small, role):
-    for file in ("gslb.yaml", "eu-west.yaml"):
-        small.edit(file, "workers: 1", "workers: 2")
+    small.file("gslb.yaml").set("edge/workers", 2)
+    small.file("eu-west.yaml").set("balancer/workers", 2)
     port, *nodes = ("9470", "edge-1") if role == "edge" else ("9471", "eu-west", "eu-west-backends")
 
     def is_served():

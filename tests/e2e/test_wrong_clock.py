@@ -32,7 +32,7 @@ def cluster(tmp_path):
     box.constants["control.nodes.component.COMPARE_S"] = 1.0
     box.constants |= PATIENT_UPDATES
     take_updates(box)
-    box.edit("gslb.yaml", "{key: certbot,", f"{{key: certbot, lifetime: {LIFETIME_S}s,")
+    box.file("gslb.yaml").add("zones/example.com/updates/0/lifetime", f"{LIFETIME_S}s")
     for name, (host, latitude) in HOSTS.items():
         text = REGION.format(name=name, host=host, port=free_port(), latitude=latitude)
         (box.config / f"{name}.yaml").write_text(text)

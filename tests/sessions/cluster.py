@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import re
 import secrets
 import shutil
 import signal
@@ -17,6 +16,7 @@ from typing import Self
 from gslb.tools.demo.clients import NoAnswer, ask, get
 from gslb.tools.demo.cluster import ProcessGroup
 from tests.sessions.customers import Internet
+from tests.support.config_file import ConfigFile
 from tests.support.redis_server import RedisServer
 from tests.support.sandbox import ROOT, Sandbox, free_port, until
 
@@ -27,8 +27,6 @@ SUBNETS = {"eu-west": "141.20.{}.0/24", "us-east": "128.112.{}.0/24"}
 # of the admin API, and of the servers
 SAMPLE_PORTS = {"eu-west": ("9471", "900"), "us-east": ("9472", "901")}
 WAIT_S = 40.0
-# of the front door, or of a region
-LISTENER = re.compile(r"""((?:frontdoor: {|  )listen: )\[("[^"]+")\]""")
 
 
 class ShopCluster:
@@ -42,13 +40,17 @@ class ShopCluster:
         self._open = contextlib.ExitStack()
         self.new_key("cookie")
         self.port = free_port()  # the same in all regions, so that one can stand in for the other
-        for name in REGIONS:
-            file = self.box.config / f"{name}.yaml"
-            file.write_text(file.read_text().replace(":8100", f":{self.port}"))
-        if http2:
-            for file in self.box.config.glob("*.yaml"):
-                file.write_text(LISTENER.sub(r"\1[{address: \2, http2: true}]", file.read_text()))
+        self._http2 = http2
+        for name, address in REGIONS.items():
+            file = self.box.file(f"{name}.yaml")
+            file.set("url", f"http://{name}.example.com:{self.port}")
+            file.set("balancer/listen", [self._listener(f"{address}:{self.port}")])
+        front_door = self._listener(f"127.0.0.1:{self.box.ports['8080']}")
+        self.box.file("gslb.yaml").set("edge/frontdoor/listen", [front_door])
         self.internet = Internet(self.box.dns, self.box.ports["8080"], self.port, http2=http2)
+
+    def _listener(self, address: str) -> str | dict[str, object]:
+        return {"address": address, "http2": True} if self._http2 else address
 
     def __enter__(self) -> Self:
         with contextlib.ExitStack() as stack:
@@ -172,10 +174,9 @@ class ShopCluster:
         """A second node of a region; its clients come to both."""
         shutil.copytree(self.box.config, self.box.folder / "second")
         file = self.box.folder / f"second/{region}.yaml"
-        admin = str(self.box.ports[SAMPLE_PORTS[region][0]])
-        text = file.read_text().replace(admin, str(free_port()))
-        file.write_text(
-            text.replace(f"{REGIONS[region]}:{self.port}", f"{SECOND_NODE}:{self.port}")
+        address = f"{SECOND_NODE}:{self.port}"
+        ConfigFile(file).update(
+            "balancer", listen=[self._listener(address)], admin=f"127.0.0.1:{free_port()}"
         )
         words = [
             "gslb",

@@ -43,8 +43,10 @@ def event(key: str, name: str, *, forgets: bool = False) -> Callable[..., None]:
 # ---------------------------------------------------------------- nodes
 @event("reload", "the configuration is reloaded")
 def _(shop: ShopCluster, customers: Customers) -> Iterator[None]:
-    for old, new in (("fall: 2", "fall: 3"), ("fall: 3", "fall: 2")):
-        shop.box.edit("eu-west.yaml", old, new)
+    west = shop.box.file("eu-west.yaml")
+    for fall in (3, 2):
+        for pool in west.get("balancer/pools"):
+            west.set(f"balancer/pools/{pool}/health/fall", fall)
         shop.gslb("reload")
         customers.click()
     yield
@@ -75,19 +77,15 @@ def _(shop: ShopCluster, customers: Customers) -> Iterator[None]:
 @event("key", "the key of the session cookies is replaced")
 def _(shop: ShopCluster, customers: Customers) -> Iterator[None]:
     shop.new_key("new")
-    before = "[{file: cookie.key}]"
-    for after, lasts_s in (
-        ("[{file: cookie.key}, {file: new.key}]", 0),
-        ("[{file: new.key}, {file: cookie.key}]", TTL_S),
-        ("[{file: new.key}]", 0),
-    ):
-        shop.box.edit("gslb.yaml", before, after)
+    file = shop.box.file("gslb.yaml")
+    old, new = {"file": "cookie.key"}, {"file": "new.key"}
+    for keys, lasts_s in (([old, new], 0), ([new, old], TTL_S), ([new], 0)):
+        file.set("secrets/cookie", keys)
         shop.gslb("reload")
         customers.click(2, lasts_s)
-        before = after
     yield
     (shop.box.config / "new.key").rename(shop.box.config / "cookie.key")
-    shop.box.edit("gslb.yaml", "new.key", "cookie.key")
+    file.set("secrets/cookie", [old])
     shop.gslb("reload")
 
 

@@ -20,11 +20,10 @@ async def test_a_reload_after_the_loss_of_a_region_shows_the_page_to_the_user_wh
     tmp_path,
 ):
     shop = ShopCluster(tmp_path)
-    shop.box.edit("gslb.yaml", "dns: {listen: [", f'dns: {{listen: ["{DNS}:53", ')
+    file = shop.box.file("gslb.yaml")
+    file.prepend("edge/dns/listen", f"{DNS}:53")
     # With the addresses of two regions the browser tries the second one at once.
-    shop.box.edit(
-        "gslb.yaml", "ttl: {min: 1s", "steering: [nearest, {limit: {regions: 2}}], ttl: {min: 1s"
-    )
+    file.add("services/www.example.com/steering", ["nearest", {"limit": {"regions": 2}}])
     with shop:
         async with Browser(tmp_path / "browser", DNS) as browser:
 

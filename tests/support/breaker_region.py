@@ -6,6 +6,7 @@ import time
 
 from gslb.tools.demo.clients import get
 from tests.support.faulty_server import client_per_worker, faulty_servers
+from tests.support.sample_edits import equal_weights
 from tests.support.sandbox import running, until
 
 HOST = "www.example.com"
@@ -14,15 +15,14 @@ PAUSE_S = 0.02  # between the requests of a client
 
 
 @contextlib.contextmanager
-def region(sandbox, rules):
-    """eu-west with two workers and these lines in its pool: its servers, and a client on each worker."""
-    sandbox.edit("eu-west.yaml", "workers: auto", "workers: 2")
-    sandbox.edit(
-        "eu-west.yaml", "algorithm: least_connections", f"algorithm: round_robin\n      {rules}"
-    )
-    sandbox.edit("eu-west.yaml", "weight: 2, max_connections: 500", "weight: 1")
+def region(sandbox, **settings):
+    """eu-west with two workers and these settings of its pool: its servers, and a client on each worker."""
+    equal_weights(sandbox)
+    west = sandbox.file("eu-west.yaml")
+    west.set("balancer/workers", 2)
+    west.update("balancer/pools/web", **settings)
     # the servers live in this process, which may be slow
-    sandbox.edit("eu-west.yaml", "fall: 3", "fall: 20")
+    west.set("balancer/pools/web/health/fall", 20)
     port = sandbox.ports["8101"]
     with (
         faulty_servers(*(sandbox.ports[one] for one in SERVERS)) as servers,

@@ -37,8 +37,13 @@ class Issued:
             scratch.replace(target)
 
     @property
+    def pair(self) -> dict[str, Path]:
+        """Both files as an item of `certificates` in the configuration."""
+        return {"certificate": self.certificate, "key": self.key}
+
+    @property
     def listen(self) -> str:
-        """Both files as the configuration writes them."""
+        """The same as YAML text."""
         return f'{{certificate: "{self.certificate}", key: "{self.key}"}}'
 
 

@@ -28,9 +28,11 @@ PATIENT_UPDATES = PATIENT | {
 def take_updates(box: Sandbox) -> None:
     """Adds the key `certbot` to the zone example.com. Its name servers get updates, so they must be on loopback."""
     (box.config / "certbot.key").write_text(KEY_FILE)
-    updates = "    updates: [{key: certbot, secret: {file: certbot.key}}]\n"
-    box.edit("gslb.yaml", "  example.com:\n", f"  example.com:\n{updates}")
-    box.edit("gslb.yaml", 'ns1: ["192.0.2.53"], ns2: ["198.51.100.53"]', 'ns1: ["127.0.0.1"]')
+    box.file("gslb.yaml").update(
+        "zones/example.com",
+        updates=[{"key": "certbot", "secret": {"file": "certbot.key"}}],
+        nameservers={"ns1": ["127.0.0.1"]},
+    )
 
 
 def nsupdate(

@@ -1,27 +1,28 @@
-"""Changes to the sample configuration of a sandbox, for tests that need fewer processes or less time."""
+"""Changes to the sample configuration of a sandbox that several tests need."""
 
+from tests.support.certificates import Issued
+from tests.support.config_file import ConfigFile
 from tests.support.sandbox import Sandbox
 
 
 def one_worker(box: Sandbox) -> None:
-    box.edit("eu-west.yaml", "workers: auto", "workers: 1")
+    box.file("eu-west.yaml").set("balancer/workers", 1)
 
 
 def without_ap_south(box: Sandbox) -> None:
     (box.config / "ap-south.yaml").unlink()
-    box.edit("gslb.yaml", "[eu-west, us-east, ap-south]", "[eu-west, us-east]")
+    box.file("gslb.yaml").set("services/www.example.com/regions", ["eu-west", "us-east"])
 
 
 def short_ttls(box: Sandbox, max_s: int = 1) -> None:
     """Of all services: a drain lasts as long as the longest one."""
-    ttl = f"ttl: {{min: 1s, max: {max_s}s}}"
-    box.edit("gslb.yaml", "ttl: {min: 5s, max: 10s}", ttl)
-    for name in ("api", "static"):
-        box.edit("gslb.yaml", f"  {name}.example.com:\n", f"  {name}.example.com:\n    {ttl}\n")
+    file = box.file("gslb.yaml")
+    for name in file.get("services"):
+        file.update(f"services/{name}", ttl={"min": "1s", "max": f"{max_s}s"})
 
 
-def alert_rule(box: Sandbox, rule: str, options: str) -> None:
-    box.edit("gslb.yaml", "\nzones:", f"\nalerts: {{rules: {{{rule}: {{{options}}}}}}}\nzones:")
+def alert_rule(box: Sandbox, rule: str, options: dict[str, str]) -> None:
+    box.file("gslb.yaml").add("alerts", {"rules": {rule: options}})
 
 
 def sees_all_up(box: Sandbox, *ports: str) -> bool:
@@ -32,6 +33,30 @@ def sees_all_up(box: Sandbox, *ports: str) -> bool:
 
 
 def equal_weights(box):
-    box.edit("eu-west.yaml", "weight: 2, max_connections: 500", "weight: 1")
-    box.edit("eu-west.yaml", "algorithm: least_connections", "algorithm: round_robin")
+    file = box.file("eu-west.yaml")
+    file.set("balancer/pools/web/algorithm", "round_robin")
+    file.set("balancer/pools/web/servers/web-1/weight", 1)
+    file.remove("balancer/pools/web/servers/web-1/max_connections")
     return box
+
+
+def only_first_server(box: Sandbox, max_connections: int) -> None:
+    """In eu-west, only web-1 gets requests."""
+    file = box.file("eu-west.yaml")
+    file.update("balancer/pools/web/servers/web-1", weight=1, max_connections=max_connections)
+    for server in ("web-2", "web-3"):
+        file.add(f"balancer/pools/web/servers/{server}/weight", 0)
+
+
+def serve_https(box: Sandbox, region: str, issued: Issued) -> None:
+    """The region's listener and URL use TLS, on the same port."""
+    file = box.file(f"{region}.yaml")
+    [address] = file.get("balancer/listen")
+    file.set("url", f"https://{address}")
+    file.set("balancer/listen", [{"address": address, "tls": {"certificates": [issued.pair]}}])
+
+
+def use_ports(file: ConfigFile, port: int, admin_port: int) -> None:
+    """For the copy of a region's file with which a second node runs on this host."""
+    file.set("url", f"http://127.0.0.1:{port}")
+    file.update("balancer", listen=[f"127.0.0.1:{port}"], admin=f"127.0.0.1:{admin_port}")

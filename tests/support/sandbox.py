@@ -29,12 +29,14 @@ from gslb.admin import unix_socket
 from gslb.config.load import load
 from gslb.tools.demo.clients import NoAnswer, ask, get
 from gslb.tools.demo.cluster import Cluster
+from tests.support.config_file import ConfigFile
 from tests.support.constants import constants_environment
 from tests.support.fork_server import ForkedProcess, ForkServer
 from tests.support.small_geo import small_geo
 from tests.support.wrong_clock import with_clock_site
 
 ROOT = Path(__file__).resolve().parents[2]
+SAMPLE = ROOT / "regions"
 FORK_SERVER = ForkServer()
 POLL_FIRST_S, POLL_MAX_S, POLL_SLOW_MAX_S = 0.03, 0.3, 1.0
 _PORTS_PER_WORKER = 2800
@@ -112,9 +114,9 @@ def _accepts(address: str) -> bool:
 
 
 class Sandbox:
-    """The sample `regions/` with its own ports, in `folder`. `edit` changes its files, also while it runs."""
+    """The sample `regions/` with its own ports, in `folder`. `file` changes its settings, also while it runs."""
 
-    def __init__(self, folder: Path, files: Path = ROOT / "regions") -> None:
+    def __init__(self, folder: Path, files: Path = SAMPLE) -> None:
         """`files`: a folder with another configuration, written for the same ports."""
         self.folder = folder
         self.config = folder / "regions"
@@ -129,20 +131,21 @@ class Sandbox:
                 lambda m: str(self._port(m[0])),
                 text,
             )
-            # a region that was down is back eight seconds sooner
-            text = text.replace("rise: 10", "rise: 2")
-            # few tests need two: see `add_edge`
-            text = re.sub(r"\n  edge-2:.*?(?=\n\n)", "", text, flags=re.DOTALL)
             # On a busy machine no region is down only because its answers are late.
             text = re.sub(
                 r"(?<=timeout: )\d+(?=ms)",
                 lambda m: str(min(2000, int(int(m[0]) * patience()))),
                 text,
             )
-            # few tests use these regions: one worker is enough
-            if source.stem not in {"gslb", "eu-west"}:
-                text = text.replace("workers: auto", "workers: 1")
             (self.config / source.name).write_text(text)
+        if files == SAMPLE:
+            # a region that was down is back eight seconds sooner
+            self.file("gslb.yaml").set("probe/rise", 2)
+            # few tests need two: see `add_edge`
+            self.file("gslb.yaml").remove("edges/edge-2")
+            # few tests use these regions: one worker is enough
+            for name in ("us-east.yaml", "ap-south.yaml"):
+                self.file(name).set("balancer/workers", 1)
 
     def _port(self, sample: str) -> int:
         if sample not in self.ports:
@@ -164,25 +167,19 @@ class Sandbox:
         """The edge's admin URL."""
         return f"http://127.0.0.1:{self.ports['9470']}"
 
-    def edit(self, file: str, old: str, new: str) -> None:
-        """Replaces text in a configuration file, atomically; fails if `old` isn't there."""
-        path = self.config / file
-        text = path.read_text()
-        assert old in text, f"{old!r} is not in {file}"
-        other = self.folder / file
-        other.write_text(text.replace(old, new, 1))
-        other.replace(path)
+    def file(self, name: str) -> ConfigFile:
+        """One of the configuration files, such as "eu-west.yaml"."""
+        return ConfigFile(self.config / name)
 
     def add_edge(self, name: str) -> dict[str, int]:
         """Adds an edge to edge-1; returns its ports: `dns`, `frontdoor`, `admin`."""
         ports = {part: free_port() for part in ("dns", "frontdoor", "admin")}
-        self.edit(
-            "gslb.yaml",
-            "edge-1: {}",
-            f'edge-1: {{}}\n  {name}: {{dns: {{listen: ["127.0.0.1:{ports["dns"]}"]}}, '
-            f'frontdoor: {{listen: ["127.0.0.1:{ports["frontdoor"]}"]}}, '
-            f'admin: {{listen: "127.0.0.1:{ports["admin"]}"}}}}',
-        )
+        edge = {
+            "dns": {"listen": [f"127.0.0.1:{ports['dns']}"]},
+            "frontdoor": {"listen": [f"127.0.0.1:{ports['frontdoor']}"]},
+            "admin": {"listen": f"127.0.0.1:{ports['admin']}"},
+        }
+        self.file("gslb.yaml").update("edges", **{name: edge})
         return ports
 
     def cluster(self, *redis: str, edges: tuple[str, ...] = ("edge-1",)) -> Cluster:

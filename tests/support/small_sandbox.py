@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from functools import partial
 from pathlib import Path
 from unittest.mock import patch
@@ -33,11 +32,12 @@ class SmallSandbox(Sandbox):
         super().__init__(folder)
         if not ap_south:
             without_ap_south(self)
-        for file in self.config.iterdir():
-            text = re.sub(r"timeout: \d+ms", "timeout: 5s", file.read_text()).partition(
-                "      scaling:"
-            )[0]
-            file.write_text(text.replace("workers: auto", "workers: 1"))
+        self.file("gslb.yaml").set("probe/timeout", "5s")
+        self.file("us-east.yaml").remove("balancer/pools/web/scaling")
+        for region in self.file("gslb.yaml").get("services/www.example.com/regions"):
+            file = self.file(f"{region}.yaml")
+            file.set("balancer/workers", 1)
+            file.set("balancer/pools/web/health/timeout", "5s")
         self.constants |= PATIENT if tables else PATIENT | NO_PREFIX_TABLES
 
     def gslb_here(self, *words: str) -> Result:

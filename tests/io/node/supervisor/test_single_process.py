@@ -65,7 +65,7 @@ def box(tmp_path, monkeypatch):
     monkeypatch.setattr(gc, "freeze", lambda: None)  # it would affect all later tests
     box = Sandbox(tmp_path)
     box.add_edge("edge-2")
-    box.edit("gslb.yaml", "workers: 1", "workers: 0")
+    box.file("gslb.yaml").set("edge/workers", 0)
     return box
 
 
@@ -133,13 +133,11 @@ async def test_each_node_has_its_own_log(box, restore_logging):
     logs.install(logs.NodeLog(outside))
     streams = {"edge-1": io.StringIO(), "edge-2": io.StringIO(), "edge-3": io.StringIO()}
     settings = {
-        "edge-1": "{format: json, level: info}",
-        "edge-2": "{format: json, level: warning}",
-        "edge-3": "{format: text, level: debug}",
+        "edge-1": {"format": "json", "level": "info"},
+        "edge-2": {"format": "json", "level": "warning"},
+        "edge-3": {"format": "text", "level": "debug"},
     }
     box.add_edge("edge-3")
-    config = box.config / "gslb.yaml"
-    original = config.read_text()
     jobs = []
 
     async def write_lines(control, client):
@@ -164,7 +162,7 @@ async def test_each_node_has_its_own_log(box, restore_logging):
             jobs.append(asyncio.create_task(job(control)))
 
         for name, stream in streams.items():
-            config.write_text(f"{original}\nlog: {settings[name]}\n")
+            box.file("gslb.yaml").update("", log=settings[name])
             await stack.enter_async_context(running_edge(box, name, on_ready, stream))
         all_started.set()
         await asyncio.gather(*jobs)

@@ -12,8 +12,9 @@ SECRETS = {"CLUSTER": "a key of the tests: thirty-two characters", "COOKIE": "c"
 @pytest.fixture
 def box(tmp_path):
     box = Sandbox(tmp_path)
-    secrets = "secrets: {cluster: {env: CLUSTER}, cookie: {env: COOKIE}}"
-    box.edit("gslb.yaml", "\nservices:", f"\n{secrets}\nservices:")
+    box.file("gslb.yaml").add(
+        "secrets", {"cluster": {"env": "CLUSTER"}, "cookie": {"env": "COOKIE"}}
+    )
     return box
 
 
@@ -22,28 +23,34 @@ def found(box, **secrets):
 
 
 @pytest.mark.parametrize(
-    ("file", "old", "new", "changed"),
+    ("file", "path", "value", "changed"),
     [
-        ("gslb.yaml", "ttl: 1h", "ttl: 60m  # the same", set()),
-        ("gslb.yaml", "redis: []", "redis: ['redis://near:6379/0']", set()),
-        ("gslb.yaml", "edge-1: {}", "edge-1: {workers: 2}", set()),
-        ("gslb.yaml", "ttl: 1h", "ttl: 2h", {"configuration"}),
-        ("gslb.yaml", "10 mail", "20 mail", {"configuration"}),
-        ("eu-west.yaml", "weight: 2", "weight: 3", {"region eu-west"}),
+        ("gslb.yaml", "zones/example.com/ttl", "60m", set()),
+        ("gslb.yaml", "state/redis", ["redis://near:6379/0"], set()),
+        ("gslb.yaml", "edges/edge-1", {"workers": 2}, set()),
+        ("gslb.yaml", "zones/example.com/ttl", "2h", {"configuration"}),
+        ("gslb.yaml", "zones/example.com/records/type=MX/data", "20 mail", {"configuration"}),
+        ("eu-west.yaml", "balancer/pools/web/servers/web-1/weight", 3, {"region eu-west"}),
     ],
 )
-def test_what_a_change_changes(box, file, old, new, changed):
+def test_what_a_change_changes(box, file, path, value, changed):
     before = found(box)
-    box.edit(file, old, new)
+    box.file(file).set(path, value)
     after = found(box)
     assert {what for what in before | after if before.get(what) != after.get(what)} == changed
+
+
+def test_a_comment_changes_nothing(box):
+    before = found(box)
+    box.file("gslb.yaml").replace_text("ttl: 1h", "ttl: 1h  # a comment")
+    assert found(box) == before
 
 
 def test_keys_are_hashed_with_the_cluster_key_and_left_out_without_it(box):
     before, other = found(box), found(box, COOKIE="d" * 32)
     assert {what for what in before if before[what] != other[what]} == {"cookie"}
     assert not set(before.values()) & set(found(box, CLUSTER=SECRETS["CLUSTER"][::-1]).values())
-    box.edit("gslb.yaml", "cluster: {env: CLUSTER}, ", "")
+    box.file("gslb.yaml").remove("secrets/cluster")
     assert set(found(box)) == {
         "configuration",
         "region eu-west",

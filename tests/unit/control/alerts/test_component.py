@@ -27,9 +27,10 @@ class Node:
 
     began = 1000.0  # the monotonic clock stands
 
-    def __init__(self, folder, receivers="{ops: {exec: [/bin/true]}}"):
+    def __init__(self, folder, receivers=None):
         self.box, self.found, self.sent = Sandbox(folder), [LOST], []
-        self.box.edit("gslb.yaml", "\nservices:", f"\nalerts:\n  receivers: {receivers}\nservices:")
+        receivers = receivers or {"ops": {"exec": ["/bin/true"]}}
+        self.box.file("gslb.yaml").add("alerts", {"receivers": receivers})
         self.taken_out = set()
         self.context = SimpleNamespace(
             role="edge",
@@ -119,9 +120,7 @@ async def test_a_rule_that_a_reload_ends_while_it_is_silenced_is_not_sent(make):
     node = make()
     node.silence(60.0)
     assert node.tick(0.0) == []
-    node.box.edit(
-        "gslb.yaml", "\nalerts:\n", "\nalerts:\n  rules: {region_lost: {enabled: false}}\n"
-    )
+    node.box.file("gslb.yaml").add("alerts/rules", {"region_lost": {"enabled": False}})
     node.reload()
     node.silence(0.0)
     assert node.tick(1.0) == []
@@ -159,7 +158,7 @@ async def test_receivers_choose_a_level_and_hear_the_end_of_what_they_have_heard
 
 
 async def test_what_somebody_ordered_pages_nobody(make):
-    node = make("{duty: {exec: [/bin/true], level: page}}")
+    node = make({"duty": {"exec": ["/bin/true"], "level": "page"}})
     node.found, node.taken_out = [Problem("error_rate", "eu web", "8 % fail")], {"eu"}
     assert node.tick(0.0) == node.tick(99.0) == []
     assert node.problems.problems[0]["level"] == "ticket"
@@ -196,7 +195,7 @@ async def test_an_alertmanager_is_reminded_before_it_forgets_but_not_of_what_is_
 ):
     """It forgets an alert after three seconds."""
     with Alertmanager(tmp_path, "3s") as manager:
-        node = make(f'{{prometheus: {{alertmanager: "{manager.url}"}}}}')
+        node = make({"prometheus": {"alertmanager": manager.url}})
         node.alerts.tick(node.began)
         await until(manager.alerts)
         node.silence(3600.0)
