@@ -144,7 +144,10 @@ async def test_what_another_edge_has_sent_is_not_sent_again(make):
 
 async def test_receivers_choose_a_level_and_hear_the_end_of_what_they_have_heard(make):
     node = make(
-        "{duty: {exec: [/bin/true], level: page}, desk: {exec: [/bin/true], level: ticket}}"
+        {
+            "duty": {"exec": ["/bin/true"], "level": "page"},
+            "desk": {"exec": ["/bin/true"], "level": "ticket"},
+        }
     )
     node.found = [Problem("store_lost", "redis-1", "it is away"), LOST]
     assert node.tick(0.0) == [("duty", "firing", "region_lost", "eu")]
