@@ -200,7 +200,7 @@ class TrafficMonitor(Component):
         worst_pools = sorted(failing, key=lambda name: -failing[name][0] * failing[name][1])
         worst_faults = sorted(
             self._faults.values(),
-            key=lambda fault: -fault.found.value / max(fault.found.usual, 0.001),
+            key=lambda fault: -fault.outlier.value / max(fault.outlier.usual, 0.001),
         )
         last = self._last_sample or old
         self._last_sample = new
@@ -226,8 +226,8 @@ class TrafficMonitor(Component):
                 OutlierServer(
                     server=fault.server,
                     kind=fault.kind,
-                    value=round(fault.found.value, 3),
-                    median=round(fault.found.usual, 3),
+                    value=round(fault.outlier.value, 3),
+                    median=round(fault.outlier.usual, 3),
                 )
                 for fault in worst_faults[:ROWS_MAX]
             ),

@@ -23,6 +23,7 @@ from gslb.balancer.server_stats import NOTHING
 from gslb.common.json_documents import json_fields
 from gslb.common.signals import Signal
 from gslb.common.tasks import SerialExecutor, run_once
+from gslb.control.monitors.responses import MonitoredServer
 from gslb.control.monitors.server_monitor import ServerMonitor
 from gslb.control.plans.component import Plans
 from gslb.control.servers.changes import change_server, not_found, register_server, remove_server
@@ -398,14 +399,12 @@ class ServerRegistry(Component):
             raise not_found(key)
         return self._describe_server(listing, self._monitor.rows())
 
-    # TRANSITION: `states` is the result of ServerMonitor.rows.
-    def _describe_server(self, listing: ServerListing, states: Mapping[str, Any]) -> ServerDetails:
+    def _describe_server(
+        self, listing: ServerListing, states: Mapping[str, MonitoredServer]
+    ) -> ServerDetails:
         row = listing.row
-        inactive = listing.effective.status == INACTIVE
-        health = states.get(
-            str(listing.key),
-            {"state": "inactive" if inactive else "unused", "reason": listing.note},
-        )
+        unused_state = "inactive" if listing.effective.status == INACTIVE else "unused"
+        health = states.get(str(listing.key))
         stats = self.traffic.of(listing.key)
         average_s = stats.average_s(NOTHING)
         return ServerDetails(
@@ -413,10 +412,10 @@ class ServerRegistry(Component):
             pool=listing.pool,
             server_id=listing.server_id,
             origin=listing.origin,
-            state=health["state"],
-            reason=health["reason"],
-            check_age_s=health.get("age_s"),
-            since_s=health.get("since_s"),
+            state=health.state.value if health else unused_state,
+            reason=health.reason if health else listing.note,
+            check_age_s=health.age_s if health else None,
+            since_s=health.since_s if health else None,
             declared=listing.declared,
             differs=tuple(listing.differs),
             note=listing.note,

@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Annotated, Literal
 
+from gslb.health.evidence import RegionEvidence
 from gslb.model.keys import doc
 
 
@@ -40,8 +41,7 @@ class RegionDetails:
     """The evidence for a region's state, and its servers."""
 
     name: str
-    # TRANSITION: the values are those of RegionMonitor.evidence.
-    evidence: Annotated[Mapping[str, object], doc("the reports of its state, by source")]
+    evidence: RegionEvidence
     nodes: Annotated[Sequence[str], doc("the nodes that have reported their servers")]
     total: Annotated[int, doc("the number of servers, including those that aren't listed")]
     servers: Annotated[Sequence[RegionServer], doc("unhealthy ones first")]
