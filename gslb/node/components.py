@@ -42,7 +42,7 @@ from gslb.control.quotas.component import Quotas
 from gslb.control.rollout.component import Reloads
 from gslb.control.rollout.config_versions import ConfigVersions
 from gslb.control.rollout.geo_updates import GeoUpdates
-from gslb.control.rollout.previews import FilePreviews
+from gslb.control.rollout.previews import ReloadPreviews
 from gslb.control.rollout.server_precheck import ServerPreCheck
 from gslb.control.servers.api import ServersApi
 from gslb.control.servers.component import ServerRegistry
@@ -113,7 +113,7 @@ class Components:
             self.regions,
             self.all,
             unpack(last_totals) if last_totals is not None else {},
-            FilePreviews(context, plans, self._precheck),
+            ReloadPreviews(context, plans, self._precheck),
         )
 
         self.all += [
@@ -270,7 +270,7 @@ class Components:
             publisher,
             self.all,
             sync.lost,
-            taken_out=lambda: self.overrides.taken_out() | self.presence.stopped(),
+            out_of_service=lambda: self.overrides.taken_out() | self.presence.stopped(),
         )
         self._alerts = AlertManager(context, plans, self._problems)
 
@@ -294,12 +294,12 @@ class Components:
             signer,
             traffic=registry.traffic if registry else None,
             events=events,
-            recent_traffic=self._cluster.lately,
-            alert_ends=self._alerts.over,
+            recent_traffic=self._cluster.recent_traffic,
+            alert_ends=self._alerts.end_times,
         )
         self._clients = ClientMap(context, plans, publisher, self.leaders.known)
         self._tables = ServerTables(
-            context, plans, self.regions, registry, sync, self._cluster.is_heard
+            context, plans, self.regions, registry, sync, self._cluster.is_reporting
         )
 
         self._drain_costs = DrainCosts(plans, publisher)

@@ -80,7 +80,7 @@ def test_secondaries_follow_each_change(tmp_path):
         all_have(["198.51.100.10"], "api.example.com", "A", "not the standby", ports.values())
 
         file.set("zones/example.com/records/name=mail,type=A/data", "192.0.2.26")
-        print(box.gslb("reload", "--now"))  # the regions don't run
+        print(box.gslb("reload", "--skip-canary"))  # the regions don't run
         all_have(["192.0.2.26"], "mail.example.com", "A", "a new file reaches all")
         serials.append(serial())
 
@@ -144,7 +144,7 @@ def test_knot_refers_resolvers_to_the_edges_for_a_zone_below_its_own(tmp_path):
                 "an ALIAS may lead below the cut",
             )
             file.set("zones/sub.example.org/nameservers/ns1", ["192.0.2.54"])
-            done = box.gslb("reload", "--now", "--accept")
+            done = box.gslb("reload", "--skip-canary", "--accept")
             until(
                 lambda: refers_to("192.0.2.54"),
                 20,
