@@ -27,9 +27,10 @@ class Node:
 
     began = 1000.0  # the monotonic clock stands
 
-    def __init__(self, folder, receivers="{ops: {exec: [/bin/true]}}"):
+    def __init__(self, folder, receivers=None):
         self.box, self.found, self.sent = Sandbox(folder), [LOST], []
-        self.box.edit("gslb.yaml", "\nservices:", f"\nalerts:\n  receivers: {receivers}\nservices:")
+        receivers = receivers or {"ops": {"exec": ["/bin/true"]}}
+        self.box.file("gslb.yaml").add("alerts", {"receivers": receivers})
         self.out_of_service = set()
         self.context = SimpleNamespace(
             role="edge",
@@ -117,9 +118,7 @@ async def test_a_rule_that_a_reload_ends_while_it_is_silenced_is_not_sent(make):
     node = make()
     node.silence(60.0)
     assert node.tick(0.0) == []
-    node.box.edit(
-        "gslb.yaml", "\nalerts:\n", "\nalerts:\n  rules: {region_lost: {enabled: false}}\n"
-    )
+    node.box.file("gslb.yaml").add("alerts/rules", {"region_lost": {"enabled": False}})
     node.reload()
     node.silence(0.0)
     assert node.tick(1.0) == []
@@ -143,7 +142,10 @@ async def test_what_another_edge_has_sent_is_not_sent_again(make):
 
 async def test_receivers_choose_a_level_and_hear_the_end_of_what_they_have_heard(make):
     node = make(
-        "{duty: {exec: [/bin/true], level: page}, desk: {exec: [/bin/true], level: ticket}}"
+        {
+            "duty": {"exec": ["/bin/true"], "level": "page"},
+            "desk": {"exec": ["/bin/true"], "level": "ticket"},
+        }
     )
     node.found = [Problem("store_lost", "redis-1", "it is away"), LOST]
     assert node.tick(0.0) == [("duty", "firing", "region_lost", "eu")]
@@ -157,7 +159,7 @@ async def test_receivers_choose_a_level_and_hear_the_end_of_what_they_have_heard
 
 
 async def test_a_region_with_an_override_never_pages(make):
-    node = make("{duty: {exec: [/bin/true], level: page}}")
+    node = make({"duty": {"exec": ["/bin/true"], "level": "page"}})
     node.found, node.out_of_service = [Problem("error_rate", "eu web", "8 % fail")], {"eu"}
     assert node.tick(0.0) == node.tick(99.0) == []
     assert node.problems.problems[0].level == "ticket"
@@ -194,7 +196,7 @@ async def test_an_alertmanager_is_reminded_before_it_forgets_but_not_of_what_is_
 ):
     """It forgets an alert after three seconds."""
     with Alertmanager(tmp_path, "3s") as manager:
-        node = make(f'{{prometheus: {{alertmanager: "{manager.url}"}}}}')
+        node = make({"prometheus": {"alertmanager": manager.url}})
         node.alerts.tick(node.began)
         await until(manager.alerts)
         node.silence(3600.0)
