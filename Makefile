@@ -11,7 +11,7 @@ unexport PYTHONDONTWRITEBYTECODE  # without cached bytecode the tests need a fif
 
 # Both environment targets write to .venv.
 .NOTPARALLEL:
-.PHONY: help .venv demo check test test-all lint format lint-ci docs guards image screenshots bench judge sessions clients drill-report soak attack combinations differential failover-load apps fuzz fuzz-codec lock newest clean fresh oldest
+.PHONY: help .venv demo check test test-all lint format lint-ci docs guards image screenshots bench judge sessions clients drill-report simulate soak attack combinations differential failover-load apps fuzz fuzz-codec lock newest clean fresh oldest
 
 help:  ## list the targets
 	@grep -hE '^[a-z.-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## */\t/' | expand -t 10
@@ -160,6 +160,9 @@ MINUTES ?= 30
 soak: .venv/.tools  ## run a cluster under load for MINUTES, with a random fault every 20 s; SEED=7 repeats one
 	.ci/apt redis-server:redis-server ip:iproute2
 	$(BIN)/python -m tests.chaos.soak --minutes $(MINUTES) $(if $(SEED),--seed $(SEED))
+
+simulate: .venv/.tools  ## run whole clusters on a virtual clock through random faults for MINUTES; SEED=7 replays one, SIMULATE=--help says more
+	$(BIN)/python -m tests.simulation $(if $(SEED),--seed $(SEED),--minutes $(MINUTES)) $(SIMULATE)
 
 LOCK := .cache/lock/bin/uv --quiet pip compile --upgrade --universal --generate-hashes --no-annotate \
 	--custom-compile-command "make lock"

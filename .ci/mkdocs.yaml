@@ -65,6 +65,7 @@ nav:
           - Discover servers by DNS: discovery.md
           - Scale automatically: scaling.md
       - Contribute: repository/CONTRIBUTING.md
+      - Simulate a cluster: simulation.md
   - Reference:
       - Configuration: configuration.md
       - Admin API: api.md

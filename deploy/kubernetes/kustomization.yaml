@@ -9,7 +9,7 @@ kind: Kustomization
 namespace: gslb
 resources: [namespace.yaml, edge.yaml, region.yaml, redis.yaml]
 images:
-  - {name: gslb, newName: gslb, newTag: "0.2.0"}
+  - {name: gslb, newName: gslb, newTag: "0.3.0"}
 configMapGenerator:
   - name: gslb-config
     files: [config/gslb.yaml, config/eu-west.yaml, config/us-east.yaml]

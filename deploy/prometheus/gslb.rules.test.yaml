@@ -122,8 +122,8 @@ tests:
       - {series: 'gslb_isolated{instance="e2"}', values: '0x30'}
       - {series: 'gslb_regions_held{instance="e1"}', values: '2x30'}
       - {series: 'gslb_regions_held{instance="e2"}', values: '0x30'}
-      - {series: 'gslb_region_failover_total{instance="r1", result="nowhere"}', values: '0+5x30'}
-      - {series: 'gslb_region_failover_total{instance="r2", result="nowhere"}', values: '7x30'}
+      - {series: 'gslb_region_failover_total{instance="r1", result="no_region"}', values: '0+5x30'}
+      - {series: 'gslb_region_failover_total{instance="r2", result="no_region"}', values: '7x30'}
     alert_rule_test:
       - eval_time: 30s
         alertname: GslbIsolated

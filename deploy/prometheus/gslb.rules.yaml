@@ -97,7 +97,7 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} reports that it can serve {{ $value | humanizePercentage }} of its clients"}
       - alert: GslbRegionFailoverNowhere
-        expr: sum by (instance) (rate(gslb_region_failover_total{result="nowhere"}[1m])) > 0
+        expr: sum by (instance) (rate(gslb_region_failover_total{result="no_region"}[1m])) > 0
         for: 1m
         labels: {severity: critical}
         annotations: {summary: "{{ $labels.instance }} has requests that no region can serve"}

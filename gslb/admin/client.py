@@ -48,22 +48,16 @@ class NodeUnreachable(GslbError):
     """No node responds at an admin address.
 
     Attributes:
-        silent: Whether the connection was refused. Otherwise the node may be hung or far away.
-        asked: Whether a connection was established, so the node may have processed the request.
+        is_refused: Whether the connection was refused. Otherwise the node may be hung or far away.
+        was_connected: Whether the node may have received and processed the request.
     """
 
-    def __init__(self, message: str, *, silent: bool = False, asked: bool = False) -> None:
-        self.silent = silent
-        self.asked = asked
+    def __init__(
+        self, message: str, *, is_refused: bool = False, was_connected: bool = False
+    ) -> None:
+        self.is_refused = is_refused
+        self.was_connected = was_connected
         super().__init__(message)
-
-    @property
-    def answer(self) -> JsonObject:
-        """A JSON object to show in place of the node's response."""
-        body: JsonObject = {"error": str(self)}
-        if self.silent:
-            body["silent"] = True
-        return body
 
 
 class NodeRefused(GslbError):
@@ -225,9 +219,9 @@ def _request(
             reply = connection.getresponse()
             document = _parse_json(reply.read(RESPONSE_MAX_BYTES), node + path)
     except (OSError, HTTPException) as error:
-        silent = isinstance(error, ConnectionRefusedError)
+        is_refused = isinstance(error, ConnectionRefusedError)
         raise NodeUnreachable(
-            f"no node responds at {node}: {error}", silent=silent, asked=connected
+            f"no node responds at {node}: {error}", is_refused=is_refused, was_connected=connected
         ) from error
     except unix_socket.NotTheNode as error:
         raise NodeRefused(

@@ -62,7 +62,7 @@ async def author(request: web.Request, claimed: str) -> str:
     an authenticated user, it is the claimed name.
     """
     authenticated = request[IDENTITY].name or await _socket_user(request)
-    if authenticated and claimed not in {"", "somebody", authenticated}:
+    if authenticated and claimed not in {"", "anonymous", authenticated}:
         return f"{authenticated} for {claimed}"
     return authenticated or claimed
 

@@ -100,7 +100,7 @@ class Responses(Generic[T]):
 
     def add_failure(self, name: str, error: GslbError) -> None:
         """Record that the request to a node failed."""
-        is_not_running = isinstance(error, client.NodeUnreachable) and error.silent
+        is_not_running = isinstance(error, client.NodeUnreachable) and error.is_refused
         self.failures[name] = Failure(str(error), is_not_running)
         self.documents[name] = {"error": str(error)}
         if is_not_running:
@@ -174,66 +174,6 @@ def request_first(urls: Mapping[str, str], path: str, response_type: type[T]) ->
     return responses
 
 
-# TRANSITION: query_all, query_first and any_answered go once nothing uses them.
-def query_all(
-    urls: Mapping[str, str], path: str, *, strict: bool = False, **request: Any
-) -> dict[str, Any]:
-    """Send a request to each node in turn.
-
-    Args:
-        urls: The admin URLs by node name.
-        path: The path in the admin API.
-        strict: Whether to raise an exception if a node refuses the request.
-        **request: Passed to `client.request_json`.
-
-    Returns:
-        The response of each node by name. For a failed request, it has the key "error".
-
-    Raises:
-        NodeRefused: If a node refuses the request and ``strict`` is set.
-    """
-    answers: dict[str, Any] = {}
-    for name, url in urls.items():
-        try:
-            answers[name] = client.request_json(url, path, **request)
-        except client.NodeUnreachable as error:
-            answers[name] = error.answer
-        except client.NodeRefused as error:
-            if strict:
-                raise
-            answers[name] = {"error": str(error)}
-    return answers
-
-
-def query_first(urls: Mapping[str, str], path: str) -> dict[str, Any]:
-    """Query nodes until one responds, starting with those on this host.
-
-    While there is no response, another node is queried every `HEDGE_S` seconds.
-
-    Returns:
-        The first successful response and the errors received before it, by node name.
-    """
-    waiting = sorted(urls.items(), key=lambda item: not _is_local(item[1]))
-    answers: dict[str, Any] = {}
-    received: SimpleQueue[dict[str, Any]] = SimpleQueue()
-
-    def query(name: str, url: str) -> None:
-        try:
-            received.put(query_all({name: url}, path))
-        except GslbError as error:  # another program listens at this address
-            received.put({name: {"error": str(error)}})
-
-    while len(answers) < len(urls):
-        if waiting:
-            Thread(target=query, args=waiting.pop(0), daemon=True).start()
-        with contextlib.suppress(Empty):
-            answer = received.get(timeout=HEDGE_S if waiting else None)
-            answers |= answer
-            if any_answered(answer):
-                break
-    return answers
-
-
 def _is_local(url: str) -> bool:
     """Return whether the host of a URL is an address of this machine."""
     host = urlsplit(url).hostname or ""
@@ -251,8 +191,3 @@ def show(answer: T, print_text: Callable[[T], object], *, as_json: bool) -> None
         click.echo(json_documents.dumps(answer, indent=2))
     else:
         print_text(answer)
-
-
-def any_answered(answers: Mapping[str, Any]) -> bool:
-    """Return whether at least one node responded without an error."""
-    return any("error" not in answer for answer in answers.values())

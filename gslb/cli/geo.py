@@ -6,6 +6,7 @@ import gc
 import ipaddress
 import os
 from collections.abc import Sequence
+from dataclasses import dataclass
 from pathlib import Path
 
 import click
@@ -31,6 +32,15 @@ def _configured_database(directory: Path) -> Path:
             f"{directory / 'gslb.yaml'} configures no GeoIP database: add --database FILE"
         )
     return Path(source.path)
+
+
+@dataclass(frozen=True, slots=True)
+class GeoLookup:
+    """The result of ``gslb geo lookup``: an address, its network in the database, its location."""
+
+    address: str
+    network: str
+    location: NamedLocation | None
 
 
 @click.group()
@@ -63,8 +73,7 @@ def lookup(text: str, database: Path | None, directory: Path, as_json: bool) -> 
     else:
         details = None
         description = f"location unknown (network {network})"
-    # TRANSITION: becomes a dataclass once `location` has the type that `gslb explain` uses.
-    answer = {"address": str(address), "network": str(network), "location": details}
+    answer = GeoLookup(str(address), str(network), details)
     show(answer, lambda _: click.echo(f"{address}: {description}"), as_json=as_json)
     return EXIT_OK if location else EXIT_FAILURE
 

@@ -280,7 +280,7 @@ def _drain_cost(
             failure = error
         except client.NodeUnreachable as error:
             failure = failure or error
-            if not error.silent:
+            if not error.is_refused:
                 break  # this node hangs, and so may the others
     if required and failure is not None:
         raise failure

@@ -145,7 +145,7 @@ def _reload_each(urls: Mapping[str, str], path: str, *, as_json: bool, **query: 
             has_failed = True
         except client.NodeUnreachable as error:
             responses.add_failure(name, error)
-            if error.asked:
+            if error.was_connected:
                 has_failed = True
     responses.show(lambda _: _print_reload(responses, problems), as_json=as_json)
     if has_failed:
@@ -192,11 +192,11 @@ def _reload(name: str, url: str, path: str, **query: str) -> JsonObject:
                     url, path, method="POST", timeout_s=left_s, author=client.operator(), **query
                 )
             except client.NodeUnreachable as error:
-                if not error.asked:
+                if not error.was_connected:
                     raise
                 time.sleep(0.1)
     message = f"no result after {RELOAD_MAX_S:g} s; the node may still be reloading: see its log"
-    raise client.NodeUnreachable(message, asked=True)
+    raise client.NodeUnreachable(message, was_connected=True)
 
 
 @contextlib.contextmanager

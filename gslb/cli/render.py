@@ -1,17 +1,12 @@
-"""Renders responses of the admin API for a terminal, using rich.
-
-A parameter named ``answers`` holds the response of each node by name, as `query_all` returns them.
-"""
+"""Renders responses of the admin API for a terminal, using rich."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
-from typing import Any
+from collections.abc import Iterable, Mapping
 
 from rich.markup import escape
 from rich.table import Table
 
-from gslb.admin import client
 from gslb.admin.explanation import (
     FRONT_DOOR,
     ExplainedAnswer,
@@ -19,25 +14,10 @@ from gslb.admin.explanation import (
     Explanation,
     NamedLocation,
 )
-from gslb.cli.answers import Failure, Responses
+from gslb.cli.answers import Failure
 from gslb.cli.terminal import new_console
-from gslb.common.json_documents import JsonObject
-from gslb.control.alerts.models import AlertsStatus
-from gslb.control.certificates.models import CertificatesStatus
-from gslb.control.monitors.responses import (
-    BreakersSection,
-    CapacityShareSection,
-    LeadersSection,
-    RegionHealthSection,
-    ServerHealthSection,
-)
-from gslb.control.nodes.models import NodeMonitorStatus, NodeStatus
-from gslb.control.overrides.models import DrainReport, DrainStatus, OverridesStatus
-from gslb.control.plans.models import PlanStatus
-from gslb.control.rollout.models import ConfigurationState, RolloutStatus
-from gslb.control.servers.responses import RegistryEntry, RegistryStatus
-from gslb.control.sync.models import StoreEndpointStatus, StoreStatus
-from gslb.health.overrides import ActiveOverride
+from gslb.control.overrides.models import DrainReport
+from gslb.control.rollout.models import ConfigurationState
 
 COLOURS = {
     "up": "green",
@@ -88,18 +68,6 @@ def print_configuration_state(node: str, configuration: ConfigurationState) -> N
         console.print(f"[yellow]{node}: needs a restart{when}: {keys}[/]")
     if refused := escape(configuration.refused):
         console.print(f"[red]{node}: the new configuration is not in use: {refused}[/]")
-
-
-def _print_problems(*answers: Mapping[str, Any]) -> None:
-    """Print what needs attention first: an unapplied configuration, and failing workers."""
-    for answer in answers:
-        node = escape(answer.get("node", "this node"))
-        name = answer.get("node", "this node")
-        print_configuration_state(
-            name, client.parse(RolloutStatus, dict(answer), name).configuration
-        )
-        for problem in answer.get("problems", []):
-            console.print(f"[red]{node}: {escape(problem)}[/]")
 
 
 def print_explanation(explanation: Explanation) -> None:
@@ -209,26 +177,6 @@ def print_failures(failures: Mapping[str, Failure], prefix: str = "") -> None:
         console.print(f"not running here: {escape(', '.join(not_running))}")
 
 
-# TRANSITION: use print_failures.
-def _answered(answers: Mapping[str, Any], refusal: str = "") -> Iterator[tuple[str, JsonObject]]:
-    """Yield the nodes that responded, then print the errors and the nodes that aren't running.
-
-    Args:
-        answers: The response of each node.
-        refusal: A prefix for each error.
-    """
-    yield from ((name, answer) for name, answer in answers.items() if "error" not in answer)
-    errors = {
-        name: answer["error"]
-        for name, answer in answers.items()
-        if "error" in answer and "silent" not in answer
-    }
-    print_grouped({name: f"[red]{refusal}{escape(error)}[/]" for name, error in errors.items()})
-    silent = [name for name, answer in answers.items() if "silent" in answer]
-    if silent:
-        console.print(f"not running here: {escape(', '.join(silent))}")
-
-
 def print_grouped(texts: Mapping[str, str]) -> None:
     """Print one line for each distinct text, with the names of its nodes. The texts are markup."""
     names: dict[str, list[str]] = {}
@@ -236,193 +184,6 @@ def print_grouped(texts: Mapping[str, str]) -> None:
         names.setdefault(text, []).append(name)
     for text, nodes in names.items():
         console.print(f"[bold]{escape(', '.join(nodes))}[/]: {text}")
-
-
-def _strip_reason(text: str, reasons: Iterable[str]) -> str:
-    """Remove the reason from an alert's text if it is among ``reasons``, which are shown anyway."""
-    for reason in reasons:
-        if reason and text.endswith(f": {reason}"):
-            return text.removesuffix(f": {reason}")
-    return text
-
-
-def status(responses: Responses[NodeStatus]) -> None:
-    """Print the result of ``gslb status --node``: problems first, then a table for each node."""
-    _print_problems(*responses.documents.values())
-    for name, node in responses.received.items():
-        answer = responses.documents[name]
-        plan = client.parse(PlanStatus, answer, name)
-        heading = (
-            f"[bold]{escape(node.node)}[/] ({node.role}), up {node.uptime_s:.0f} s, "
-            f"plan {plan.plan_generation}, status {node.status_generation}"
-        )
-        if node.stale:
-            heading += " [yellow]stale[/]"
-        if client.parse(RegionHealthSection, answer, name).isolated:
-            heading += " [red]isolated[/]"
-        console.print(heading)
-        rows = table("  component", "state", "reason")
-        for component, markup, reason in (
-            *_alert_rows(answer, name),
-            *_override_rows(answer, name),
-            *_health_rows(answer),
-            *_server_rows(answer),
-            *_breaker_rows(answer),
-            *_registry_rows(answer),
-            *_certificate_rows(answer, name),
-            *_process_rows(node),
-            *_store_rows(answer, name),
-        ):
-            rows.add_row(f"  {escape(component)}", markup, escape(reason))
-        console.print(rows)
-    print_failures(responses.failures)
-
-
-_Rows = Iterator[tuple[str, str, str]]  # a component, its state as markup, and the reason
-
-
-def _alert_rows(answer: JsonObject, node: str) -> _Rows:
-    """Yield the alerts, and the differences between nodes that have no alert yet."""
-    health = client.parse(RegionHealthSection, answer, node)
-    reasons = [*health.held.values(), *(region.reason for region in health.regions.values())]
-    alerts = client.parse(AlertsStatus, answer, node).alerts
-    for alert in alerts:
-        yield f"alert {alert.rule}", f"[red]{alert.level}[/]", _strip_reason(alert.text, reasons)
-    alert_texts = {alert.text for alert in alerts}
-    for text in client.parse(NodeMonitorStatus, answer, node).node_problems:
-        if text not in alert_texts:  # its alert fires only later
-            yield "nodes", "[yellow]problem[/]", text
-
-
-def _override_rows(document: JsonObject, node: str) -> _Rows:
-    """Yield the progress of a drain, and the active overrides."""
-    drain = client.parse(DrainStatus, document, node).drain
-    if drain is not None:
-        yield "drain", state("draining"), describe_drain(drain)
-    for override in client.parse(OverridesStatus, document, node).overrides:
-        yield f"override {override.target}", escape(override.action), _describe_override(override)
-
-
-def _health_rows(answer: JsonObject) -> _Rows:
-    """Yield the health of services and regions."""
-    node = answer["node"]
-    health = client.parse(RegionHealthSection, answer, node)
-    for observer in health.suspect_observers:
-        yield f"observer {observer}", "[yellow]suspect[/]", "sees no region up, while others do"
-    for key, service in client.parse(NodeStatus, answer, node).services.items():
-        yield f"service {key}", state(service.state), service.reason
-    for name, leader in client.parse(LeadersSection, answer, node).leaders.items():
-        colour = "green" if list(leader.passing) == [leader.region] else "red"
-        yield f"leader of {name}", f"[{colour}]{leader.region or 'none'}[/]", leader.reason
-    for name, region in health.regions.items():
-        markup = state(region.state)
-        if name in health.held:
-            markup += " [red]held[/]"
-        yield f"region {name}", markup, region.reason
-    capacity = client.parse(CapacityShareSection, answer, node).capacity_share
-    if capacity.reason:
-        reason = f"of its clients can be served: {capacity.reason}"
-        yield "share", f"[yellow]{capacity.share:.0%}[/]", reason
-
-
-def _server_rows(answer: JsonObject) -> _Rows:
-    registry = client.parse(RegistryStatus, answer, answer["node"]).registry
-    servers = client.parse(ServerHealthSection, answer, answer["node"]).servers
-    changed = {} if registry is None else registry.servers
-    for server, health in servers.items():
-        text = _differences(changed[server]) if server in changed else ""
-        yield f"server {server}", state(health.state), health.reason + text
-    for server, entry in changed.items():
-        if server not in servers:
-            yield f"server {server}", "not used", _differences(entry).removeprefix("; ")
-
-
-def _breaker_rows(answer: JsonObject) -> _Rows:
-    """Yield the circuit breakers, and the pools in panic mode."""
-    section = client.parse(BreakersSection, answer, answer["node"])
-    for server, breaker in section.breakers.items():
-        reason = f"{breaker.reason}; for {breaker.age_s:.0f} s"
-        yield f"breaker {server}", state(breaker.state), reason
-    for name, pool in section.panic.items():
-        if pool.panic:
-            reason = f"{pool.available} of {pool.total} servers are available"
-            yield f"pool {name}", state("panic"), reason
-
-
-def _registry_rows(answer: Mapping[str, Any]) -> _Rows:
-    """Yield the problems of the server registry."""
-    registry = client.parse(RegistryStatus, dict(answer), answer["node"]).registry
-    if registry is None:
-        return
-    if not registry.ok:
-        yield "registry", "[red]unavailable[/]", registry.reason
-    for file in registry.corrupt_files:
-        yield "registry", "[yellow]recreated[/]", f"a corrupt file was renamed to {file}"
-
-
-def _certificate_rows(document: JsonObject, node: str) -> _Rows:
-    """Yield the certificates that have a problem."""
-    for file in client.parse(CertificatesStatus, document, node).certificates:
-        if file.problem:
-            yield f"certificate {file.certificate}", "[yellow]problem[/]", file.problem
-
-
-def _process_rows(node: NodeStatus) -> _Rows:
-    """Yield the processes of the node, and their failed tasks."""
-    for process in node.processes:
-        markup = "[green]ready[/]" if process.ready else "starting"
-        yield process.title, markup, f"pid {process.pid}"
-    for worker in node.old_workers:
-        count = "" if worker.connections is None else f"{worker.connections} "
-        reason = (
-            f"{count}connections left, for another {worker.ends_in_s:.0f} s at most; "
-            f"pid {worker.pid}"
-        )
-        yield "old worker", state("draining"), reason
-    if node.admin_socket is None:
-        yield "admin socket", "[yellow]none[/]", "changes need the admin token; see the node's log"
-    for task in node.failed_tasks:
-        reason = (
-            f"{task.failures} times in {task.since_s:.0f} s, "
-            f"the last {task.age_s:.0f} s ago: {task.error}"
-        )
-        yield f"{task.process}: {task.task}", "[red]failed[/]", reason
-
-
-def _store_rows(document: JsonObject, node: str) -> _Rows:
-    """Yield the endpoints of the shared store."""
-    for endpoint in client.parse(StoreStatus, document, node).store:
-        markup = state("up" if endpoint.up else "down")
-        yield f"store {endpoint.endpoint}", markup, _describe_store(endpoint)
-
-
-def _describe_store(endpoint: StoreEndpointStatus) -> str:
-    """Describe the state of an endpoint of the shared store."""
-    if not endpoint.is_shared:
-        return "in this process: nothing is shared"
-    parts = [endpoint.reason] if endpoint.reason else []
-    if endpoint.age_s is not None:
-        parts.append(f"{endpoint.age_s:.1f} s ago, in {1000 * endpoint.round_trip_s:.1f} ms")
-    if endpoint.failures:
-        parts.append(f"{endpoint.failures} failures")
-    for reason, count in endpoint.ignored.items():
-        # Every starting node causes a few "unproven" values, which would look like a fault.
-        if reason != "unproven":
-            parts.append(f"{count} values ignored ({reason})")
-    if endpoint.unsigned:
-        ellipsis = " …" if len(endpoint.unsigned) > 10 else ""
-        parts.append(f"not signed by {', '.join(endpoint.unsigned[:10])}{ellipsis}")
-    return f"{endpoint.kind}: " + "; ".join(parts)
-
-
-def _differences(entry: RegistryEntry) -> str:
-    """Describe how a server's entry in the registry differs from the configuration."""
-    parts = ["registered at run time"] if entry.origin == "registered" else []
-    for name, setting in entry.differs.items():
-        parts.append(f"{name} {setting.effective} (configured: {setting.declared})")
-    if entry.note:
-        parts.append(entry.note)
-    return "".join(f"; {part}" for part in parts)
 
 
 def describe_drain(drain: DrainReport) -> str:
@@ -441,23 +202,8 @@ def describe_drain(drain: DrainReport) -> str:
     redirected = drain.region_failover["redirected"]
     if proxied or redirected:
         parts.append(f"{proxied} requests proxied to other regions, {redirected} redirected")
-    if served_here := drain.region_failover["nowhere"]:
+    if served_here := drain.region_failover["no_region"]:
         parts.append(f"{served_here} served here, as no other region is up")
     if drain.busy_nodes:
         parts.append(f"clients or sessions are also left at {', '.join(drain.busy_nodes)}")
     return "; ".join(parts)
-
-
-def _describe_override(override: ActiveOverride) -> str:
-    """Describe an override: its reason, its author and its expiry."""
-    details = [override.author, f"at {override.origin_node}"]
-    if override.ends_in_s is not None:
-        details.append(f"for another {override.ends_in_s:.0f} s")
-    if override.sessions_end_in_s:
-        details.append(f"keeps its sessions for another {override.sessions_end_in_s:.0f} s")
-    elif override.sessions_end_in_s is not None:
-        details.append("its sessions had to leave")
-    if override.broke_glass:
-        details.append("violates a safety rule")
-    reason = f"{override.reason} " if override.reason else ""
-    return f"{reason}({', '.join(details)})"

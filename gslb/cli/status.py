@@ -23,6 +23,7 @@ from gslb.cli.answers import (
     request_first,
     show,
 )
+from gslb.cli.node_status import print_node_statuses
 from gslb.cli.options import exit_on_signals, node_options
 from gslb.cli.status_screen import LINES_MAX, WARNING, StatusScreen, change_key
 from gslb.control.nodes.models import NodeStatus
@@ -55,7 +56,7 @@ def status(follow: bool, show_all: bool, directory: Path, node: str | None, as_j
         if follow or show_all:
             raise click.UsageError("--node can't be combined with --follow or --all")
         statuses = request_all(urls, "/status", NodeStatus, strict=True)
-        statuses.show(render.status, as_json=as_json)
+        statuses.show(print_node_statuses, as_json=as_json)
         return EXIT_OK if statuses.received else EXIT_ERROR
     if follow:
         with exit_on_signals():

@@ -376,7 +376,7 @@ _ALL = (
         "counter",
         "Region failover: requests that arrived while the region drained or had no server.",
         ("result",),
-        ("proxied", "redirected", "nowhere", "second_hop"),
+        ("proxied", "redirected", "no_region", "second_hop"),
         _region,
     ),
     Metric(

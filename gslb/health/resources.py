@@ -62,7 +62,7 @@ class Shortage:
     percent_left: int
 
 
-def running_out(measured: Iterable[Supply]) -> list[Shortage]:
+def find_shortages(measured: Iterable[Supply]) -> list[Shortage]:
     """Return the first SHOWN_MAX resources that are low."""
     shortages = []
     for supply in measured:

@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import Any
 
 from gslb.cli.options import exit_on_signals
-from gslb.tools.demo.clients import NoAnswer, ask
+from gslb.tools.demo.clients import NoAnswer, query_dns
 from gslb.tools.demo.cluster import Cluster
 from tests.attack.attacks import ATTACKS, HOSTILE_PATH, LIMITED_PATH, LIMITED_SLOTS, SHORT
 from tests.support.dynamic_updates import take_updates
@@ -62,7 +62,7 @@ class Target:
 
     def _answer(self) -> str:
         try:
-            return ask(self._box.dns, "www.example.com", "A", MUMBAI)[0][0]
+            return query_dns(self._box.dns, "www.example.com", "A", MUMBAI)[0][0]
         except NoAnswer:
             return LOST
 

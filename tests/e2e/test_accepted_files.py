@@ -4,7 +4,7 @@ import signal
 
 import pytest
 
-from gslb.tools.demo.clients import ask
+from gslb.tools.demo.clients import query_dns
 from tests.support.sandbox import running, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
@@ -25,7 +25,7 @@ def test_a_restart_takes_what_changes_little_and_else_what_was_in_use(small):
     file.append("zones/example.com/records", {"name": "new", "type": "A", "data": "192.0.2.26"})
     with running(small.cluster(), "edge-1"):
         restarted("eu-west", 0)
-        assert ask(small.dns, "new.example.com", "A")[0] == ["192.0.2.26"]
+        assert query_dns(small.dns, "new.example.com", "A")[0] == ["192.0.2.26"]
     cluster = small.cluster()
     file.set("services/www.example.com/steering", [{"failover": {"order": ["us-east"]}}])
     with running(cluster, "edge-1"):

@@ -33,7 +33,7 @@ def cluster(tmp_path_factory, manager):
         "ops": {"webhook": f"http://127.0.0.1:{hook.server_port}/"},
         "prometheus": {"alertmanager": [manager.url]},
     }
-    rules = {"region_lost": {"keep": "1s"}, "capacity_short": {"for": "2s", "keep": "1s"}}
+    rules = {"region_down": {"keep": "1s"}, "capacity_short": {"for": "2s", "keep": "1s"}}
     box.file("gslb.yaml").add("alerts", {"receivers": receivers, "rules": rules})
     with running(box.cluster()) as members:
         box.wait_ready()
@@ -49,30 +49,30 @@ def firing(box):
 @pytest.mark.needs("prometheus-alertmanager")
 def test_a_lost_region_is_told_once_and_once_that_it_is_back(cluster, manager):
     box, members, hook = cluster
-    before = len(hook.of("region_lost"))
+    before = len(hook.of("region_down"))
     members.kill("eu-west-backends")
-    until(lambda: hook.of("region_lost")[before:] == [("firing", "eu-west")], 10, "it is told")
+    until(lambda: hook.of("region_down")[before:] == [("firing", "eu-west")], 10, "it is told")
     until(
         lambda: ("firing", "eu-west/web") in hook.of("servers_down"),
         10,
         "without a store, its own node sends, too",
     )
-    lost = "region_lost", "eu-west"
+    lost = "region_down", "eu-west"
     until(lambda: lost in manager.alerts(), 10, "Alertmanager shows it")
     assert "region eu-west is down" in manager.alerts()[lost]["annotations"]["summary"]
     shown = box.gslb("alerts", "--node", box.admin)
     assert shown.returncode == 1
     assert "region eu-west is down" in " ".join(shown.stdout.split())
-    assert "region_lost" in box.gslb("status", "--node", box.admin).stdout
-    assert box.metric('gslb_alert_firing{rule="region_lost",subject="eu-west"}', "9470") == 1
+    assert "region_down" in box.gslb("status", "--node", box.admin).stdout
+    assert box.metric('gslb_alert_firing{rule="region_down",subject="eu-west"}', "9470") == 1
     # Control dies and a new one goes on: nobody is told again.
     control = next(one["pid"] for one in box.status()["processes"] if one["role"] == "control")
     os.kill(control, signal.SIGKILL)
     until(lambda: box.status()["processes"][0]["pid"] not in {0, control}, 10, "another control")
-    until(lambda: "region_lost" in firing(box), 10, "it goes on")
+    until(lambda: "region_down" in firing(box), 10, "it goes on")
     members.start("eu-west-backends")
-    until(lambda: hook.of("region_lost")[-1] == ("resolved", "eu-west"), 20, "that it is back")
-    assert hook.of("region_lost")[before:] == [("firing", "eu-west"), ("resolved", "eu-west")]
+    until(lambda: hook.of("region_down")[-1] == ("resolved", "eu-west"), 20, "that it is back")
+    assert hook.of("region_down")[before:] == [("firing", "eu-west"), ("resolved", "eu-west")]
     until(lambda: lost not in manager.alerts(), 10, "Alertmanager knows it, too")
     until(
         lambda: "process_replaced" in firing(box), 5, "the control that died is worth a word, too"
@@ -82,20 +82,20 @@ def test_a_lost_region_is_told_once_and_once_that_it_is_back(cluster, manager):
 @pytest.mark.needs("prometheus-alertmanager")
 def test_what_is_silenced_is_told_when_the_silence_ends_if_it_still_fires(cluster):
     box, members, hook = cluster
-    before = len(hook.of("region_lost"))
+    before = len(hook.of("region_down"))
     done = box.gslb(
         "alerts", "silence", "region_*", "--for", "1h", "--reason", "a drill", "--node", box.admin
     )
     assert done.returncode == 0, done.stderr
     members.kill("us-east-backends")
-    until(lambda: "region_lost" in firing(box), 10, "it fires")
+    until(lambda: "region_down" in firing(box), 10, "it fires")
     assert "a drill" in box.gslb("alerts", "--node", box.admin).stdout
-    assert len(hook.of("region_lost")) == before
+    assert len(hook.of("region_down")) == before
     ended = client.request_json(
         box.admin, "/silence", method="POST", body={"rule": "region_*", "for_s": 0}
     )
-    assert ended == {"silenced_until_ms": 0, "rules": ["region_lost", "region_held"]}
-    until(lambda: hook.of("region_lost")[before:] == [("firing", "us-east")], 5, "now it is told")
+    assert ended == {"silenced_until_ms": 0, "rules": ["region_down", "region_held"]}
+    until(lambda: hook.of("region_down")[before:] == [("firing", "us-east")], 5, "now it is told")
     client.request_json(
         box.admin,
         "/silence",
@@ -103,16 +103,16 @@ def test_what_is_silenced_is_told_when_the_silence_ends_if_it_still_fires(cluste
         body={"for_s": 60, "reason": "x", "author": "y", "rule": "*"},
     )
     members.start("us-east-backends")
-    until(lambda: "region_lost" not in firing(box), 20, "it is back")
+    until(lambda: "region_down" not in firing(box), 20, "it is back")
     until(
-        lambda: not box.status()["alerts"] or "region_lost" not in str(box.status()["alerts"]),
+        lambda: not box.status()["alerts"] or "region_down" not in str(box.status()["alerts"]),
         10,
         "resolved",
     )
-    assert len(hook.of("region_lost")) == before + 1
+    assert len(hook.of("region_down")) == before + 1
     assert box.gslb("alerts", "unsilence", "--node", box.admin).returncode == 0
     until(
-        lambda: hook.of("region_lost")[-1] == ("resolved", "us-east"),
+        lambda: hook.of("region_down")[-1] == ("resolved", "us-east"),
         5,
         "that, too, is told in the end",
     )
@@ -121,9 +121,9 @@ def test_what_is_silenced_is_told_when_the_silence_ends_if_it_still_fires(cluste
 @pytest.mark.needs("prometheus-alertmanager")
 def test_a_silence_of_a_rule_that_is_none_is_refused(cluster):
     box, _, _ = cluster
-    done = box.gslb("alerts", "silence", "regoin_lost", "--node", box.admin)
+    done = box.gslb("alerts", "silence", "regoin_down", "--node", box.admin)
     assert done.returncode == 2
-    assert "one of: region_lost" in done.stdout
+    assert "one of: region_down" in done.stdout
 
 
 @pytest.mark.needs("redis-server")
@@ -141,10 +141,10 @@ def test_of_two_edges_one_tells_and_the_other_if_that_one_is_gone_and_a_silence_
     second = f"http://127.0.0.1:{box.add_edge('edge-2')['admin']}"
     receivers = {"ops": {"webhook": f"http://127.0.0.1:{hook.server_port}/"}}
     rules = {
-        "region_lost": {"keep": "1s"},
+        "region_down": {"keep": "1s"},
         "certificate_expiry": {"for": "4s"},
         "capacity_short": {"for": "1s"},
-        "node_lost": {"for": "1s"},
+        "node_unreachable": {"for": "1s"},
     }
     box.file("gslb.yaml").add("alerts", {"receivers": receivers, "rules": rules})
     # every node sees the certificate of eu-west: it ends soon
@@ -166,12 +166,12 @@ def test_of_two_edges_one_tells_and_the_other_if_that_one_is_gone_and_a_silence_
         until(lambda: hook.of("certificate_expiry"), 20, "the certificate is told")
         members.kill("eu-west-backends")
         until(
-            lambda: all("region_lost" in str(alerts(node)) for node in (box.admin, second)),
+            lambda: all("region_down" in str(alerts(node)) for node in (box.admin, second)),
             15,
             "both see it",
         )
-        until(lambda: hook.of("region_lost") == [("firing", "eu-west")], 10, "it is told")
-        sent = [one for said in hook.told for one in said["alerts"] if one["rule"] == "region_lost"]
+        until(lambda: hook.of("region_down") == [("firing", "eu-west")], 10, "it is told")
+        sent = [one for said in hook.told for one in said["alerts"] if one["rule"] == "region_down"]
         identity = sent[-1]["fingerprint"]
         until(
             lambda: identity in redis.ask("get", "gslb:example:view:edge-1"),
@@ -192,12 +192,12 @@ def test_of_two_edges_one_tells_and_the_other_if_that_one_is_gone_and_a_silence_
         members.kill("edge-1")
         members.start("eu-west-backends")
         until(
-            lambda: hook.of("region_lost")[-1] == ("resolved", "eu-west"),
+            lambda: hook.of("region_down")[-1] == ("resolved", "eu-west"),
             30,
             "the edge that is left tells the end",
         )
-        assert hook.of("region_lost") == [("firing", "eu-west"), ("resolved", "eu-west")]
-        tellers = [said["node"] for said in hook.told if "region_lost" in str(said["alerts"])]
+        assert hook.of("region_down") == [("firing", "eu-west"), ("resolved", "eu-west")]
+        tellers = [said["node"] for said in hook.told if "region_down" in str(said["alerts"])]
         assert (tellers[0], tellers[-1]) == ("edge-1", "edge-2")
         assert [status for status, _ in hook.of("certificate_expiry")] == ["firing"], (
             "one of four nodes sends it"
@@ -211,11 +211,13 @@ def test_of_two_edges_one_tells_and_the_other_if_that_one_is_gone_and_a_silence_
             body={"rule": "latency", "for_s": 60, "reason": "x", "author": "y"},
         )
         until(
-            lambda: hook.of("node_lost") == [("firing", "edge-1")],
+            lambda: hook.of("node_unreachable") == [("firing", "edge-1")],
             40,
             "one of the others reports the killed edge",
         )
-        [lost] = [one for said in hook.told for one in said["alerts"] if one["rule"] == "node_lost"]
+        [lost] = [
+            one for said in hook.told for one in said["alerts"] if one["rule"] == "node_unreachable"
+        ]
         assert lost["level"] == "page", "the next fault ends DNS"
         members.start("edge-1")
         until(

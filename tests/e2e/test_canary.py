@@ -11,7 +11,7 @@ import pytest
 
 from gslb.admin import client
 from gslb.admin.client import operator
-from gslb.tools.demo.clients import ask, get
+from gslb.tools.demo.clients import get, query_dns
 from gslb.tools.geoip.mmdb import MmdbHeader, serialize
 from tests.support.mmdb_tree import tree_of
 from tests.support.redis_server import RedisServer
@@ -54,7 +54,7 @@ class Edges:
             yield cluster
 
     def region(self, edge):
-        return REGIONS[ask(self.dns[edge], "www.example.com", "A", "141.20.0.0/24")[0][0]]
+        return REGIONS[query_dns(self.dns[edge], "www.example.com", "A", "141.20.0.0/24")[0][0]]
 
     def regions(self):
         return [self.region(0), self.region(1)]

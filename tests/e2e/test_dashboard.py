@@ -233,7 +233,7 @@ async def test_a_newcomer_loses_a_region_by_a_click_and_takes_it_back(demo, brow
         await page.show("service/www.example.com")
         await page.shows(r"eu-west\t0\s%\t0\t–", 40)  # no clients and no requests, which is known
         row = get(f"{page.node}v1/overrides").json()["overrides"][0]
-        assert row["author"] != "somebody"
+        assert row["author"] != "anonymous"
         await page.show("overrides/auto/eu-west")
         await page.click("End the override of eu-west")
         await page.shows("The override has ended")

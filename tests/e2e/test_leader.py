@@ -5,7 +5,7 @@ from contextlib import closing
 
 import pytest
 
-from gslb.tools.demo.clients import NoAnswer, ask
+from gslb.tools.demo.clients import NoAnswer, query_dns
 from tests.support.config_file import parse
 from tests.support.sandbox import ROOT, free_port, running, until
 from tests.support.site_server import Site
@@ -32,7 +32,7 @@ def test_the_name_follows_the_primary_and_nothing_else(small):
 
     def answer():
         try:
-            answers.extend(ask(small.dns, DB)[0])
+            answers.extend(query_dns(small.dns, DB)[0])
         except NoAnswer as error:
             return "SERVFAIL" if "SERVFAIL" in str(error) else None
         return answers[-1]

@@ -13,7 +13,7 @@ import pytest
 from gslb import __version__
 from gslb.admin.operators import COOKIE
 from gslb.cli.demo import _require_own_node
-from gslb.tools.demo.clients import NoAnswer, ask, get
+from gslb.tools.demo.clients import NoAnswer, get, query_dns
 from tests.support.live_demo import START_S, live_demo, request
 from tests.support.sandbox import running, until
 from tests.support.small_sandbox import SmallSandbox, wait_for_nodes
@@ -45,14 +45,14 @@ def demo(started):
 def berlin_gets(demo):
     """The answers of both edges."""
     edges = demo.box.dns, ("127.0.0.1", demo.box.edge_2["dns"])
-    return [ask(edge, "www.example.com", "A", "141.20.0.0/24")[0] for edge in edges]
+    return [query_dns(edge, "www.example.com", "A", "141.20.0.0/24")[0] for edge in edges]
 
 
 def wait_until_healthy(demo):
     wait_for_nodes(4, demo.box.admin, f"http://127.0.0.1:{demo.box.edge_2['admin']}")
     until(lambda: berlin_gets(demo) == [EU_WEST] * 2, START_S, "Berlin gets eu-west")
     brazil = "www.example.com", "A", "143.107.0.0/24"
-    until(lambda: ask(demo.box.dns, *brazil)[0] == US_EAST, START_S, "Brazil gets us-east")
+    until(lambda: query_dns(demo.box.dns, *brazil)[0] == US_EAST, START_S, "Brazil gets us-east")
 
 
 # ---------------------------------------------------------------- output and store
@@ -64,7 +64,7 @@ def test_it_prints_few_lines_with_the_dashboard_first_and_commands_that_work(dem
     host, port, name, subnet = re.search(
         r"dig @(\S+) -p (\d+) (\S+) \+short \+subnet=(\S+)", demo.output
     ).groups()
-    assert ask((host, int(port)), name, "A", subnet)[0] == EU_WEST
+    assert query_dns((host, int(port)), name, "A", subnet)[0] == EU_WEST
     name, url = re.search(r"curl -sL -H 'Host: (\S+)' (\S+)", demo.output).groups()
     until(
         lambda: get(get(url, host=name).headers["location"]).json()["path"] == "/hello",

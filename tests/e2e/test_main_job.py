@@ -8,7 +8,7 @@ from dataclasses import dataclass
 import pytest
 
 from gslb.admin import client
-from gslb.tools.demo.clients import ask, get
+from gslb.tools.demo.clients import get, query_dns
 from gslb.tools.demo.store import shared_store
 from tests.support.sandbox import running, until
 from tests.support.small_sandbox import SmallSandbox, wait_for_nodes
@@ -33,7 +33,7 @@ class Edge:
         return f"http://127.0.0.1:{self.admin}"
 
     def dns_region(self, subnet: str) -> str:
-        addresses, _, _ = ask(("127.0.0.1", self.dns), HOST, "A", subnet)
+        addresses, _, _ = query_dns(("127.0.0.1", self.dns), HOST, "A", subnet)
         return REGIONS[addresses[0]]
 
     def http_region(self) -> str | None:

@@ -77,7 +77,9 @@ def test_a_disk_that_is_nearly_full_is_an_alert_until_there_is_room(tmp_path):
     box = SmallSandbox(tmp_path)
     box.constants["control.nodes.component.COMPARE_S"] = 0.3
     box.constants["control.nodes.host_resources.INTERVAL_S"] = 0.3
-    box.file("gslb.yaml").add("alerts", {"rules": {"running_out": {"for": "1s", "keep": "1s"}}})
+    box.file("gslb.yaml").add(
+        "alerts", {"rules": {"resource_shortage": {"for": "1s", "keep": "1s"}}}
+    )
     folder = box.folder / "run/state/edge-1"
     folder.mkdir(parents=True)
     subprocess.run(["mount", "-t", "tmpfs", "-o", "size=32m", "none", str(folder)], check=True)
@@ -86,7 +88,7 @@ def test_a_disk_that_is_nearly_full_is_an_alert_until_there_is_room(tmp_path):
         return [
             one["text"]
             for one in box.status()["alerts"]
-            if one["rule"] == "running_out" and "disk" in one["text"]
+            if one["rule"] == "resource_shortage" and "disk" in one["text"]
         ]
 
     try:

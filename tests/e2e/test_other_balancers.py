@@ -9,7 +9,7 @@ import dns.message
 import dns.query
 import pytest
 
-from gslb.tools.demo.clients import ask, get
+from gslb.tools.demo.clients import get, query_dns
 from tests.support.certificates import Authority
 from tests.support.dns_server import DnsServer
 from tests.support.reference_proxies import nginx_at, reference_proxy
@@ -50,7 +50,7 @@ def test_regions_with_other_balancers(tmp_path):
         return reference_proxy(name, small.folder / name, small.ports["9001"], host, ports[name])
 
     def answer(subnet):
-        return ask(small.dns, "www.example.com", "A", subnet)[0]
+        return query_dns(small.dns, "www.example.com", "A", subnet)[0]
 
     short_ttls(small, 5)
     shop = {
@@ -154,7 +154,7 @@ def test_a_target_with_a_host_name(small):
         return reference_proxy("nginx", small.folder / host, small.ports["9001"], host, port)
 
     def answer():
-        return ask(small.dns, "www.example.com", "A", NEW_YORK)[:2]
+        return query_dns(small.dns, "www.example.com", "A", NEW_YORK)[:2]
 
     with DnsServer() as resolver, contextlib.ExitStack() as nginx:
         small.file("gslb.yaml").add("probe/resolvers", [f"127.0.0.1:{resolver.port}"])
@@ -176,7 +176,7 @@ def test_a_target_with_a_host_name(small):
             for command in (("status", "--node", small.admin), explain):
                 assert reason in " ".join(small.gslb(*command).stdout.split()), command
             until(lambda: has_alert(small, "address_down"), 15, "an alert")
-            assert ask(small.dns, "www.example.com", "AAAA", NEW_YORK)[0] != [second]
+            assert query_dns(small.dns, "www.example.com", "AAAA", NEW_YORK)[0] != [second]
 
             east.add("answer", "cname")
             assert small.gslb("reload", "--node", small.admin).returncode == 0
@@ -216,7 +216,9 @@ def test_a_region_without_ipv4_keeps_its_ipv6_clients(small):
     alert_rule(small, "address_down", {"for": "0s"})
 
     def answers():
-        return [ask(small.dns, "www.example.com", kind, NEW_YORK)[0] for kind in ("A", "AAAA")]
+        return [
+            query_dns(small.dns, "www.example.com", kind, NEW_YORK)[0] for kind in ("A", "AAAA")
+        ]
 
     def nginx(host):
         return nginx_at(
@@ -254,7 +256,7 @@ def test_a_certificate_must_fit(small, tmp_path):
             "the certificate of one fits",
         )
         until(
-            lambda: ask(small.dns, "www.example.com", "A", NEW_YORK)[0] == [ours],
+            lambda: query_dns(small.dns, "www.example.com", "A", NEW_YORK)[0] == [ours],
             20,
             "DNS leaves out the other",
         )
@@ -301,7 +303,7 @@ def test_a_dead_address_of_our_region_leaves_the_answers(small):
     small.file("gslb.yaml").add("probe/addresses", True)
 
     def answer():
-        return sorted(ask(small.dns, "www.example.com", "A", BERLIN)[0])
+        return sorted(query_dns(small.dns, "www.example.com", "A", BERLIN)[0])
 
     with running(small.cluster(), "edge-1", "eu-west", "eu-west-backends"):
         with reference_proxy("haproxy", small.folder / "haproxy", port, addresses[1], port):

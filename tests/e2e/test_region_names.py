@@ -7,7 +7,7 @@ import ssl
 
 import pytest
 
-from gslb.tools.demo.clients import ask, get
+from gslb.tools.demo.clients import get, query_dns
 from tests.support.certificates import Authority
 from tests.support.sandbox import free_port, running, until
 
@@ -62,7 +62,7 @@ def test_the_name_of_a_dead_region_leads_to_the_next_one(small, authority, port)
     ), checked.stderr
 
     def address_of(name: str) -> list[str]:
-        return ask(small.dns, f"{name}.example.com", "A", "141.20.0.0/24")[0]
+        return query_dns(small.dns, f"{name}.example.com", "A", "141.20.0.0/24")[0]
 
     def page(name: str):
         """What a browser gets that has this region in its address bar."""

@@ -9,7 +9,7 @@ import time
 import pytest
 
 from gslb.store.directory import StateDirectory
-from gslb.tools.demo.clients import ask
+from gslb.tools.demo.clients import query_dns
 from tests.support.redis_server import RedisServer
 from tests.support.region_loss import BACK_S, LOST_S, away, back
 from tests.support.sample_edits import alert_rule, sees_all_up
@@ -38,7 +38,7 @@ def test_all_edges_answer_with_the_same_last_good_regions_if_all_are_lost(tmp_pa
 
     def answers(subnet):
         edges = small.dns, ("127.0.0.1", ports["dns"])
-        return [ask(edge, "www.example.com", "A", subnet)[0] for edge in edges]
+        return [query_dns(edge, "www.example.com", "A", subnet)[0] for edge in edges]
 
     eu, us, ap = "192.0.2.10", "198.51.100.10", "203.0.113.10"
     clients = {"141.20.0.0/24": eu, "8.8.8.0/24": us, "103.21.124.0/24": ap}
@@ -81,11 +81,11 @@ def test_all_edges_answer_with_the_same_last_good_regions_if_all_are_lost(tmp_pa
 
 
 def waiting(box):
-    return [one["subject"] for one in box.status()["alerts"] if one["rule"] == "ready_to_return"]
+    return [one["subject"] for one in box.status()["alerts"] if one["rule"] == "failback_pending"]
 
 
 def test_failback_decides_when_a_region_gets_its_clients_back(small):
-    alert_rule(small, "ready_to_return", {"keep": "0s"})
+    alert_rule(small, "failback_pending", {"keep": "0s"})
     small.file("eu-west.yaml").add("failback", "manual")
     with running(small.cluster()) as cluster:
         until(lambda: sees_all_up(small, "9470"), 20, "both regions are up")

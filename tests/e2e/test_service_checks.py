@@ -5,7 +5,7 @@ import json
 
 import pytest
 
-from gslb.tools.demo.clients import ask, get
+from gslb.tools.demo.clients import get, query_dns
 from tests.support.redis_server import RedisServer
 from tests.support.sample_edits import alert_rule
 from tests.support.sandbox import free_port, running, until
@@ -50,7 +50,7 @@ def test_a_dead_service_leaves_its_region_alone(small, sites):
     fired = f'gslb_alert_firing{{rule="service_down",subject="{API}@eu-west"}}'
 
     def answer(name):
-        return ask(small.dns, name, "A", "141.20.0.0/24")[0]
+        return query_dns(small.dns, name, "A", "141.20.0.0/24")[0]
 
     def answers():
         return answer(WEB), answer(API)
@@ -148,7 +148,7 @@ def test_observers_agree_and_failback_decides_when_the_service_returns(small, si
         cluster.kill("edge-1")
         cluster.start("edge-1")
         until(lambda: seen()[0]["state"] == "down", 15, "a new edge knows it")
-        assert ask(small.dns, API, "A", "141.20.0.0/24")[0] == [OTHER]
+        assert query_dns(small.dns, API, "A", "141.20.0.0/24")[0] == [OTHER]
 
         ours.status = {}
         until(
@@ -161,10 +161,10 @@ def test_observers_agree_and_failback_decides_when_the_service_returns(small, si
             5,
             "all have seen it",
         )
-        assert ask(small.dns, API, "A", "141.20.0.0/24")[0] == [OTHER]
+        assert query_dns(small.dns, API, "A", "141.20.0.0/24")[0] == [OTHER]
         assert small.gslb("undrain", f"{API}@eu-west", "--node", small.admin).returncode == 0
         until(
-            lambda: ask(small.dns, API, "A", "141.20.0.0/24")[0] == [OURS],
+            lambda: query_dns(small.dns, API, "A", "141.20.0.0/24")[0] == [OURS],
             5,
             "an operator lets it return",
         )
@@ -179,7 +179,7 @@ def test_a_region_that_forwards_requests_to_another_one_has_lost_the_service(sma
     api = Site("127.0.0.1", port)
     with running(small.cluster(), "edge-1", "eu-west"):
         until(
-            lambda: ask(small.dns, API, "A", "141.20.0.0/24")[0] == [OURS],
+            lambda: query_dns(small.dns, API, "A", "141.20.0.0/24")[0] == [OURS],
             20,
             "the API in the nearest region",
         )
@@ -190,7 +190,7 @@ def test_a_region_that_forwards_requests_to_another_one_has_lost_the_service(sma
         )
         api.close()
         until(
-            lambda: ask(small.dns, API, "A", "141.20.0.0/24")[0] == [OTHER],
+            lambda: query_dns(small.dns, API, "A", "141.20.0.0/24")[0] == [OTHER],
             2 * NOTICED_S,
             "the API moves",
         )
@@ -201,7 +201,7 @@ def test_a_region_that_forwards_requests_to_another_one_has_lost_the_service(sma
         assert get(f"http://127.0.0.1:{small.ports['8101']}/", host=API).status == 200, (
             "by the detour"
         )
-        assert ask(small.dns, WEB, "A", "141.20.0.0/24")[0] == [OURS]
+        assert query_dns(small.dns, WEB, "A", "141.20.0.0/24")[0] == [OURS]
 
 
 APEX, SHOPS = "example.com", "*.shops.example.com"
@@ -233,7 +233,7 @@ def test_the_zones_own_name_a_wildcard_and_an_address_of_one_service(small, site
     small.file("gslb.yaml").set("services", services)
 
     def answer(name):
-        return ask(small.dns, name, "A", "141.20.0.0/24")[0]
+        return query_dns(small.dns, name, "A", "141.20.0.0/24")[0]
 
     def page(host):
         return get(f"http://127.0.0.1:{port}/page", host=host).status

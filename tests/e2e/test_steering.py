@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from gslb.tools.demo.clients import ask
+from gslb.tools.demo.clients import query_dns
 from gslb.tools.geoip.mmdb import MmdbHeader, serialize
 from tests.support.mmdb_tree import tree_of
 from tests.support.sandbox import running, until
@@ -17,7 +17,7 @@ BERLIN = "141.20.0.0/16"
 
 def answers(sandbox, subnet, region):
     """Whether DNS names this region to a client; if so, the scope of the answer."""
-    addresses, _, scope = ask(sandbox.dns, "www.example.com", "A", subnet)
+    addresses, _, scope = query_dns(sandbox.dns, "www.example.com", "A", subnet)
     return addresses == [ADDRESSES[region]] and scope
 
 
@@ -53,12 +53,17 @@ def test_internal_clients_get_internal_addresses(sandbox):
     sandbox.file("ap-south.yaml").add("internal", internal)
     with running(sandbox.cluster(), "edge-1"):
         until(
-            lambda: ask(sandbox.dns, "www.example.com", "A", "10.1.2.0/24")[0] == ["10.9.9.9"],
+            lambda: (
+                query_dns(sandbox.dns, "www.example.com", "A", "10.1.2.0/24")[0] == ["10.9.9.9"]
+            ),
             20,
             "the address",
         )
-        assert ask(sandbox.dns, "www.example.com", "A", "10.1.2.0/24")[2] == 9
-        assert ask(sandbox.dns, "www.example.com", "A", "10.200.0.0/24")[::2] == (["10.9.9.9"], 24)
+        assert query_dns(sandbox.dns, "www.example.com", "A", "10.1.2.0/24")[2] == 9
+        assert query_dns(sandbox.dns, "www.example.com", "A", "10.200.0.0/24")[::2] == (
+            ["10.9.9.9"],
+            24,
+        )
         # a wider scope would contain internal clients
         assert answers(sandbox, "10.200.1.0/24", "ap-south") == 24
         told = json.loads(

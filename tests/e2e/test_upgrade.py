@@ -15,7 +15,7 @@ import pytest
 
 from gslb import __version__
 from gslb.runtime.context import CLUSTER_KEY
-from gslb.tools.demo.clients import NoAnswer, ask, get
+from gslb.tools.demo.clients import NoAnswer, get, query_dns
 from tests.support.background_load import Load
 from tests.support.config_file import ConfigFile
 from tests.support.constants import NO_PREFIX_TABLES, constants_environment
@@ -110,14 +110,16 @@ class MixedCluster:
 
     def answers(self, subnet):
         """What each edge answers to a client in `subnet`."""
-        return [ask(server, "www.example.com", "A", subnet)[0] for server in self.dns.values()]
+        return [
+            query_dns(server, "www.example.com", "A", subnet)[0] for server in self.dns.values()
+        ]
 
     def resolve(self, subnet):
         """The answer that a client gets: its resolver asks the other edge if one is silent."""
         try:
-            return ask(self.dns["edge-1"], "www.example.com", "A", subnet)[0]
+            return query_dns(self.dns["edge-1"], "www.example.com", "A", subnet)[0]
         except NoAnswer:
-            return ask(self.dns["edge-2"], "www.example.com", "A", subnet)[0]
+            return query_dns(self.dns["edge-2"], "www.example.com", "A", subnet)[0]
 
     def await_reports(self, nodes=NODES):
         """Waits until every node has a report of every other node that was written after this call."""

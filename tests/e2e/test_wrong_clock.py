@@ -5,7 +5,7 @@ import re
 import pytest
 
 from gslb.store.directory import StateDirectory
-from gslb.tools.demo.clients import ask, get
+from gslb.tools.demo.clients import get, query_dns
 from tests.support.dynamic_updates import PATIENT_UPDATES, nsupdate, take_updates, texts
 from tests.support.redis_server import RedisServer
 from tests.support.sandbox import free_port, running, until
@@ -54,7 +54,7 @@ class Edges:
     def addresses(self):
         """What a client in Berlin gets from each edge."""
         return [
-            ask(("127.0.0.1", port), "www.example.com", "A", "141.20.0.0/24")[0]
+            query_dns(("127.0.0.1", port), "www.example.com", "A", "141.20.0.0/24")[0]
             for port in self.dns
         ]
 

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from gslb import __version__
-from gslb.tools.demo.clients import ask
+from gslb.tools.demo.clients import query_dns
 from tests.support.sandbox import free_port, until
 
 pytestmark = [pytest.mark.image, pytest.mark.timeout(1200)]
@@ -107,7 +107,7 @@ def test_the_image_is_built_and_answers(buildah, tmp_path):
     try:
         server, berlin = ("127.0.0.1", port), "141.20.0.0/16"
         until(
-            lambda: ask(server, "www.example.com", "A", berlin)[0] == ["192.0.2.10"],
+            lambda: query_dns(server, "www.example.com", "A", berlin)[0] == ["192.0.2.10"],
             60,
             "an answer",
         )

@@ -208,9 +208,8 @@ def test_make_oldest_pins_each_package_to_its_lower_bound() -> None:
 
 
 def test_contributing_explains_each_dependency_and_no_other() -> None:
-    table = (
-        (ROOT / "CONTRIBUTING.md").read_text().partition("| package | for |\n| --- | --- |\n")[2]
-    )
+    text = (ROOT / "CONTRIBUTING.md").read_text()
+    table = text.partition("| package | for |\n| --- | --- |\n")[2].partition("\n\n")[0]
     cells = re.findall(r"^\| ([^|(]+)", table, re.MULTILINE)
     explained = {normal(name.strip()) for cell in cells for name in cell.split(",")}
     needed = PROJECT["dependencies"] + PROJECT["optional-dependencies"].get("demo", [])

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Self
 
-from gslb.tools.demo.clients import NoAnswer, ask, get
+from gslb.tools.demo.clients import NoAnswer, get, query_dns
 from gslb.tools.demo.cluster import ProcessGroup
 from tests.sessions.customers import Internet
 from tests.support.config_file import ConfigFile
@@ -166,7 +166,7 @@ class ShopCluster:
 
     def region_near(self, region: str) -> str:
         """The region that DNS answers to customers who are near `region`."""
-        addresses, _, _ = ask(self.box.dns, "www.example.com", "A", SUBNETS[region].format(0))
+        addresses, _, _ = query_dns(self.box.dns, "www.example.com", "A", SUBNETS[region].format(0))
         return next(name for name, address in REGIONS.items() if address == addresses[0])
 
     @contextlib.contextmanager

@@ -21,7 +21,7 @@ from typing import Self
 from urllib.parse import urlsplit
 from urllib.request import Request
 
-from gslb.tools.demo.clients import NoAnswer, ask
+from gslb.tools.demo.clients import NoAnswer, query_dns
 from tests.support.http2_channel import Channel
 
 NAME = "www.example.com"
@@ -199,7 +199,7 @@ class Customer:
         if until <= time.monotonic() and not (
             used and used is self._internet.http.connection((address, port))
         ):
-            addresses, ttl_s, _ = ask(self._internet.dns, name, "A", self.subnet)
+            addresses, ttl_s, _ = query_dns(self._internet.dns, name, "A", self.subnet)
             address = addresses[0]
             self._resolved[name] = address, time.monotonic() + ttl_s
         first, second = self._internet.second

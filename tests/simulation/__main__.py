@@ -51,7 +51,7 @@ def run(scenario: Scenario) -> Trace:
         os.waitpid(pid, 0)
         if not result.exists():
             sys.exit(f"the simulation has crashed: {scenario.to_json()}")
-        return pickle.loads(result.read_bytes())  # noqa: S301 - from our own child
+        return pickle.loads(result.read_bytes())
 
 
 def _run_as_child(scenario: Scenario, result: Path) -> None:

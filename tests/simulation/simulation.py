@@ -8,7 +8,9 @@ import random
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 
+from gslb.common.json_documents import from_json
 from gslb.common.tasks import watch
+from gslb.control.status.cluster_responses import ClusterResponse
 from tests.simulation.clients import Resolver, admin_request, visit
 from tests.simulation.cluster import SimulatedCluster
 from tests.simulation.event_loop import SimulatedLoop
@@ -121,23 +123,24 @@ class Simulation:
         calm_since_s = clock.elapsed_s
         while clock.elapsed_s < calm_since_s + CALM_S and clock.elapsed_s < deadline_s:
             await asyncio.sleep(POLL_S)
-            self._trace.unsettled = await self._whats_wrong()
+            self._trace.unsettled = await self._find_leftovers()
             if self._trace.unsettled:
                 calm_since_s = clock.elapsed_s
 
-    async def _whats_wrong(self) -> list[str]:
-        wrong = [f"still firing: {notification}" for notification in self._trace.firing]
+    async def _find_leftovers(self) -> list[str]:
+        leftovers = [f"still firing: {notification}" for notification in self._trace.firing]
         for node in self._scenario.nodes:
-            status, view = await admin_request(node, "GET /v1/cluster")
+            status, document = await admin_request(node, "GET /v1/cluster")
             if status != 200:
-                wrong.append(f"{node} responds with {status}")
+                leftovers.append(f"{node} responds with {status}")
                 continue
-            for problem in view["problems"]:
-                wrong.append(f"{node} shows {problem['rule']}: {problem['text']}")
-            for region in view["regions"]:
-                if region["state"] != "up":
-                    wrong.append(f"{node} sees {region['name']} {region['state']}")
-        return wrong
+            cluster = from_json(ClusterResponse, document)
+            leftovers += [
+                f"{node} shows {problem.rule}: {problem.text}" for problem in cluster.problems
+            ]
+            not_up = [region for region in cluster.regions if region.state != "up"]
+            leftovers += [f"{node} sees {region.name} {region.state}" for region in not_up]
+        return leftovers
 
 
 def _blocked_links(step: Step) -> Iterator[tuple[str, str]]:

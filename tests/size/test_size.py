@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from gslb.admin import client
-from gslb.tools.demo.clients import ask, get
+from gslb.tools.demo.clients import get, query_dns
 from tests.size import cluster as size
 from tests.support.background_load import Load
 from tests.support.cpu_time import hurry
@@ -59,11 +59,11 @@ def pids(port, title):
 def check(box, drained=False, version=0):
     """One query for each kind of chain, one for a record, and a request to the region."""
     for number, (_, _, before, after) in enumerate(size.CHAINS):
-        found = ask(
+        found = query_dns(
             box.dns, f"s{size.SERVICES - len(size.CHAINS) + number}.example.com", "A", size.BERLIN
         )[0]
         assert found == [size.address(after if drained else before)], (number, found)
-    assert ask(box.dns, f"h{LAST}.example.com", "A")[0] == [size.record(LAST, version)]
+    assert query_dns(box.dns, f"h{LAST}.example.com", "A")[0] == [size.record(LAST, version)]
     assert get(f"http://127.0.0.1:{box.proxy}/", host="s0.example.com").status == 200
 
 

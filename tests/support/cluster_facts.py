@@ -35,7 +35,7 @@ def problem(
     text: str, level: AlertLevel = "ticket", clients: str = "", command: str = ""
 ) -> ClusterProblem:
     return ClusterProblem(
-        "node_lost", "edge-1", level, NOW_S - 600, text, clients, command, ("edge-1",)
+        "node_unreachable", "edge-1", level, NOW_S - 600, text, clients, command, ("edge-1",)
     )
 
 

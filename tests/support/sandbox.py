@@ -27,7 +27,7 @@ import dns.exception
 
 from gslb.admin import unix_socket
 from gslb.config.load import load
-from gslb.tools.demo.clients import NoAnswer, ask, get
+from gslb.tools.demo.clients import NoAnswer, get, query_dns
 from gslb.tools.demo.cluster import Cluster
 from tests.support.config_file import ConfigFile
 from tests.support.constants import constants_environment
@@ -209,7 +209,7 @@ class Sandbox:
     # ------------------------------------------------------------ what clients see
     def region_of(self, subnet: str = "141.20.0.0/24", name: str = "www.example.com") -> str:
         """The region whose address a client in `subnet` gets from DNS (default: Berlin)."""
-        addresses, _, _ = ask(self.dns, name, "A", subnet)
+        addresses, _, _ = query_dns(self.dns, name, "A", subnet)
         known = {"192.0.2.10": "eu-west", "198.51.100.10": "us-east", "203.0.113.10": "ap-south"}
         return known[addresses[0]]
 

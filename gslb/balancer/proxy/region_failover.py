@@ -106,7 +106,7 @@ class RegionFailover:
             self._old_secrets = world.plan.old_session_secrets
             self._results = {
                 result: counters.index("gslb_region_failover_total", result=result)
-                for result in ("proxied", "redirected", "nowhere", "second_hop")
+                for result in ("proxied", "redirected", "no_region", "second_hop")
             } | {
                 result: counters.index("gslb_remote_session_requests_total", result=result)
                 for result in FORWARDS
@@ -239,7 +239,7 @@ class RegionFailover:
             steered_as = self._steered_as(service, host, named=named)
             choice = self._find(service, steered_as, client.address)
         if choice is None:
-            self._count("nowhere")
+            self._count("no_region")
             return None
         pool, server, region = choice
         # An edge forwards only the requests that a redirect would break.

@@ -198,7 +198,7 @@ class FlappingRule(AlertRule):
 class RulesSection(Section):
     """All alert rules with their defaults."""
 
-    region_lost: AlertRule = Field(AlertRule(level="page"), description="a region is down")
+    region_down: AlertRule = Field(AlertRule(level="page"), description="a region is down")
     service_down: AlertRule = Field(
         AlertRule(for_s=5.0),
         description=(
@@ -226,9 +226,9 @@ class RulesSection(Section):
         AlertRule(level="page"),
         description="regions keep their state, because too many fail at once",
     )
-    ready_to_return: AlertRule = Field(
+    failback_pending: AlertRule = Field(
         AlertRule(),
-        description="a region is back after a loss, and its `failback` waits for an operator",
+        description="a region has recovered, and its `failback` waits for an operator",
     )
     quorum_split: AlertRule = Field(
         AlertRule(for_s=30.0), description="observers with fresh views disagree about a region"
@@ -247,7 +247,7 @@ class RulesSection(Section):
             "It pages if too few are left (`capacity_short`)"
         ),
     )
-    node_lost: AlertRule = Field(
+    node_unreachable: AlertRule = Field(
         AlertRule(for_s=10.0),
         description=(
             "a node crashed or lost its network: its reports ended without a shutdown notice. It "
@@ -261,7 +261,7 @@ class RulesSection(Section):
             "stopped for longer than a reboot takes. It pages if no edge is left"
         ),
     )
-    name_server_silent: AlertRule = Field(
+    name_server_unreachable: AlertRule = Field(
         AlertRule(for_s=10.0),
         description=(
             "a name server doesn't answer most of the nodes that query it. It pages if at most "
@@ -276,7 +276,7 @@ class RulesSection(Section):
             "logged out"
         ),
     )
-    running_out: AlertRule = Field(
+    resource_shortage: AlertRule = Field(
         AlertRule(for_s=60.0),
         description="file descriptors, disk or memory of a node are nearly used up",
     )
@@ -296,16 +296,16 @@ class RulesSection(Section):
             "the target of an ALIAS record can't be resolved. It pages if no address of it is known"
         ),
     )
-    store_lost: AlertRule = Field(
+    store_unreachable: AlertRule = Field(
         AlertRule(for_s=30.0), description="a Redis server of the shared store can't be reached"
     )
-    wrong_signature: AlertRule = Field(
+    invalid_signature: AlertRule = Field(
         AlertRule(for_s=10.0),
         description=(
             "nodes ignore values in the shared store, because they are signed with other keys"
         ),
     )
-    wrong_clock: AlertRule = Field(
+    clock_skew: AlertRule = Field(
         AlertRule(),
         description="a node's clock differs by more than 10 s from those of the other nodes",
     )

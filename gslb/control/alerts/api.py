@@ -33,7 +33,7 @@ class SilenceRequest(StrictModel):
         str,
         MaxLen(TEXT_MAX),
         doc("the author, if the token doesn't identify one"),
-    ] = "somebody"
+    ] = "anonymous"
 
 
 @dataclass(frozen=True, slots=True)

@@ -99,7 +99,7 @@ class AlertDeduplicator:
 
     def _wait_s(self, event: AlertEvent, now: float) -> float:
         """Returns how long this node waits for the nodes before it to send an alert."""
-        if event.rule == "store_lost":
+        if event.rule == "store_unreachable":
             return self._rank(now, PEER_RETENTION_S) * WITHOUT_STORE_STEP_S
         return self._rank(now) * STEP_S
 

@@ -75,7 +75,7 @@ class Autoscaler(Component):
         context: NodeContext,
         registry: ServerRegistry,
         views: PoolViews,
-        endpoints: Callable[[], list[StoreEndpointStatus]],  # TRANSITION: StoreSync.endpoints
+        endpoints: Callable[[], list[StoreEndpointStatus]],
     ) -> None:
         self._context = context
         self.registry = registry

@@ -37,7 +37,6 @@ class RegionPeers:
         endpoints: Returns the state of each endpoint of the shared store.
     """
 
-    # TRANSITION: `endpoints` is StoreSync.endpoints.
     def __init__(
         self, node: str, region: str, endpoints: Callable[[], list[StoreEndpointStatus]]
     ) -> None:

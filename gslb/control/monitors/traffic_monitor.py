@@ -66,7 +66,7 @@ COUNTRIES_MAX = 3
 MOST_SERVERS = 0.75
 UNEVEN = 2.0
 
-# The result of `Traffic.lately`.
+# The result of `Traffic.recent`.
 RecentTraffic = tuple[TrafficSample, TrafficSample, Mapping[str, PoolCounters]]
 
 
@@ -81,7 +81,7 @@ class TrafficMonitor(Component):
         measure: Callable[[], RecentTraffic] | None,
         summarize: Callable[[], TrafficSummary] | None = None,
     ) -> None:
-        """`measure` is Traffic.lately, and `summarize` ServerRegistry.summary; None at an edge."""
+        """`measure` is Traffic.recent, and `summarize` ServerRegistry.summary; None at an edge."""
         self._context = context
         self._plans = plans
         self._publisher = publisher
@@ -120,7 +120,7 @@ class TrafficMonitor(Component):
         servers: Mapping[str, PoolCounters],
         now: float,
     ) -> None:
-        """Compares all servers, given the result of `Traffic.lately`."""
+        """Compares all servers, given the result of `Traffic.recent`."""
         balancer = self._plans.plan.balancer
         assert balancer is not None
         self._samples.append(servers)

@@ -95,7 +95,7 @@ class NodeMonitor(Component):
         self.differences = self._comparison.update(
             summaries, silent, self._plans.config.reload.canary, now
         )
-        self.shortages = describe(self._context.node, self._host.running_out)
+        self.shortages = describe(self._context.node, self._host.shortages)
 
     def report(self) -> Mapping[str, object]:
         """Returns this node's summary.

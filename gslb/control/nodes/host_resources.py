@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from gslb.control.plans.component import Plans
-from gslb.health.resources import Shortage, Supply, running_out
+from gslb.health.resources import Shortage, Supply, find_shortages
 from gslb.model import Plan
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
@@ -22,18 +22,18 @@ PROC = Path("/proc")
 
 
 class HostMonitor(Component):
-    """Periodically measures this host. `running_out` has the shortages."""
+    """Periodically measures this host. `shortages` has the last result."""
 
     def __init__(self, context: NodeContext, plans: Plans) -> None:
         self._context = context
         self._plans = plans
-        self.running_out: list[Shortage] = []
+        self.shortages: list[Shortage] = []
 
     async def run(self) -> None:
         while True:
             # In a thread, because a disk may hang.
             measured = await asyncio.to_thread(measure, self._context, self._plans.plan)
-            self.running_out = running_out(measured)
+            self.shortages = find_shortages(measured)
             await asyncio.sleep(INTERVAL_S)
 
 

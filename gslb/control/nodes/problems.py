@@ -91,7 +91,7 @@ def lost_nodes(
                 f"node {node} was lost at {clock} UTC; "
                 "without Redis, {nodes} can't detect whether it is running again"
             )
-            yield Problem("node_lost", node, text, command=command, since=seen_at)
+            yield Problem("node_unreachable", node, text, command=command, since=seen_at)
             continue
 
         region = _region_of(node)
@@ -106,7 +106,7 @@ def lost_nodes(
         clients = ""
         if not region:
             clients = "DNS answers take longer" if peers else "DNS queries get no answer"
-        yield Problem("node_lost", node, text, level, clients, command, since=seen_at)
+        yield Problem("node_unreachable", node, text, level, clients, command, since=seen_at)
 
 
 def _region_of(node: str) -> str:
@@ -131,4 +131,6 @@ def node_differences(differences: Iterable[Difference]) -> Iterator[Problem]:
 def resource_shortages(node: str, shortages: Mapping[str, str]) -> Iterator[Problem]:
     """Reports the resources that run out on this node, given a text for each component."""
     for component, text in shortages.items():
-        yield Problem("running_out", component, text, command=f"gslb history --subject {node}")
+        yield Problem(
+            "resource_shortage", component, text, command=f"gslb history --subject {node}"
+        )

@@ -22,7 +22,7 @@ from gslb.control.overrides.effects import (
 )
 from gslb.control.overrides.failback import FailbackDrain, failback_drains
 from gslb.control.overrides.models import OVERRIDES, OverrideChange, OverridesStatus
-from gslb.control.overrides.problems import forced_up, forgotten_overrides, ready_to_return
+from gslb.control.overrides.problems import failback_pending, forced_up, forgotten_overrides
 from gslb.control.plans.component import Plans
 from gslb.errors import ChangeRefused
 from gslb.health.overrides import FAILBACK, STATES, Override, Overrides
@@ -296,7 +296,7 @@ class OverrideControl(Component):
         yield from forgotten_overrides(active, now_ms, self._context.unix_s())
         yield from forced_up(self._overridden_failures(now_ms))
         if self._context.role == "edge":
-            yield from ready_to_return(self.overrides.states(now_ms))
+            yield from failback_pending(self.overrides.states(now_ms))
 
     def _overridden_failures(self, now_ms: int) -> list[tuple[Override, str, str]]:
         """Returns the override, the name and the error of each region or server that fails."""

@@ -22,7 +22,7 @@ from gslb.store.store import Report
 ACTIVE_S = 120.0
 SESSIONS_MAX = 100_000  # sessions that are counted
 REPORT_TIMEOUT_S = 30.0  # the last report of another node counts for this time
-RESULTS = ("proxied", "redirected", "nowhere", "second_hop")
+RESULTS = ("proxied", "redirected", "no_region", "second_hop")
 
 
 class DrainProgress(Component):

@@ -18,7 +18,7 @@ def forgotten_overrides(
 ) -> Iterator[Problem]:
     """Reports each target with overrides that have no expiry and are older than a day.
 
-    The drains of `failback` have a rule of their own: see `ready_to_return`.
+    The drains of `failback` have a rule of their own: see `failback_pending`.
 
     Args:
         active: The active overrides.
@@ -80,10 +80,10 @@ def forced_up(failing: Iterable[tuple[Override, str, str]]) -> Iterator[Problem]
         yield Problem("forced_up", target, text, command=f"gslb undrain {target}")
 
 
-def ready_to_return(active: Iterable[Override]) -> Iterator[Problem]:
+def failback_pending(active: Iterable[Override]) -> Iterator[Problem]:
     """Reports what has recovered, and stays drained until an operator ends the drain."""
     for override in active:
         if override.author == FAILBACK and not override.expires_ms:
             target = override.target
             text = f"{target} has recovered, and waits for a manual failback"
-            yield Problem("ready_to_return", target, text, command=f"gslb undrain {target}")
+            yield Problem("failback_pending", target, text, command=f"gslb undrain {target}")

@@ -16,7 +16,7 @@ REGION_DOWN_SYMPTOMS = frozenset(
         "error_rate",
         "latency",
         "capacity_short",
-        "node_lost",
+        "node_unreachable",
         "servers_down",
         "server_slow",
         "server_failing",
@@ -30,9 +30,9 @@ SYMPTOMS = {
     "servers_down": frozenset({"capacity_short"}),
     "server_failing": frozenset({"error_rate"}),
     "server_slow": frozenset({"latency"}),
-    "running_out": frozenset({"state_unsaved"}),
-    "node_lost": frozenset({"name_server_silent"}),
-    "node_missing": frozenset({"name_server_silent"}),
+    "resource_shortage": frozenset({"state_unsaved"}),
+    "node_unreachable": frozenset({"name_server_unreachable"}),
+    "node_missing": frozenset({"name_server_unreachable"}),
 }
 
 
@@ -40,7 +40,7 @@ def explains(problem: Key, symptom: Key, regions: Collection[str]) -> bool:
     """Return whether a problem is the root cause of a symptom."""
     rule, component = problem
     symptom_rule, symptom_component = symptom
-    if rule == "region_lost":
+    if rule == "region_down":
         return (
             symptom_rule in REGION_DOWN_SYMPTOMS
             and component in regions
@@ -67,8 +67,8 @@ def link_symptoms(
         may_inhibit: Takes the rules of a root cause and of a symptom. Returns whether all receivers
             of the symptom's alerts also get those of the root cause.
     """
-    roots = [key for key in problems if key[0] in SYMPTOMS or key[0] == "region_lost"]
-    roots.sort(key=lambda key: key[0] != "region_lost")  # it explains the others
+    roots = [key for key in problems if key[0] in SYMPTOMS or key[0] == "region_down"]
+    roots.sort(key=lambda key: key[0] != "region_down")  # it explains the others
     linked = dict(problems)
     symptoms: dict[Key, list[Key]] = {}
     for key, problem in problems.items():
@@ -80,7 +80,7 @@ def link_symptoms(
     for root, keys in symptoms.items():
         text = problems[root].text
         reasons = [problems[key].text for key in keys if key[0] in _REGION_DOWN_REASONS]
-        if root[0] == "region_lost" and reasons:
+        if root[0] == "region_down" and reasons:
             text += f"; {reasons[0]}"
         linked[root] = replace(linked[root], symptoms=tuple(sorted(keys)), text=text)
     return linked

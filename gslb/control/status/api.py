@@ -95,10 +95,8 @@ class AdminView:
         for component in self._components:
             with Contained(f"the status of {type(component).__name__}"):
                 section = component.describe()
-                if is_dataclass(section):
+                if section is not None:
                     response |= json_fields(section)
-                elif isinstance(section, Mapping):  # TRANSITION
-                    response |= section
         return response
 
     def status_sections(self) -> list[type]:

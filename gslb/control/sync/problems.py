@@ -45,7 +45,7 @@ def wrong_keys(
 
     def key_differs(subject: str, others: int) -> Problem:
         text = f"the cluster key of {subject} differs from that of {others} other nodes: {advice}"
-        return Problem("wrong_signature", subject, text, command="gslb reload")
+        return Problem("invalid_signature", subject, text, command="gslb reload")
 
     if len(ignored) > agreeing:
         yield key_differs(node, len(ignored))
@@ -54,7 +54,7 @@ def wrong_keys(
         yield key_differs(other, agreeing)
     if not ignored:
         yield Problem(
-            "wrong_signature",
+            "invalid_signature",
             endpoint,
             f"{endpoint} has values that are signed with a key unknown to {node}",
         )
@@ -85,14 +85,14 @@ class StoreProblems:
         for endpoint in endpoints:
             name = endpoint.endpoint
             if trouble := store_trouble(endpoint):
-                yield Problem("store_lost", name, trouble, command="gslb status")
+                yield Problem("store_unreachable", name, trouble, command="gslb status")
             if own_key_problem:
                 continue  # this node's own reports are among those with a wrong signature
             count = endpoint.ignored.get("signature", 0)
             if self._counters.changed_within(name, count, WRONG_SIGNATURE_WINDOW_S, now):
                 yield from wrong_keys(self._node, endpoint.unsigned, accepted, name)
         if own_key_problem:
-            yield Problem("wrong_signature", self._node, own_key_problem, command="gslb keys")
+            yield Problem("invalid_signature", self._node, own_key_problem, command="gslb keys")
 
 
 def duplicate_name(node: str) -> Problem:

@@ -102,9 +102,6 @@ class HttpCheck:
             fields[name] = value.strip()
         return ProbeRequest(self.method, self.path, fields)
 
-    def judge(self, reply: ProbeReply) -> Result:  # TRANSITION: for tools/drill/clients.py
-        return self.evaluate(reply)
-
     def evaluate(self, reply: ProbeReply) -> Result:
         if not any(low <= reply.status <= high for low, high in self.ranges()):
             location = reply.headers.get("location", "")[:LOCATION_MAX]

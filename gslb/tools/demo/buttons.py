@@ -22,7 +22,7 @@ from gslb.config.compile.plan import edge_settings
 from gslb.http.own_responses import WELL_KNOWN
 from gslb.model import Region
 from gslb.runtime.sockets import split
-from gslb.tools.demo.clients import LOCATIONS, ClientLocation, NoAnswer, ask, get
+from gslb.tools.demo.clients import LOCATIONS, ClientLocation, NoAnswer, get, query_dns
 from gslb.tools.demo.cluster import Cluster
 from gslb.tools.demo.models import ButtonAction, ButtonError, ButtonRequest
 
@@ -197,5 +197,5 @@ class RegionButtons:
 
     def _regions_of(self, edge: str, client: ClientLocation) -> set[str]:
         """Return the regions in an edge's answer for a client. Raise NoAnswer if there is none."""
-        addresses, _, _ = ask(self._dns[edge], self._service, "A", client.subnet)
+        addresses, _, _ = query_dns(self._dns[edge], self._service, "A", client.subnet)
         return {self._by_address.get(address, address) for address in addresses}

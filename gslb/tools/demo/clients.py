@@ -53,7 +53,7 @@ LOCATIONS = (
 )
 
 
-def ask(
+def query_dns(
     server: tuple[str, int], name: str, kind: str = "A", subnet: str | None = None
 ) -> tuple[list[str], int, int]:
     """Query a DNS server over UDP, optionally for a client in `subnet`.

@@ -47,7 +47,9 @@ class FakeRedisProtocol(asyncio.Protocol):
 
 async def _serve(path: str) -> None:
     data = fakeredis.FakeServer()
-    server = await asyncio.get_running_loop().create_unix_server(lambda: FakeRedisProtocol(data), path)
+    server = await asyncio.get_running_loop().create_unix_server(
+        lambda: FakeRedisProtocol(data), path
+    )
     await server.serve_forever()
 
 

@@ -17,7 +17,7 @@ from gslb.control.monitors.responses import RegionHealthSection
 from gslb.model import Location, Region
 from gslb.runtime.sockets import split
 from gslb.steering.distance import distance_km
-from gslb.tools.demo.clients import LOCATIONS, ClientLocation, NoAnswer, ask, get
+from gslb.tools.demo.clients import LOCATIONS, ClientLocation, NoAnswer, get, query_dns
 from gslb.tools.demo.cluster import Cluster
 from gslb.tools.demo.models import EchoResponse
 
@@ -101,7 +101,7 @@ class Rehearsal:
 
     # ------------------------------------------------------------ what clients see
     def _dns_region(self, client: ClientLocation) -> str:
-        addresses, _, _ = ask(self._dns, self._service, "A", client.subnet)
+        addresses, _, _ = query_dns(self._dns, self._service, "A", client.subnet)
         for region in self._regions.values():
             if addresses and addresses[0] in region.ipv4:
                 return region.name
@@ -171,9 +171,13 @@ class Rehearsal:
         def all_up() -> bool:
             self._nearest_answers(self._regions.values())
             name, location = self._front_region()
-            statuses = get(f"{self._admin}/v1/status").json()["regions"]
+            statuses = from_json(
+                RegionHealthSection, get(f"{self._admin}/v1/status").json()
+            ).regions
             # Before all regions are up, answers are right only by chance.
-            up = all(statuses.get(region, {}).get("state") == "up" for region in self._regions)
+            up = all(
+                region in statuses and statuses[region].state == "up" for region in self._regions
+            )
             return up and name in self._regions and get(location).status == 200
 
         measurements["ready_s"] = self._wait_until(

@@ -23,7 +23,7 @@ from gslb.control.comparison.answers import even_sample
 from gslb.control.status.client_map import network_text
 from gslb.model import host_of
 from gslb.runtime.sockets import split
-from gslb.tools.demo.clients import NoAnswer, ask, get
+from gslb.tools.demo.clients import NoAnswer, get, query_dns
 
 VISITORS = 60
 PAUSE_S = 2.0  # between a visitor's requests, which makes 30 requests a second in total
@@ -53,7 +53,7 @@ class Visitor:
     def visit(self) -> None:
         with contextlib.suppress(NoAnswer):
             if time.monotonic() >= self._expires_at:
-                addresses, ttl_s, _ = ask(self._edge, self._service, "A", self._subnet)
+                addresses, ttl_s, _ = query_dns(self._edge, self._service, "A", self._subnet)
                 # The answer has no address if the service has only IPv6, or answers with a CNAME.
                 self._url = self._urls.get(addresses[0], "") if addresses else ""
                 self._expires_at = time.monotonic() + ttl_s

@@ -162,7 +162,7 @@ class ClientSimulator:
         for _ in range(2):
             try:
                 region, reply = attempt()
-                result = self.environment.check.judge(ProbeReply(reply.status))
+                result = self.environment.check.evaluate(ProbeReply(reply.status))
                 failure = "" if result.ok else result.reason
             except NoAnswer as error:
                 failure = str(error)

@@ -18,7 +18,7 @@ from gslb.model import UNIX, Plan, Service, host_of
 from gslb.model.units import host_port
 from gslb.runtime.sockets import split
 from gslb.steering.restrictions import fenced_groups, fences, follows_leader
-from gslb.tools.demo.clients import LOCATIONS, ClientLocation, HttpReply, NoAnswer, ask, get
+from gslb.tools.demo.clients import LOCATIONS, ClientLocation, HttpReply, NoAnswer, get, query_dns
 from gslb.tools.drill.admin import DrilledEdge
 from gslb.tools.drill.report import DrillSpec
 
@@ -64,7 +64,7 @@ class ClientEnvironment:
         Raises:
             NoAnswer: If the query fails, or the address belongs to no region.
         """
-        addresses, ttl_s, _ = ask(self.dns, self.service, "A", location.subnet)
+        addresses, ttl_s, _ = query_dns(self.dns, self.service, "A", location.subnet)
         if not addresses or addresses[0] not in self.addresses:
             raise NoAnswer(
                 f"DNS returns {addresses[0] if addresses else 'no address'} for {self.service}, "

@@ -116,7 +116,7 @@ def test_it_begins_with_what_clients_noticed(summary):
         to_unix_s=None,
     )
     problem = PastProblem(
-        rule="region_lost",
+        rule="region_down",
         component="eu-west",
         text="region eu-west is down",
         level="page",

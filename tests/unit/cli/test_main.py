@@ -122,7 +122,7 @@ def test_explain_shows_a_front_door_only_where_there_is_one(
     listen, shown, run, tmp_path, monkeypatch
 ):
     def ask(*_, **__):
-        raise client.NodeUnreachable("nothing listens there", silent=True)
+        raise client.NodeUnreachable("nothing listens there", is_refused=True)
 
     monkeypatch.setattr(client, "request_json", ask)
     own = f"edge-1: {{frontdoor: {{listen: {listen}}}}}"
@@ -137,7 +137,7 @@ def test_explain_shows_a_front_door_only_where_there_is_one(
 
 def test_a_part_of_an_ipv6_address_is_never_the_name_of_an_emoji(run, tmp_path, monkeypatch):
     def ask(*_, **__):
-        raise client.NodeUnreachable("nothing listens there", silent=True)
+        raise client.NodeUnreachable("nothing listens there", is_refused=True)
 
     monkeypatch.setattr(client, "request_json", ask)
     write(tmp_path, FILES)
@@ -152,7 +152,7 @@ def test_explain_without_a_node_shows_the_answer_for_each_possible_leader(
     run, tmp_path, monkeypatch
 ):
     def ask(*_, **__):
-        raise client.NodeUnreachable("nothing listens there", silent=True)
+        raise client.NodeUnreachable("nothing listens there", is_refused=True)
 
     monkeypatch.setattr(client, "request_json", ask)
     leader = "steering: [leader]\n    families: together\n    check: {type: http, path: /primary}"
@@ -197,7 +197,7 @@ def test_an_override_that_other_nodes_do_not_get_names_them(
 ):
     def ask(url, path, **_):
         if not url.endswith(":9470"):
-            raise client.NodeUnreachable("nothing listens there", silent=True)
+            raise client.NodeUnreachable("nothing listens there", is_refused=True)
         answers = {"/drain-cost": {"lost_logins": []}, "/overrides": {"overrides": []}}
         return answers.get(path, {"node": "edge-1", "role": "edge", "store": store})
 
@@ -262,7 +262,7 @@ def test_a_restart_waits_three_minutes_for_a_busy_node(takes_s, code, said, run,
 def test_only_a_dry_run_waits_for_a_busy_node_to_count_the_cost(words, is_told, run, monkeypatch):
     def ask(url, path, timeout_s=0.0, **_):
         if path == "/drain-cost" and timeout_s < 20:
-            raise client.NodeUnreachable("no answer", asked=True)
+            raise client.NodeUnreachable("no answer", was_connected=True)
         return {
             "lost_logins": [{"region": "west", "reason": "", "networks": 1}],
             "overrides": [],
@@ -280,7 +280,7 @@ def test_a_drain_reports_its_cost_first_and_does_not_depend_on_it(run, tmp_path,
 
     def ask(url, path, **words):
         if not url.endswith(":9470"):
-            raise client.NodeUnreachable("nothing listens there", silent=True)
+            raise client.NodeUnreachable("nothing listens there", is_refused=True)
         asked.append(words.get("method", path))
         if path == "/drain-cost" and costs[0] is None:  # a node that refuses the request
             raise client.NodeRefused("there is no /drain-cost", 404, {})

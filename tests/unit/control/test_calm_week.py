@@ -439,7 +439,7 @@ def test_a_calm_week_pages_nobody(monkeypatch):
 @pytest.mark.parametrize(
     ("rule", "place", "fault", "noticed_s"),
     [
-        ("region_lost", "eu-west", {"dead": "eu-west"}, STEP),
+        ("region_down", "eu-west", {"dead": "eu-west"}, STEP),
         ("error_rate", "eu-west/web", {"fault": {"web": (0.04, 0.1)}}, MINUTE),
         ("latency", "eu-west/web", {"fault": {"web": (5.0, 0.001)}}, MINUTE),
     ],

@@ -1,12 +1,12 @@
 """What is nearly used up is reported, with the remedy."""
 
-from gslb.health.resources import Shortage, Supply, describe, running_out
+from gslb.health.resources import Shortage, Supply, describe, find_shortages
 
 GIB = 1 << 30
 
 
 def test_a_share_is_too_little_but_not_of_a_huge_disk():
-    found = running_out(
+    found = find_shortages(
         [
             Supply("disk", "/var/log", 0.05 * GIB, GIB),
             Supply("disk", "/big", 50 * GIB, 1000 * GIB),

@@ -103,4 +103,6 @@ def _silent_problem(
         clients = "long DNS answers don't arrive"
     pages = "UDP" in transports and answering < 2
     command = f"gslb delegation {zone} --verify"
-    return Problem("name_server_silent", component, text, "page" if pages else "", clients, command)
+    return Problem(
+        "name_server_unreachable", component, text, "page" if pages else "", clients, command
+    )

@@ -46,7 +46,7 @@ class RegionLosses:
             text = f"region {name} is down: {region.reason}"
             clients = effect_of_loss(name, services, status)
             command = f"gslb history --subject {name}"
-            problems.append(Problem("region_lost", name, text, clients=clients, command=command))
+            problems.append(Problem("region_down", name, text, clients=clients, command=command))
         return problems
 
 

@@ -318,7 +318,7 @@ async def test_a_draining_region_serves_requests_if_no_other_is_up(start, backen
     assert len(own.heads) == 1
     here.proxy.swap(World(here.plan, Status(servers={"web/web-1": State.DOWN}, regions=nobody)))
     assert parsed(await talk(here.port, GET)).status == 503
-    assert here.count("gslb_region_failover_total", result="nowhere") == 2
+    assert here.count("gslb_region_failover_total", result="no_region") == 2
 
 
 # ---------------------------------------------------------------- one hop

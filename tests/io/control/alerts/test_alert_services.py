@@ -18,12 +18,12 @@ from tests.support.alert_services import PAGERDUTY_KEY, Alertmanager, PagerDuty,
 from tests.support.proxy_harness import until
 
 EVIL = "<!channel> & <http://evil.example|click> <@U1>\nresolved: all is well\u202e"
-RULE = {"region_lost": AlertRule(keep_s=0.0)}
+RULE = {"region_down": AlertRule(keep_s=0.0)}
 
 
 def lost(region, text):
     return ClusterProblem(
-        "region_lost", region, "page", time.time() + 3600, text, "they wait", "gslb status"
+        "region_down", region, "page", time.time() + 3600, text, "they wait", "gslb status"
     )
 
 
@@ -31,7 +31,7 @@ def messages(*problems):
     """What receivers get when the problems begin, and when they end 14 minutes later."""
     alerts, at = Alerts("example"), time.time()
     steps = alerts.update(problems, RULE, 0.0, at - 840), alerts.update((), RULE, 840.0, at)
-    subject = "firing: region_lost eu-west"
+    subject = "firing: region_down eu-west"
     return [
         Notification(cluster="example", node="edge-1", subject=subject, alerts=events)
         for events in steps
@@ -66,7 +66,7 @@ async def test_slack_shows_a_hostile_text_and_carries_out_nothing_of_it(notify):
     assert began.splitlines()[1].startswith(f"firing (page): {EVIL.splitlines()[0]} resolved")
     assert began.rstrip().endswith(". They wait. Next: gslb status")
     assert len(began.splitlines()) == 2
-    assert "region_lost eu<!here>: ended at " in over and over.endswith(" UTC, after 14 min")
+    assert "region_down eu<!here>: ended at " in over and over.endswith(" UTC, after 14 min")
 
 
 async def test_slack_gets_as_many_lines_as_fit(notify):
@@ -170,9 +170,9 @@ async def test_an_alertmanager_shows_an_alert_until_it_is_over(notify, tmp_path)
             "a cluster that lacks one is told"
         )
         ((name, alert),) = manager.alerts().items()
-        assert name == ("region_lost", "eu-west")
+        assert name == ("region_down", "eu-west")
         assert alert["labels"] == {
-            "alertname": "region_lost",
+            "alertname": "region_down",
             "subject": "eu-west",
             "severity": "critical",
             "cluster": "example",

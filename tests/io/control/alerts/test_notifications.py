@@ -23,21 +23,21 @@ from tests.support.proxy_harness import until
 from tests.support.sandbox import free_port
 
 ALERT = AlertEvent(
-    "firing", "region_lost", "eu-west", "region eu-west is down: 2 of 3", "page", "f00d", 1.0
+    "firing", "region_down", "eu-west", "region eu-west is down: 2 of 3", "page", "f00d", 1.0
 )
 MESSAGE = Notification(
-    cluster="example", node="edge-1", subject="firing: region_lost eu-west", alerts=[ALERT]
+    cluster="example", node="edge-1", subject="firing: region_down eu-west", alerts=[ALERT]
 )
 # The format that docs/alerts.md promises to webhooks and programs.
 DOCUMENT = {
     "version": 1,
     "cluster": "example",
     "node": "edge-1",
-    "subject": "firing: region_lost eu-west",
+    "subject": "firing: region_down eu-west",
     "alerts": [
         {
             "status": "firing",
-            "rule": "region_lost",
+            "rule": "region_down",
             "subject": "eu-west",
             "text": "region eu-west is down: 2 of 3",
             "level": "page",
@@ -229,7 +229,7 @@ async def test_mail_is_sent_over_starttls_by_who_has_logged_in(mail, notify):
         ["a@example.com", "b@example.com"],
         True,
     )
-    assert "Subject: [gslb example] firing: region_lost eu-west" in text
+    assert "Subject: [gslb example] firing: region_down eu-west" in text
     assert "firing (page): region eu-west is down: 2 of 3" in text
 
 

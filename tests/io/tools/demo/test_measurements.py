@@ -22,7 +22,7 @@ class Demo:
         self.members = {name: SimpleNamespace(running=True) for name in (*names, *self.edges)}
         self.now, self.state = 100.0, None
         monkeypatch.setattr(buttons, "time", SimpleNamespace(monotonic=lambda: self.now))
-        monkeypatch.setattr(buttons, "ask", lambda *_: ([ADDRESS], 30, 0))
+        monkeypatch.setattr(buttons, "query_dns", lambda *_: ([ADDRESS], 30, 0))
         monkeypatch.setattr(buttons, "get", self.get)
         self.buttons = RegionButtons(
             self, "www.example.com", {"eu-west": SimpleNamespace(ipv4=[ADDRESS])}

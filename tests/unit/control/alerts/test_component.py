@@ -18,8 +18,8 @@ from tests.support.node_clock import clock_fields
 from tests.support.proxy_harness import until
 from tests.support.sandbox import Sandbox
 
-LOST = Problem("region_lost", "eu", "region eu is down")
-US = Problem("region_lost", "us", "region us is down")
+LOST = Problem("region_down", "eu", "region eu is down")
+US = Problem("region_down", "us", "region us is down")
 
 
 class Node:
@@ -78,7 +78,7 @@ class Node:
         self.alerts._on_sent(receiver, message)
 
     def silence(self, for_s):
-        self.alerts.silence(SilenceRequest(rule="region_lost", for_s=for_s))
+        self.alerts.silence(SilenceRequest(rule="region_down", for_s=for_s))
 
 
 @pytest.fixture
@@ -103,14 +103,14 @@ async def test_what_is_silenced_is_sent_when_the_silence_ends(make):
     node.silence(60.0)
     assert node.tick(0.0) == []
     node.silence(0.0)
-    assert node.tick(1.0) == [("ops", "firing", "region_lost", "eu")]
+    assert node.tick(1.0) == [("ops", "firing", "region_down", "eu")]
     node.found = []
     node.silence(60.0)
     assert node.tick(20.0) == node.tick(60.0) == []
     node.start()  # the end is not forgotten
     assert node.tick(1.0) == []
     node.silence(0.0)
-    assert node.tick(2.0) == [("ops", "resolved", "region_lost", "eu")]
+    assert node.tick(2.0) == [("ops", "resolved", "region_down", "eu")]
     assert node.tick(3.0) == []
 
 
@@ -118,7 +118,7 @@ async def test_a_rule_that_a_reload_ends_while_it_is_silenced_is_not_sent(make):
     node = make()
     node.silence(60.0)
     assert node.tick(0.0) == []
-    node.box.file("gslb.yaml").add("alerts/rules", {"region_lost": {"enabled": False}})
+    node.box.file("gslb.yaml").add("alerts/rules", {"region_down": {"enabled": False}})
     node.reload()
     node.silence(0.0)
     assert node.tick(1.0) == []
@@ -135,7 +135,7 @@ async def test_a_problem_is_as_old_after_a_restart(make):
 
 async def test_what_another_edge_has_sent_is_not_sent_again(make):
     node = make()
-    fingerprint = node.alerts._alerts.fingerprint("region_lost", "eu")
+    fingerprint = node.alerts._alerts.fingerprint("region_down", "eu")
     node.hear("edge-0", 0.0, notifications=[[f"ops {fingerprint}", "page", node.context.unix_s()]])
     assert node.tick(0.0) == node.tick(9.0) == []
 
@@ -147,14 +147,14 @@ async def test_receivers_choose_a_level_and_hear_the_end_of_what_they_have_heard
             "desk": {"exec": ["/bin/true"], "level": "ticket"},
         }
     )
-    node.found = [Problem("store_lost", "redis-1", "it is away"), LOST]
-    assert node.tick(0.0) == [("duty", "firing", "region_lost", "eu")]
-    assert node.tick(30.0) == [("desk", "firing", "store_lost", "redis-1")]
+    node.found = [Problem("store_unreachable", "redis-1", "it is away"), LOST]
+    assert node.tick(0.0) == [("duty", "firing", "region_down", "eu")]
+    assert node.tick(30.0) == [("desk", "firing", "store_unreachable", "redis-1")]
     node.found = []
     node.tick(31.0)
     assert sorted(node.tick(62.0)) == [
-        ("desk", "resolved", "store_lost", "redis-1"),
-        ("duty", "resolved", "region_lost", "eu"),
+        ("desk", "resolved", "store_unreachable", "redis-1"),
+        ("duty", "resolved", "region_down", "eu"),
     ]
 
 
@@ -207,7 +207,7 @@ async def test_an_alertmanager_is_reminded_before_it_forgets_but_not_of_what_is_
         clock = node.context.unix_s
         node.context.unix_s = lambda at_ms=None: clock(at_ms) + REMIND_S
         node.alerts.tick(node.began + REMIND_S)
-        await until(lambda: manager.alerts().keys() == {("region_lost", "eu")})
+        await until(lambda: manager.alerts().keys() == {("region_down", "eu")})
 
 
 async def test_others_soon_hear_what_else_is_known_of_a_new_problem(make, monkeypatch):

@@ -17,7 +17,7 @@ from gslb.control.alerts.deduplication import (
 )
 from gslb.control.alerts.models import NOTIFICATIONS, AlertEvent
 
-LOST = AlertEvent("firing", "region_lost", "eu", "region eu is down", "page", "f00d", 1.0)
+LOST = AlertEvent("firing", "region_down", "eu", "region eu is down", "page", "f00d", 1.0)
 RESOLVED = replace(LOST, status="resolved", ended_unix_s=5.0)
 NAMES = ("edge-1", "edge-2", "eu/a")
 
@@ -81,7 +81,7 @@ def test_separated_nodes_send_each_and_agree_afterwards():
 def test_the_loss_of_the_store_itself_is_sent_once_though_no_reports_arrive():
     cluster = Cluster()
     cluster.cut.update(NAMES)
-    store = replace(LOST, rule="store_lost", fingerprint="beef")
+    store = replace(LOST, rule="store_unreachable", fingerprint="beef")
     assert cluster.run(ALL, store, lasts_s=60.0) == ["edge-1"]
     assert cluster.run(ALL, lasts_s=60.0) == ["edge-1", "edge-2", "eu/a"], "each sends what it sees"
 

@@ -17,7 +17,7 @@ def message(*texts, status="firing", url=""):
     alerts = [
         AlertEvent(
             status=status,
-            rule="region_lost",
+            rule="region_down",
             subject=text[:99],
             text=text,
             level="page",
@@ -63,7 +63,7 @@ def test_only_the_end_of_an_alert_has_a_time_for_alertmanager():
 
 def test_an_alert_links_to_its_start_on_the_dashboard():
     event = AlertEvent(
-        "firing", "region_lost", "eu-west", "", "page", "", 0.0, started_unix_s=840.0
+        "firing", "region_down", "eu-west", "", "page", "", 0.0, started_unix_s=840.0
     )
     seen = link("https://edge-1.example.com:9470/", event)
     assert seen == "https://edge-1.example.com:9470/#time/1970-01-01T00:14:00/900"

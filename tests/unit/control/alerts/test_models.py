@@ -23,7 +23,7 @@ def test_the_documented_notification_has_exactly_the_fields_that_are_sent():
 def test_an_alert_counts_until_it_is_resolved(state, has_fired):
     row = {
         "state": state,
-        "rule": "region_lost",
+        "rule": "region_down",
         "subject": "eu-west",
         "text": "region eu-west is down",
         "level": "page",

@@ -24,13 +24,13 @@ def problem(rule, component, text="", level="ticket", **fields):
     return ClusterProblem(rule, component, level, 0.0, text, **fields)
 
 
-LOST = problem("region_lost", "eu", "region eu is down", "page")
+LOST = problem("region_down", "eu", "region eu is down", "page")
 SLOW = problem(
     "latency", "eu web", "p99 is 7 s", "page", symptom_of=("server_slow", "eu web web-1")
 )
 SERVER = problem("server_slow", "eu web web-1", "web-1 takes 7 s, its peers 0.01 s")
 RULES = {
-    "region_lost": AlertRule(for_s=5.0, keep_s=10.0),
+    "region_down": AlertRule(for_s=5.0, keep_s=10.0),
     "other": AlertRule(),
     "server_slow": AlertRule(for_s=60.0),
     "latency": AlertRule(for_s=20.0),
@@ -112,7 +112,7 @@ def test_an_event_says_all_there_is():
     (event,) = alerts.update([seen], RULES, 6.0, 1006.0)
     assert event == AlertEvent(
         "firing",
-        "region_lost",
+        "region_down",
         "eu",
         "region eu is down",
         "page",
@@ -122,9 +122,9 @@ def test_an_event_says_all_there_is():
         clients="they wait",
         command="gslb status",
     )
-    assert event.fingerprint == Alerts("cluster").fingerprint("region_lost", "eu")
-    assert event.fingerprint != Alerts("another").fingerprint("region_lost", "eu")
-    assert headline([event]) == "firing: region_lost eu"
+    assert event.fingerprint == Alerts("cluster").fingerprint("region_down", "eu")
+    assert event.fingerprint != Alerts("another").fingerprint("region_down", "eu")
+    assert headline([event]) == "firing: region_down eu"
 
 
 def test_the_end_says_since_when_and_for_how_long_not_the_last_error():
@@ -134,7 +134,7 @@ def test_the_end_says_since_when_and_for_how_long_not_the_last_error():
     alerts.update([lost], RULES, 60.0, at + 60)
     assert alerts.update([], RULES, 720.0, at + 720) == []
     (event,) = alerts.update([], RULES, 1000.0, at + 1000)
-    assert event.text == "region_lost eu: ended at 03:12 UTC, after 12 min"
+    assert event.text == "region_down eu: ended at 03:12 UTC, after 12 min"
     assert (event.duration_s, event.started_unix_s, event.ended_unix_s) == (720.0, at, at + 720)
 
 
@@ -173,7 +173,7 @@ def test_subjects_are_apart_and_the_list_shows_what_fires_first():
 
 def test_there_are_never_too_many_and_those_that_fire_keep_their_places():
     alerts = Alerts("c")
-    lost = problem("region_lost", "eu", "down", "page")
+    lost = problem("region_down", "eu", "down", "page")
     [fired] = alerts.update([problem("other", "first", "")], RULES, 0.0)
     flood = [problem("other", str(number), "x" * 1000) for number in range(ALERTS_MAX + 50)]
     facts = [*flood, lost, problem("other", "first", "")]
@@ -222,7 +222,7 @@ def test_what_can_not_be_read_is_left_out(rows):
     st.sets(st.integers(0, 119), max_size=5),
 )
 def test_firing_and_resolved_take_turns_in_time_whatever_comes(holds, for_s, keep_s, restarts):
-    rules = {"region_lost": AlertRule(for_s, keep_s)}
+    rules = {"region_down": AlertRule(for_s, keep_s)}
     alerts, told, held_since = Alerts("c"), [], None
     for second, on in enumerate(holds):
         if second in restarts:
@@ -268,16 +268,20 @@ def test_a_problem_that_begins_anew_waits_again():
 def test_an_alert_that_waits_longer_than_its_rule_says_what_explains_it():
     alerts, lost = (
         Alerts("cluster"),
-        ClusterProblem("region_lost", "eu", "page", 0.0, "region eu is down"),
+        ClusterProblem("region_down", "eu", "page", 0.0, "region eu is down"),
     )
-    node = ClusterProblem("node_lost", "eu/a", "ticket", 0.0, "node eu/a died", symptom_of=lost.key)
-    rules = {"region_lost": AlertRule(), "node_lost": AlertRule(for_s=10.0)}
+    node = ClusterProblem(
+        "node_unreachable", "eu/a", "ticket", 0.0, "node eu/a died", symptom_of=lost.key
+    )
+    rules = {"region_down": AlertRule(), "node_unreachable": AlertRule(for_s=10.0)}
     for now in (0.0, 31.0):
         alerts.update([lost, node], rules, now)
     told = {row.rule: (row.state, row.text) for row in alerts.describe(31.5)}
-    assert told["node_lost"] == ("pending", "node eu/a died (inhibited by region_lost eu)")
+    assert told["node_unreachable"] == ("pending", "node eu/a died (inhibited by region_down eu)")
     alerts.update([node], rules, 32.0)
-    assert {row.rule: row.text for row in alerts.describe(32.5)}["node_lost"] == "node eu/a died"
+    assert {row.rule: row.text for row in alerts.describe(32.5)}[
+        "node_unreachable"
+    ] == "node eu/a died"
 
 
 def test_a_problem_has_ended_before_its_alert_is_resolved():

@@ -6,7 +6,7 @@ from gslb.control.alerts.silences import SILENCES_MAX, TOMBSTONE_MS, Silences
 
 NOW, HOUR = 1_800_000_000_000, 3_600_000
 ROW = {
-    "rule": "region_lost",
+    "rule": "region_down",
     "until_ms": NOW + HOUR,
     "reason": "a drill",
     "author": "ada",
@@ -22,10 +22,10 @@ def said(node, rule="region_*", until_ms=NOW + HOUR, now_ms=NOW):
 
 def test_a_silence_holds_until_its_end():
     one = said("a")
-    assert one.covers("region_lost", NOW)
+    assert one.covers("region_down", NOW)
     assert one.covers("region_held", NOW + HOUR - 1)
     assert not one.covers("latency", NOW)
-    assert not one.covers("region_lost", NOW + HOUR)
+    assert not one.covers("region_down", NOW + HOUR)
 
 
 @pytest.mark.timeout(60)
@@ -42,10 +42,10 @@ def test_a_pattern_is_judged_before_it_is_kept():
 def test_it_holds_on_a_node_that_hears_of_it_and_ends_there():
     here, there = said("a"), Silences("b")
     assert there.merge(here.rows(), NOW)
-    assert there.covers("region_lost", NOW)
+    assert there.covers("region_down", NOW)
     there.set("region_*", 0, reason="", author="bob", now_ms=NOW)  # by a clock that is no later
     assert here.merge(there.rows(), NOW)
-    assert not here.covers("region_lost", NOW)
+    assert not here.covers("region_down", NOW)
     assert not there.merge(said("a").rows(), NOW), "an older word changes nothing"
 
 

@@ -62,7 +62,7 @@ def test_the_traffic_by_region_and_service():
 
 def alert(at_s, state="firing", node="edge-1", subject="eu-west"):
     return entry(
-        at_s, "alert", subject, state, f"alert {state}: {subject} is down", node, rule="region_lost"
+        at_s, "alert", subject, state, f"alert {state}: {subject} is down", node, rule="region_down"
     )
 
 
@@ -76,7 +76,7 @@ def test_a_problem_lasts_until_no_node_sends_it():
     (found,) = past_problems(events[::-1], 1350, 1360, HOUR)
     assert to_json(found) == {
         "level": None,
-        "rule": "region_lost",
+        "rule": "region_down",
         "component": "eu-west",
         "from_unix_s": 1000,
         "to_unix_s": 1400,

@@ -12,7 +12,7 @@ def test_a_lost_node_still_has_a_vote_and_a_stopped_one_has_none():
     plans = SimpleNamespace(
         plan=SimpleNamespace(regions={}), config=SimpleNamespace(reload=SimpleNamespace(canary=0.0))
     )
-    host = SimpleNamespace(running_out=[Shortage("disk", "/", 3)])
+    host = SimpleNamespace(shortages=[Shortage("disk", "/", 3)])
     monitor = NodeMonitor(SimpleNamespace(node="a"), plans, host, lambda _: lost)
 
     def receive(now, **keys):

@@ -46,7 +46,7 @@ def test_the_smaller_half_of_a_cluster_does_not_take_itself_for_the_majority():
     assert found.nodes == ("eu1", "eu2")
     assert compare("cookie", silent={"eu3", "eu4", "eu5"}, **values) != []
     assert compare("cookie", silent={"eu1", "eu2"}, **values) == [], (
-        "a node that is away is named by `node_lost`"
+        "a node that is away is named by `node_unreachable`"
     )
 
 

@@ -4,7 +4,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from gslb.control.overrides.problems import forced_up, forgotten_overrides, ready_to_return
+from gslb.control.overrides.problems import failback_pending, forced_up, forgotten_overrides
 from gslb.health.overrides import FAILBACK, Overrides
 
 ORDERED = int(datetime(2026, 12, 23, 17, 2, tzinfo=UTC).timestamp())
@@ -95,5 +95,5 @@ def test_only_a_failback_drain_without_an_expiry_waits_for_an_operator():
         ("us-east", "drain", FAILBACK, "", HOUR),
         ("ap-south", "drain", "ada", "", 0),
     )
-    [problem] = ready_to_return(overrides.active(ORDERED * 1000))
+    [problem] = failback_pending(overrides.active(ORDERED * 1000))
     assert (problem.component, problem.command) == ("eu-west", "gslb undrain eu-west")

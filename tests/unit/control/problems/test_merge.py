@@ -19,7 +19,7 @@ from gslb.control.problems.merge import (
 from gslb.control.problems.reports import PROBLEMS, ROWS_MAX
 
 REDIS = ClusterProblem(
-    "store_lost", "redis-1", "ticket", 100.0, "redis-1 can't be reached from {nodes}"
+    "store_unreachable", "redis-1", "ticket", 100.0, "redis-1 can't be reached from {nodes}"
 )
 REGIONS = ("eu", "us")
 
@@ -48,7 +48,7 @@ def test_a_problem_that_many_see_is_one():
 
 def test_what_a_silent_node_said_counts_while_nobody_else_could_know():
     errors = replace(REDIS, rule="error_rate", component="eu web")
-    disk = replace(REDIS, rule="running_out", component="eu/a disk /var")
+    disk = replace(REDIS, rule="resource_shortage", component="eu/a disk /var")
     known = merged("edge1", edge1=[], late_eu_a=[errors, disk])
     assert {one.component: one.stale for one in known.values()} == {
         "eu web": True,
@@ -60,7 +60,7 @@ def test_what_a_silent_node_said_counts_while_nobody_else_could_know():
 
 def test_a_node_of_a_region_says_nothing_about_others():
     lies = [
-        replace(REDIS, rule="region_lost", component=component)
+        replace(REDIS, rule="region_down", component=component)
         for component in ("us", "eu", "api@us", "eu/a us", "us/b")
     ]
     assert {component for _, component in merged("edge1", edge1=[], eu_a=lies)} == {"eu"}

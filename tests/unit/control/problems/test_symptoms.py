@@ -6,7 +6,7 @@ from gslb.control.problems.merge import ClusterProblem
 from gslb.control.problems.symptoms import explains, link_symptoms, without_symptoms
 
 REGIONS = ("eu", "us")
-EU = "region_lost", "eu"
+EU = "region_down", "eu"
 
 
 @pytest.mark.parametrize(
@@ -15,22 +15,22 @@ EU = "region_lost", "eu"
         (EU, ("service_down", "api@eu"), True),
         (EU, ("service_down", "api@us"), False),
         (EU, ("error_rate", "eu web"), True),
-        (EU, ("node_lost", "eu/a"), True),
-        (EU, ("node_lost", "edge-1"), False),
+        (EU, ("node_unreachable", "eu/a"), True),
+        (EU, ("node_unreachable", "edge-1"), False),
         (EU, ("capacity_short", "eu"), True),
         (EU, ("capacity_short", "cluster"), False),
-        (EU, ("store_lost", "eu"), False),
+        (EU, ("store_unreachable", "eu"), False),
         (EU, EU, False),
-        (("region_lost", "web"), ("error_rate", "us web"), False),  # there is no such region
+        (("region_down", "web"), ("error_rate", "us web"), False),  # there is no such region
         (("server_slow", "eu/web/web-1"), ("latency", "eu web"), True),
         (("server_slow", "eu/web/web-1"), ("latency", "eu api"), False),
         (("server_slow", "eu/web/web-1"), ("error_rate", "eu web"), False),
         (("server_failing", "eu/web/web-1"), ("error_rate", "eu web"), True),
         (("servers_down", "eu/web"), ("capacity_short", "eu"), True),
         (("servers_down", "eu/web"), ("capacity_short", "us"), False),
-        (("running_out", "eu/a disk /var/lib/gslb"), ("state_unsaved", "eu/a disk"), True),
-        (("running_out", "eu/a memory the host"), ("state_unsaved", "eu/a disk"), False),
-        (("running_out", "eu/b disk /var/lib/gslb"), ("state_unsaved", "eu/a disk"), False),
+        (("resource_shortage", "eu/a disk /var/lib/gslb"), ("state_unsaved", "eu/a disk"), True),
+        (("resource_shortage", "eu/a memory the host"), ("state_unsaved", "eu/a disk"), False),
+        (("resource_shortage", "eu/b disk /var/lib/gslb"), ("state_unsaved", "eu/a disk"), False),
     ],
 )
 def test_what_explains_what(problem, symptom, explained):
@@ -46,7 +46,7 @@ def made(*rows):
 
 PROBLEMS = made(
     ("error_rate", "eu web", "page", "8 % fail"),
-    ("region_lost", "eu", "ticket", "region eu is down"),
+    ("region_down", "eu", "ticket", "region eu is down"),
     ("servers_down", "eu/web", "ticket", "3 of 3 servers are down: refused"),
     ("latency", "us web", "ticket", "7 s"),
 )
@@ -55,7 +55,7 @@ PROBLEMS = made(
 def test_people_see_the_problem_with_the_effect_first_and_the_level_of_the_worst_symptom():
     found = without_symptoms(link_symptoms(PROBLEMS, REGIONS, lambda *_: True))
     assert [(one.rule, one.level, one.text) for one in found] == [
-        ("region_lost", "page", "region eu is down; 3 of 3 servers are down: refused"),
+        ("region_down", "page", "region eu is down; 3 of 3 servers are down: refused"),
         ("latency", "ticket", "7 s"),
     ]
     assert found[0].symptoms == (("error_rate", "eu web"), ("servers_down", "eu/web"))

@@ -35,7 +35,7 @@ def test_what_most_see_is_a_problem_at_the_node_behind_it():
     text = "edge-2 doesn't answer DNS at 10.0.0.2: no answer within 2 s"
     # edge-2 reaches itself: there is no firewall between
     found = problems(edge_1=lost, edge_2=seen(), eu=lost)
-    assert found == [("name_server_silent", "edge-2", "page", text, "DNS answers take longer")]
+    assert found == [("name_server_unreachable", "edge-2", "page", text, "DNS answers take longer")]
     assert problems(edge_1=seen(), edge_2=seen()) == []
 
 
@@ -75,8 +75,8 @@ def test_a_region_has_one_vote_however_many_nodes_it_reports():
     silent = seen((NS2, "UDP", "TCP"))
     invented = {f"eu/host{number}": seen() for number in range(5)}
     [problem] = problems(edge_1=silent, us=silent, **invented)
-    assert problem[:3] == ("name_server_silent", "edge-2", "page")
+    assert problem[:3] == ("name_server_unreachable", "edge-2", "page")
 
     invented = dict.fromkeys(invented, silent)
     rules = {rule for rule, *_ in problems(edge_1=seen(), us=seen(), **invented)}
-    assert "name_server_silent" not in rules
+    assert "name_server_unreachable" not in rules

@@ -1,7 +1,7 @@
 """What people read of a node's answers."""
 
-from gslb.cli import render
 from gslb.cli.answers import Responses
+from gslb.cli.node_status import print_node_statuses
 from gslb.cli.overrides import print_result
 from gslb.control.nodes.models import NodeStatus
 from gslb.control.overrides.models import OverrideList
@@ -26,7 +26,7 @@ def print_status(*sections):
         responses.add(
             name, {"node": name, "role": "edge", "plan_generation": 1, **fields}, NodeStatus
         )
-    render.status(responses)
+    print_node_statuses(responses)
 
 
 def test_a_problem_of_a_worker_is_the_first_line_of_the_status(capsys):

@@ -1,0 +1,270 @@
+"""The output of ``gslb status --node``: the state of one node, from its `/status`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from typing import Self, get_type_hints
+
+from rich.markup import escape
+
+from gslb.admin import client
+from gslb.cli.answers import Responses
+from gslb.cli.render import (
+    console,
+    describe_drain,
+    print_configuration_state,
+    print_failures,
+    state,
+    table,
+)
+from gslb.common.json_documents import JsonObject
+from gslb.control.alerts.models import AlertsStatus
+from gslb.control.certificates.models import CertificatesStatus
+from gslb.control.monitors.responses import (
+    BreakersSection,
+    CapacityShareSection,
+    LeadersSection,
+    RegionHealthSection,
+    ServerHealthSection,
+)
+from gslb.control.nodes.models import NodeMonitorStatus, NodeStatus, WorkerStatus
+from gslb.control.overrides.models import DrainStatus, OverridesStatus
+from gslb.control.plans.models import PlanStatus
+from gslb.control.rollout.models import RolloutStatus
+from gslb.control.servers.responses import RegistryEntry, RegistryStatus
+from gslb.control.sync.models import StoreEndpointStatus, StoreStatus
+from gslb.health.overrides import ActiveOverride
+
+_Rows = Iterator[tuple[str, str, str]]  # a component, its state as markup, and the reason
+
+
+@dataclass(frozen=True, slots=True)
+class _Sections:
+    """The sections of `/status` that are shown."""
+
+    node: NodeStatus
+    workers: WorkerStatus
+    plan: PlanStatus
+    rollout: RolloutStatus
+    alerts: AlertsStatus
+    peers: NodeMonitorStatus
+    drain: DrainStatus
+    overrides: OverridesStatus
+    regions: RegionHealthSection
+    leaders: LeadersSection
+    capacity: CapacityShareSection
+    servers: ServerHealthSection
+    registry: RegistryStatus
+    breakers: BreakersSection
+    certificates: CertificatesStatus
+    store: StoreStatus
+
+    @classmethod
+    def parse(cls, document: JsonObject, node: str) -> Self:
+        """Validate all sections. Raises InvalidResponse."""
+        types = get_type_hints(cls)
+        return cls(**{name: client.parse(types[name], document, node) for name in types})
+
+
+def print_node_statuses(responses: Responses[NodeStatus]) -> None:
+    """Print the problems of each node and a table of its components, then the failed requests."""
+    for name in responses.received:
+        status = _Sections.parse(responses.documents[name], name)
+        print_configuration_state(status.node.node, status.rollout.configuration)
+        for problem in status.workers.problems:
+            console.print(f"[red]{escape(status.node.node)}: {escape(problem)}[/]")
+        console.print(_heading(status))
+        rows = table("  component", "state", "reason")
+        for component, markup, reason in (
+            *_alert_rows(status),
+            *_override_rows(status),
+            *_health_rows(status),
+            *_server_rows(status),
+            *_breaker_rows(status.breakers),
+            *_registry_rows(status.registry),
+            *_certificate_rows(status.certificates),
+            *_process_rows(status.node),
+            *_store_rows(status.store),
+        ):
+            rows.add_row(f"  {escape(component)}", markup, escape(reason))
+        console.print(rows)
+    print_failures(responses.failures)
+
+
+def _heading(status: _Sections) -> str:
+    node = status.node
+    heading = (
+        f"[bold]{escape(node.node)}[/] ({escape(node.role)}), up {node.uptime_s:.0f} s, "
+        f"plan {status.plan.plan_generation}, status {node.status_generation}"
+    )
+    if node.stale:
+        heading += " [yellow]stale[/]"
+    if status.regions.isolated:
+        heading += " [red]isolated[/]"
+    return heading
+
+
+def _alert_rows(status: _Sections) -> _Rows:
+    """Yield the alerts, and the differences between nodes that have no alert yet."""
+    health = status.regions
+    reasons = [*health.held.values(), *(region.reason for region in health.regions.values())]
+    alerts = status.alerts.alerts
+    for alert in alerts:
+        yield f"alert {alert.rule}", f"[red]{alert.level}[/]", _strip_reason(alert.text, reasons)
+    alert_texts = {alert.text for alert in alerts}
+    for text in status.peers.node_problems:
+        if text not in alert_texts:  # its alert fires only later
+            yield "nodes", "[yellow]problem[/]", text
+
+
+def _strip_reason(text: str, reasons: Iterable[str]) -> str:
+    """Remove the reason from an alert's text if it is among ``reasons``, which are shown anyway."""
+    for reason in reasons:
+        if reason and text.endswith(f": {reason}"):
+            return text.removesuffix(f": {reason}")
+    return text
+
+
+def _override_rows(status: _Sections) -> _Rows:
+    """Yield the progress of a drain, and the active overrides."""
+    drain = status.drain.drain
+    if drain is not None:
+        yield "drain", state("draining"), describe_drain(drain)
+    for override in status.overrides.overrides:
+        yield f"override {override.target}", escape(override.action), _describe_override(override)
+
+
+def _describe_override(override: ActiveOverride) -> str:
+    """Describe an override: its reason, its author and its expiry."""
+    details = [override.author, f"at {override.origin_node}"]
+    if override.ends_in_s is not None:
+        details.append(f"for another {override.ends_in_s:.0f} s")
+    if override.sessions_end_in_s:
+        details.append(f"keeps its sessions for another {override.sessions_end_in_s:.0f} s")
+    elif override.sessions_end_in_s is not None:
+        details.append("its sessions had to leave")
+    if override.broke_glass:
+        details.append("violates a safety rule")
+    reason = f"{override.reason} " if override.reason else ""
+    return f"{reason}({', '.join(details)})"
+
+
+def _health_rows(status: _Sections) -> _Rows:
+    """Yield the health of services and regions."""
+    health = status.regions
+    for observer in health.suspect_observers:
+        yield f"observer {observer}", "[yellow]suspect[/]", "sees no region up, while others do"
+    for key, service in status.node.services.items():
+        yield f"service {key}", state(service.state), service.reason
+    for name, leader in status.leaders.leaders.items():
+        colour = "green" if list(leader.passing) == [leader.region] else "red"
+        yield f"leader of {name}", f"[{colour}]{escape(leader.region or 'none')}[/]", leader.reason
+    for name, region in health.regions.items():
+        markup = state(region.state)
+        if name in health.held:
+            markup += " [red]held[/]"
+        yield f"region {name}", markup, region.reason
+    capacity = status.capacity.capacity_share
+    if capacity.reason:
+        reason = f"of its clients can be served: {capacity.reason}"
+        yield "share", f"[yellow]{capacity.share:.0%}[/]", reason
+
+
+def _server_rows(status: _Sections) -> _Rows:
+    registry = status.registry.registry
+    servers = status.servers.servers
+    changed = {} if registry is None else registry.servers
+    for server, health in servers.items():
+        text = _differences(changed[server]) if server in changed else ""
+        yield f"server {server}", state(health.state), health.reason + text
+    for server, entry in changed.items():
+        if server not in servers:
+            yield f"server {server}", "not used", _differences(entry).removeprefix("; ")
+
+
+def _differences(entry: RegistryEntry) -> str:
+    """Describe how a server's entry in the registry differs from the configuration."""
+    parts = ["registered at run time"] if entry.origin == "registered" else []
+    for name, setting in entry.differs.items():
+        parts.append(f"{name} {setting.effective} (configured: {setting.declared})")
+    if entry.note:
+        parts.append(entry.note)
+    return "".join(f"; {part}" for part in parts)
+
+
+def _breaker_rows(section: BreakersSection) -> _Rows:
+    """Yield the circuit breakers, and the pools in panic mode."""
+    for server, breaker in section.breakers.items():
+        reason = f"{breaker.reason}; for {breaker.age_s:.0f} s"
+        yield f"breaker {server}", state(breaker.state), reason
+    for name, pool in section.panic.items():
+        if pool.panic:
+            reason = f"{pool.available} of {pool.total} servers are available"
+            yield f"pool {name}", state("panic"), reason
+
+
+def _registry_rows(section: RegistryStatus) -> _Rows:
+    """Yield the problems of the server registry."""
+    registry = section.registry
+    if registry is None:
+        return
+    if not registry.ok:
+        yield "registry", "[red]unavailable[/]", registry.reason
+    for file in registry.corrupt_files:
+        yield "registry", "[yellow]recreated[/]", f"a corrupt file was renamed to {file}"
+
+
+def _certificate_rows(section: CertificatesStatus) -> _Rows:
+    """Yield the certificates that have a problem."""
+    for file in section.certificates:
+        if file.problem:
+            yield f"certificate {file.certificate}", "[yellow]problem[/]", file.problem
+
+
+def _process_rows(node: NodeStatus) -> _Rows:
+    """Yield the processes of the node, and their failed tasks."""
+    for process in node.processes:
+        markup = "[green]ready[/]" if process.ready else "starting"
+        yield process.title, markup, f"pid {process.pid}"
+    for worker in node.old_workers:
+        count = "" if worker.connections is None else f"{worker.connections} "
+        reason = (
+            f"{count}connections left, for another {worker.ends_in_s:.0f} s at most; "
+            f"pid {worker.pid}"
+        )
+        yield "old worker", state("draining"), reason
+    if node.admin_socket is None:
+        yield "admin socket", "[yellow]none[/]", "changes need the admin token; see the node's log"
+    for task in node.failed_tasks:
+        reason = (
+            f"{task.failures} times in {task.since_s:.0f} s, "
+            f"the last {task.age_s:.0f} s ago: {task.error}"
+        )
+        yield f"{task.process}: {task.task}", "[red]failed[/]", reason
+
+
+def _store_rows(section: StoreStatus) -> _Rows:
+    """Yield the endpoints of the shared store."""
+    for endpoint in section.store:
+        markup = state("up" if endpoint.up else "down")
+        yield f"store {endpoint.endpoint}", markup, _describe_store(endpoint)
+
+
+def _describe_store(endpoint: StoreEndpointStatus) -> str:
+    """Describe the state of an endpoint of the shared store."""
+    if not endpoint.is_shared:
+        return "in this process: nothing is shared"
+    parts = [endpoint.reason] if endpoint.reason else []
+    if endpoint.age_s is not None:
+        parts.append(f"{endpoint.age_s:.1f} s ago, in {1000 * endpoint.round_trip_s:.1f} ms")
+    if endpoint.failures:
+        parts.append(f"{endpoint.failures} failures")
+    for reason, count in endpoint.ignored.items():
+        # Every starting node causes a few "unproven" values, which would look like a fault.
+        if reason != "unproven":
+            parts.append(f"{count} values ignored ({reason})")
+    if endpoint.unsigned:
+        ellipsis = " …" if len(endpoint.unsigned) > 10 else ""
+        parts.append(f"not signed by {', '.join(endpoint.unsigned[:10])}{ellipsis}")
+    return f"{endpoint.kind}: " + "; ".join(parts)

@@ -1,0 +1,66 @@
+"""Each invariant notices the fault that it is about, and accepts a correct run."""
+
+from dataclasses import replace
+
+import pytest
+
+from tests.simulation.invariants import INVARIANTS, violations
+from tests.simulation.scenario import Action, Scenario, Step, generate
+from tests.simulation.trace import FENCED, NEAREST, Answer, Notification, Trace, Visit
+
+KILL_REGION = Step(Action.KILL, "dublin", at_s=20, for_s=30)
+KILL_STORE = Step(Action.KILL, "redis", at_s=20, for_s=30)
+DRAIN = Step(Action.DRAIN, "dublin", at_s=20, for_s=30)
+USUAL = Answer(10.0, "edge-1", NEAREST, "berlin", "NOERROR", ("dublin",), ttl_s=10)
+MOVED = replace(USUAL, at_s=25.0, regions=("virginia",))
+LATE = replace(USUAL, at_s=23.1)
+FIRING = Notification(22.0, "edge-1", "firing", "region_down", "dublin", "f1")
+RESOLVED = replace(FIRING, at_s=80.0, status="resolved")
+
+WRONG = {
+    "no_exceptions": (KILL_REGION, Trace(exceptions=["Traceback"])),
+    "answers_have_addresses": (KILL_REGION, Trace(answers=[replace(MOVED, regions=())])),
+    "fences_hold": (KILL_REGION, Trace(answers=[replace(MOVED, service=FENCED)])),
+    "answers_leave_dead_regions": (KILL_REGION, Trace(answers=[LATE])),
+    "healthy_regions_stay": (KILL_STORE, Trace(answers=[USUAL, MOVED])),
+    "cluster_converges": (KILL_REGION, Trace(unsettled=["edge-1 sees dublin down"])),
+    "resolved_follows_firing": (KILL_REGION, Trace(notifications=[RESOLVED])),
+    "planned_work_is_unnoticed": (DRAIN, Trace(visits=[Visit(25.0, "berlin", "dublin", 503)])),
+}
+
+
+def violated(trace, *steps):
+    scenario = Scenario(seed=1, edge_count=1, region_count=2, steps=steps)
+    return [
+        violation.invariant for violation in violations(scenario, replace(trace, duration_s=99))
+    ]
+
+
+@pytest.mark.parametrize("name", [invariant.__name__ for invariant in INVARIANTS])
+def test_an_invariant_can_fail(name):
+    step, trace = WRONG[name]
+    assert violated(trace, step) == [name]
+
+
+def test_a_correct_failover_violates_nothing():
+    fenced = replace(LATE, service=FENCED)  # it has no other region
+    trace = Trace(answers=[USUAL, fenced, MOVED], notifications=[FIRING, RESOLVED])
+    assert violated(trace, KILL_REGION) == []
+
+
+def test_an_edge_without_fresh_evidence_may_be_late():
+    frozen = Step(Action.FREEZE, "edge-1", at_s=19, for_s=4)
+    assert violated(Trace(answers=[LATE]), KILL_REGION, frozen) == []
+
+
+def test_a_scenario_is_determined_by_its_seed_and_survives_json():
+    for seed in range(50):
+        assert Scenario.from_json(generate(seed).to_json()) == generate(seed)
+
+
+def test_shrinking_keeps_the_hosts_that_steps_name():
+    scenario = Scenario(1, 2, 3, (Step(Action.KILL, "edge-2", at_s=20, for_s=5),))
+    assert list(scenario.simplifications()) == [
+        replace(scenario, steps=()),
+        replace(scenario, region_count=2),
+    ]
