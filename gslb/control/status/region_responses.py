@@ -33,7 +33,7 @@ class RegionServer:
     ]
     average_s: Annotated[float | None, doc("the mean response time")]
     p95_s: Annotated[float | None, doc("the highest p95 of the response time at any node")]
-    node_states: Annotated[Mapping[str, str], doc("its state at each node, if they disagree")]
+    node_states: Annotated[Mapping[str, str], doc("its state at up to 16 nodes, if they disagree")]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

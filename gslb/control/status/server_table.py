@@ -7,7 +7,8 @@ import zlib
 from base64 import b64decode, b64encode
 from binascii import Error as Base64Error
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from itertools import islice
 from typing import Annotated, NamedTuple
 
 from gslb.common.report_fields import Count, Displayed, Entries, Quantity, ReportType, Row
@@ -16,7 +17,9 @@ from gslb.control.status.region_responses import (
 )
 
 ROWS_MAX = 1000  # for each region; unhealthy servers come first
+NODE_STATES_MAX = 16  # the nodes that are listed if they disagree about a server
 TEXT_MAX = 200
+STATE_MAX = 20  # characters
 PACKED_MAX_BYTES = 32_768
 JSON_MAX_BYTES = 1 << 20
 
@@ -39,7 +42,7 @@ class ServerRow(NamedTuple):
     pool: Cell
     server: Cell
     address: Cell
-    state: Cell
+    state: Annotated[str, Displayed(STATE_MAX)]
     reason: Cell
     check_age_s: Quantity | None
     since_s: Quantity | None
@@ -125,14 +128,24 @@ def merge(region: str, tables: Mapping[str, ServerRows]) -> list[RegionServer]:
         tables: The table of each node.
 
     Returns:
-        One entry for each server. A table has no room for a histogram of each server, so `p95_s`
-        is the highest value of any node, which the true p95 never exceeds.
+        At most ROWS_MAX servers, unhealthy ones first: the tables of a compromised host may all
+        have different servers. A table has no room for a histogram of each server, so `p95_s` is
+        the highest value of any node, which the true p95 never exceeds.
     """
     servers: dict[tuple[str, str], dict[str, ServerRow]] = {}
     for node in sorted(tables):
         for row in tables[node].rows:
             servers.setdefault((row.pool, row.server), {})[node] = row
-    return [_merged(region, rows) for rows in servers.values()]
+    ordered = sorted(servers.values(), key=lambda rows: all(map(_is_healthy, rows.values())))
+    return [_merged(region, rows) for rows in ordered[:ROWS_MAX]]
+
+
+def omits_only_healthy(tables: Collection[ServerRows]) -> bool:
+    """Return whether all servers that `merge` doesn't list are up and have no failed requests."""
+    unhealthy = {
+        (row.pool, row.server) for table in tables for row in table.rows if not _is_healthy(row)
+    }
+    return len(unhealthy) <= ROWS_MAX and all(table.omits_only_healthy() for table in tables)
 
 
 def pool_sizes(tables: Iterable[ServerRows]) -> dict[str, int]:
@@ -140,7 +153,7 @@ def pool_sizes(tables: Iterable[ServerRows]) -> dict[str, int]:
     sizes = Counter[str]()
     for table in tables:
         sizes |= Counter(table.pools)
-    return dict(sizes)
+    return dict(islice(sizes.items(), ROWS_MAX))
 
 
 def search(servers: Iterable[RegionServer], text: str) -> list[RegionServer]:
@@ -171,7 +184,6 @@ def _merged(region: str, rows: Mapping[str, ServerRow]) -> RegionServer:
                 terms.append(value * row.requests_per_s)
         return sum(terms) / rate if terms and rate else None
 
-    states = {node: row.state for node, row in rows.items()}
     return RegionServer(
         region=region,
         pool=worst.pool,
@@ -188,5 +200,14 @@ def _merged(region: str, rows: Mapping[str, ServerRow]) -> RegionServer:
         no_response_share=weighted_mean("no_response_share"),
         average_s=weighted_mean("average_s"),
         p95_s=max((row.p95_s for row in rows.values() if row.p95_s is not None), default=None),
-        node_states=states if len(set(states.values())) > 1 else {},
+        node_states=_node_states(rows),
     )
+
+
+def _node_states(rows: Mapping[str, ServerRow]) -> dict[str, str]:
+    """Return a server's state by node if they disagree, preferring the nodes in the minority."""
+    votes = Counter(row.state for row in rows.values())
+    if len(votes) == 1:
+        return {}
+    nodes = sorted(rows, key=lambda node: votes[rows[node].state])[:NODE_STATES_MAX]
+    return {node: rows[node].state for node in sorted(nodes)}

@@ -34,6 +34,7 @@ from gslb.control.status.server_table import (
     ServerRow,
     ServerRows,
     merge,
+    omits_only_healthy,
     pack,
     pool_sizes,
     search,
@@ -305,14 +306,16 @@ class ServerTables(Component):
         self._require_region(name)
         tables = await self._fetch(name)
         servers = await self._in_thread(partial(merge, name, tables))
+        pools = await self._in_thread(partial(pool_sizes, tables.values()))
+        unlisted_healthy = await self._in_thread(partial(omits_only_healthy, tables.values()))
         return RegionDetails(
             name=name,
             evidence=self._regions.evidence().get(name, {}),
             nodes=sorted(tables),
             total=_total(tables),
             servers=servers,
-            pools=pool_sizes(tables.values()),
-            unlisted_healthy=all(table.omits_only_healthy() for table in tables.values()),
+            pools=pools,
+            unlisted_healthy=unlisted_healthy,
             unknown_reason="" if tables else self._unknown_reason(name),
         )
 

@@ -7,11 +7,14 @@ import pytest
 
 from gslb.control.status.models import SERVER_TABLE
 from gslb.control.status.server_table import (
+    NODE_STATES_MAX,
     PACKED_MAX_BYTES,
     ROWS_MAX,
     ServerRow,
     merge,
+    omits_only_healthy,
     pack,
+    pool_sizes,
     search,
     table_of,
     unpack,
@@ -135,3 +138,23 @@ def test_a_search_finds_names_addresses_and_states_and_puts_unhealthy_servers_fi
 
     assert found("") == found("10.0.0.1") == ["web-3", "web-2", "web-1"]
     assert (found("EU/web/web-1 "), found("down"), found(".*")) == (["web-1"], ["web-3"], [])
+
+
+def test_many_tables_with_different_servers_make_no_larger_response_than_one():
+    def table(node, state):
+        names = (f"{node}-{number}" for number in range(ROWS_MAX))
+        return table_of(ROW._replace(pool=name, state=state) for name in names)
+
+    tables = {"eu/a": table("a", "up"), "eu/b": table("b", "down")}
+    assert [server.state for server in merge("eu", tables)] == ["down"] * ROWS_MAX
+    assert len(pool_sizes(tables.values())) == ROWS_MAX
+    assert omits_only_healthy(tables.values())
+    assert not omits_only_healthy([*tables.values(), table("c", "down")])
+
+
+def test_among_many_nodes_the_one_that_disagrees_is_listed():
+    tables = {f"eu/{number}": table_of([ROW]) for number in range(63)}
+    tables["eu/z"] = table_of([ROW._replace(state="down")])
+    [server] = merge("eu", tables)
+    assert len(server.node_states) == NODE_STATES_MAX
+    assert server.node_states["eu/z"] == "down"
