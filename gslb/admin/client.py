@@ -13,7 +13,7 @@ from collections import Counter
 from collections.abc import Mapping
 from contextlib import closing, suppress
 from http import HTTPStatus
-from http.client import HTTPConnection, HTTPException, HTTPSConnection
+from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnection
 from typing import Any, TypeVar
 
 from pydantic import ValidationError
@@ -157,7 +157,8 @@ def request_json(node: str, path: str, **options: Any) -> JsonObject:
     Raises:
         NodeUnreachable: If no response arrives.
         NodeRefused: If the response is an error, or another user may be impersonating the node.
-        GslbError: If the URL is invalid, or the response isn't JSON.
+        InvalidResponse: If the response isn't JSON.
+        GslbError: If the URL is invalid.
     """
     return _request(node, path if path in OPEN_PATHS else V1 + path, **options)
 
@@ -217,11 +218,12 @@ def _request(
             connection.sock.settimeout(timeout_s)
             connection.request(method, target, data, headers)
             reply = connection.getresponse()
-            document = _parse_json(reply.read(RESPONSE_MAX_BYTES), node + path)
+            document = _parse_json(_read_body(reply), node + path)
     except (OSError, HTTPException) as error:
         is_refused = isinstance(error, ConnectionRefusedError)
+        reason = logs.escape_control(str(error))  # it may quote the status line
         raise NodeUnreachable(
-            f"no node responds at {node}: {error}", is_refused=is_refused, was_connected=connected
+            f"no node responds at {node}: {reason}", is_refused=is_refused, was_connected=connected
         ) from error
     except unix_socket.NotTheNode as error:
         raise NodeRefused(
@@ -229,7 +231,8 @@ def _request(
         ) from error
     # The node's own message is meant for HTTP clients, not for users of the command line.
     if reply.status == HTTPStatus.UNAUTHORIZED:
-        document["error"] = "; ".join(filter(None, (UNAUTHORIZED_HELP, document.get("remedy"))))
+        remedy = document.get("remedy")
+        document["error"] = f"{UNAUTHORIZED_HELP}; {remedy}" if remedy else UNAUTHORIZED_HELP
     if reply.status >= 400:
         raise NodeRefused(
             str(document.get("error", f"{node}{path} returned status {reply.status}")),
@@ -255,7 +258,7 @@ def _connect_unix(connection: HTTPConnection, *, secure: bool) -> socket.socket 
         return None
     try:
         connection.request("GET", "/version")
-        version = _parse_json(connection.getresponse().read(RESPONSE_MAX_BYTES), "/version")
+        version = _parse_json(_read_body(connection.getresponse()), "/version")
     except (GslbError, OSError, HTTPException):
         if secure:
             return None
@@ -263,12 +266,19 @@ def _connect_unix(connection: HTTPConnection, *, secure: bool) -> socket.socket 
     return unix_socket.connect(version.get("socket"), TIMEOUT_S)
 
 
+def _read_body(reply: HTTPResponse) -> bytes:
+    try:
+        return reply.read(RESPONSE_MAX_BYTES)
+    except ValueError as error:  # http.client raises this for a negative chunk size
+        raise HTTPException("invalid response body") from error
+
+
 def _parse_json(data: bytes, url: str) -> JsonObject:
     try:
-        value = json.loads(data)
-    except ValueError as error:
-        raise GslbError(f"{url} did not respond with JSON: is it a gslb node?") from error
-    return _printable(value) if isinstance(value, dict) else {"value": value}
+        value = _printable(json.loads(data))
+    except (ValueError, RecursionError) as error:
+        raise InvalidResponse(f"{url} did not respond with JSON: is it a gslb node?") from error
+    return value if isinstance(value, dict) else {"value": value}
 
 
 def _printable(value: Any) -> Any:

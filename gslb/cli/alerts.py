@@ -6,12 +6,12 @@ from collections.abc import Sequence
 from pathlib import Path
 
 import click
-from rich.markup import escape
 
 from gslb.admin import client
 from gslb.cli import render
 from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, Responses, node_urls, request_all
 from gslb.cli.options import duration, node_options
+from gslb.cli.terminal import escape
 from gslb.control.alerts.api import SilenceResponse
 from gslb.control.alerts.models import AlertsResponse, ReceiverCounters
 

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
 import socket
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from queue import Empty, SimpleQueue
@@ -135,7 +136,7 @@ def request_all(
     for name, url in urls.items():
         try:
             responses.add(name, client.request_json(url, path, **options), response_type)
-        except client.NodeUnreachable as error:
+        except (client.NodeUnreachable, client.InvalidResponse) as error:
             responses.add_failure(name, error)
         except client.NodeRefused as error:
             if strict:
@@ -190,4 +191,16 @@ def show(answer: T, print_text: Callable[[T], object], *, as_json: bool) -> None
     if as_json:
         click.echo(json_documents.dumps(answer, indent=2))
     else:
-        print_text(answer)
+        with formatting():
+            print_text(answer)
+
+
+@contextlib.contextmanager
+def formatting() -> Iterator[None]:
+    """Raise `GslbError` if a number has the right type but makes no sense, like the time 1e300."""
+    try:
+        yield
+    except (ArithmeticError, ValueError, OSError) as error:
+        if isinstance(error, OSError) and error.errno != errno.EOVERFLOW:
+            raise  # such as a closed pipe
+        raise GslbError(f"a value can't be displayed ({error}); --json shows it") from error

@@ -6,10 +6,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Self
 
-from rich.markup import escape
-
 from gslb.admin.responses import ConfigProblemDetail
 from gslb.cli import render
+from gslb.cli.terminal import escape
 from gslb.errors import ConfigError, GslbError
 
 

@@ -11,7 +11,6 @@ from pathlib import Path
 from typing import Any
 
 import click
-from rich.markup import escape
 
 from gslb.cli import render
 from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, show
@@ -24,7 +23,7 @@ from gslb.cli.options import (
     node_option,
     state_option,
 )
-from gslb.cli.terminal import new_console
+from gslb.cli.terminal import escape, new_console
 from gslb.config.load import load
 from gslb.tools.drill.history import DrillHistory, DrillResult, due
 from gslb.tools.drill.html_report import html_report

@@ -20,6 +20,7 @@ from gslb.cli.status_screen import cut
 from gslb.control.history.entries import grouped
 from gslb.control.history.models import READ_MAX, EventResponse, HistoryResponse
 from gslb.control.history.period import period
+from gslb.errors import GslbError
 
 LINES_MAX = 100  # event lines shown without --from
 NODE_WIDTH = 18
@@ -59,6 +60,7 @@ def history(
     if end:
         query["to"] = f"{to_s:.3f}"
     first_error: client.NodeUnreachable | None = None
+    bad_response: GslbError | None = None
     for url in node_urls(directory, node).values():
         try:
             response = client.request(
@@ -66,11 +68,15 @@ def history(
             )
         except client.NodeUnreachable as error:
             first_error = first_error or error
+        except (client.NodeRefused, client.InvalidResponse) as error:
+            bad_response = bad_response or error
         else:
             show(
                 response, lambda result: _print(result, 0 if begin else LINES_MAX), as_json=as_json
             )
             return EXIT_OK
+    if bad_response is not None:
+        raise bad_response
     click.echo(f"gslb: {first_error}", err=True)
     return EXIT_FAILURE
 

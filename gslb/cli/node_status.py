@@ -6,8 +6,6 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from typing import Self, get_type_hints
 
-from rich.markup import escape
-
 from gslb.admin import client
 from gslb.cli.answers import Responses
 from gslb.cli.render import (
@@ -18,6 +16,7 @@ from gslb.cli.render import (
     state,
     table,
 )
+from gslb.cli.terminal import escape
 from gslb.common.json_documents import JsonObject
 from gslb.control.alerts.models import AlertsStatus
 from gslb.control.certificates.models import CertificatesStatus

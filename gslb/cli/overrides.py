@@ -10,14 +10,13 @@ from pathlib import Path
 from typing import Any
 
 import click
-from rich.markup import escape
 
 from gslb.admin import client
 from gslb.admin.client import admin_urls
 from gslb.cli import render
 from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, Responses, load_usable, show
 from gslb.cli.options import duration, node_options, together
-from gslb.cli.terminal import new_console
+from gslb.cli.terminal import escape, new_console
 from gslb.common.json_documents import json_fields
 from gslb.config.schema.config import Config
 from gslb.control.nodes.models import NodeStatus
@@ -224,7 +223,7 @@ def _send(
     for name, url in urls.items():
         try:
             document = client.request_json(url, "/overrides", method="POST", body=body)
-        except client.NodeUnreachable as error:
+        except (client.NodeUnreachable, client.InvalidResponse) as error:
             responses.add_failure(name, error)
         except client.NodeRefused as error:
             responses.add_failure(name, error)
@@ -396,7 +395,7 @@ def _wait_for_drain(urls: Mapping[str, str], target: str, timeout_s: float) -> i
                     drains[name] = progress
             if drains:
                 text = "\n".join(
-                    f"{escape(name)}: {render.describe_drain(progress)}"
+                    f"{escape(name)}: {escape(render.describe_drain(progress))}"
                     for name, progress in drains.items()
                 )
                 done = all(progress.done for progress in drains.values())

@@ -16,14 +16,13 @@ from pathlib import Path
 from typing import Any
 
 import click
-from rich.markup import escape
 
 from gslb.admin import client
 from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, node_urls
 from gslb.cli.delegation import parent_option, server_address
 from gslb.cli.options import json_option, node_option, own_config_option, secrets_option
 from gslb.cli.render import console, table
-from gslb.cli.terminal import new_console
+from gslb.cli.terminal import escape, new_console
 from gslb.common import packaged_data
 from gslb.config.compile.plan import compile_plan
 from gslb.config.compile.region_names import direct_addresses

@@ -11,7 +11,6 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import click
-from rich.markup import escape
 
 from gslb.admin import client
 from gslb.admin.client import admin_urls
@@ -20,6 +19,7 @@ from gslb.admin.responses import ErrorResponse
 from gslb.cli import render
 from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, Responses, node_urls
 from gslb.cli.options import node_options
+from gslb.cli.terminal import escape
 from gslb.common.json_documents import JsonObject, json_fields
 from gslb.config.files.zone_cache import NoZones
 from gslb.config.load import load
@@ -142,6 +142,9 @@ def _reload_each(urls: Mapping[str, str], path: str, *, as_json: bool, **query: 
             responses.add_failure(name, error)
             responses.documents[name] |= error.body
             problems += _problems_of(error)
+            has_failed = True
+        except client.InvalidResponse as error:
+            responses.add_failure(name, error)
             has_failed = True
         except client.NodeUnreachable as error:
             responses.add_failure(name, error)
@@ -296,7 +299,7 @@ def _print_restart(responses: Responses[RestartResult]) -> None:
         text = f"{result.previous_version} → {result.version}, all workers are ready"
         if result.uses_previous_configuration:
             text += ", with the previous configuration"
-        render.console.print(f"[green]{escape(name)}[/]: {text}")
+        render.console.print(f"[green]{escape(name)}[/]: {escape(text)}")
         render.print_configuration_state(result.node, result.configuration)
     render.print_failures(responses.failures, "not restarted: ")
     if responses.received:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from rich.markup import escape
 from rich.table import Table
 
 from gslb.admin.explanation import (
@@ -15,7 +14,7 @@ from gslb.admin.explanation import (
     NamedLocation,
 )
 from gslb.cli.answers import Failure
-from gslb.cli.terminal import new_console
+from gslb.cli.terminal import escape, new_console
 from gslb.control.overrides.models import DrainReport
 from gslb.control.rollout.models import ConfigurationState
 
@@ -87,7 +86,8 @@ def print_explanation(explanation: Explanation) -> None:
             )
         )
     origin = escape(_describe_client(explanation))
-    console.print(f"[bold]{escape(explanation.name)}[/] for {explanation.client}: {origin}\n")
+    client = escape(explanation.client)
+    console.print(f"[bold]{escape(explanation.name)}[/] for {client}: {origin}\n")
     if explanation.addresses_by_leader:
         console.print(
             "All clients get the region where the service's check passes. Only a running edge "
@@ -122,7 +122,7 @@ def _print_regions(regions: Iterable[ExplainedRegion]) -> None:
         distance = f"{region.distance_km:,} km" if region.distance_km is not None else "?"
         reasons = "; ".join(f"{note.stage}: {note.reason}" for note in region.notes)
         rows.add_row(
-            region.name,
+            escape(region.name),
             distance,
             state(region.state),
             escape(evidence(region)),
@@ -142,7 +142,7 @@ def _print_steered_answer(kind: str, answer: ExplainedAnswer) -> None:
         details = f"TTL {answer.ttl_s} s, ECS scope /{answer.scope}"
     if answer.alternatives:
         details += f"; one of {answer.alternatives} answers in turn"
-    console.print(f"{kind:<10} {escape(text) or 'nothing'}  ({answer.outcome}; {details})")
+    console.print(escape(f"{kind:<10} {text or 'nothing'}  ({answer.outcome}; {details})"))
 
 
 def evidence(region: ExplainedRegion) -> str:
@@ -198,11 +198,11 @@ def describe_drain(drain: DrainReport) -> str:
         parts.append(f"no sessions in use so far, certain in {drain.sessions_known_in_s:.0f} s")
     if drain.dns_ends_in_s:
         parts.append(f"resolvers may send clients for another {drain.dns_ends_in_s:.0f} s")
-    proxied = drain.region_failover["proxied"]
-    redirected = drain.region_failover["redirected"]
+    proxied = drain.region_failover.get("proxied", 0)
+    redirected = drain.region_failover.get("redirected", 0)
     if proxied or redirected:
         parts.append(f"{proxied} requests proxied to other regions, {redirected} redirected")
-    if served_here := drain.region_failover["no_region"]:
+    if served_here := drain.region_failover.get("no_region", 0):
         parts.append(f"{served_here} served here, as no other region is up")
     if drain.busy_nodes:
         parts.append(f"clients or sessions are also left at {', '.join(drain.busy_nodes)}")

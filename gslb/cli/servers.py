@@ -9,7 +9,6 @@ from urllib.parse import quote
 
 import click
 from click.core import ParameterSource
-from rich.markup import escape
 from rich.table import Table
 
 from gslb.admin import client
@@ -24,6 +23,7 @@ from gslb.cli.answers import (
     show,
 )
 from gslb.cli.options import config_option, json_option, node_option, together
+from gslb.cli.terminal import escape
 from gslb.control.autoscaling.responses import (
     PoolScaling,
     ScalingOverview,
@@ -281,7 +281,7 @@ def _print_servers(responses: Responses[ServerList]) -> None:
             rows.add_row(
                 f"  {escape(_name(server))}",
                 render.state(server.state),
-                server.status,
+                escape(server.status),
                 escape(_address(server)),
                 str(server.weight),
                 str(server.max_connections or ""),
@@ -357,11 +357,11 @@ def _scaling_table(pools: Mapping[str, PoolScaling]) -> Table:
         means = [f"{name} {mean:.3g}" for name, mean in state.means.items() if mean is not None]
         cooldown_s = max(state.retry_after_s, min(state.up_after_s, state.down_after_s))
         rows.add_row(
-            pool,
+            escape(pool),
             f"{state.active} of {state.servers}",
             f"{state.min}-{state.max}",
-            ", ".join(means),
-            ", ".join(state.terminating),
+            escape(", ".join(means)),
+            escape(", ".join(state.terminating)),
             f"{cooldown_s:g} s" if cooldown_s else "",
         )
     return rows

@@ -18,6 +18,7 @@ from gslb.cli.answers import (
     EXIT_ERROR,
     EXIT_FAILURE,
     EXIT_OK,
+    formatting,
     node_urls,
     request_all,
     request_first,
@@ -106,7 +107,8 @@ def _follow(urls: Mapping[str, str], *, show_all: bool, as_json: bool) -> int:
                 text = Text("No node responds.", WARNING)
             else:
                 code = EXIT_OK if cluster.ok else EXIT_FAILURE
-                text = _screen(cluster, show_all=show_all)
+                with formatting():
+                    text = _screen(cluster, show_all=show_all)
             if in_place:
                 live.update(text, refresh=True)
             else:

@@ -1,4 +1,4 @@
-"""Creates the rich consoles that commands print to."""
+"""Creates the rich consoles that commands print to, and escapes text for them."""
 
 from __future__ import annotations
 
@@ -16,3 +16,16 @@ def new_console(*, stderr: bool = False, width: int | None = None) -> Console:
     if width is None and not console.is_terminal:
         console.width = 200  # give tables room in files and pipes
     return console
+
+
+def escape(text: str) -> str:
+    """Return markup that shows a text literally.
+
+    rich's own function escapes only complete tags, so one text could open a tag and the next one
+    on the line could close it.
+    """
+    parts = []
+    for part in text.split("["):
+        backslashes = len(part) - len(part.rstrip("\\"))
+        parts.append(part + "\\" * backslashes)  # they would escape the bracket that follows
+    return "\\[".join(parts)
