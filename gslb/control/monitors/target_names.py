@@ -8,7 +8,6 @@ from __future__ import annotations
 import asyncio
 import ipaddress
 import logging
-import math
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
@@ -34,9 +33,6 @@ from gslb.runtime.context import NodeContext
 RETRY_S = 5.0  # the time until the next lookup after a failure
 PAUSE_MAX_S = 300.0  # the longest time between two lookups, even if the TTL is longer
 SAVE_S = 600.0  # how often the time of the last good reply is saved, for the next start
-# The shortest time between two saves of changed addresses. Some names resolve to other addresses
-# at every lookup, and a save writes all names and waits for the disk.
-CHANGE_SAVE_S = 60.0
 SPARE_MAX = 1000  # names of earlier Plans whose addresses are kept, for a rollback
 UNRESOLVED_S = 600.0  # a region's target without a good reply for this time is a problem
 
@@ -59,8 +55,6 @@ class TargetNames(Component):
         # The names of earlier Plans and of the next one, the newest last.
         self._spare: dict[str, ResolvedName] = {}
         self._saved_at = 0.0
-        self._change_saved_at = -math.inf
-        self._has_unsaved_changes = False
         self.known: dict[str, ResolvedName] = {}
         context.directory.restore("targets", self._restore)
 
@@ -89,8 +83,6 @@ class TargetNames(Component):
     async def stop(self) -> None:
         for task in self._tasks.values():
             task.cancel()
-        if self._has_unsaved_changes:
-            self._save()
 
     async def resolve_new(self, config: Config) -> list[ConfigProblem]:
         """Resolves the new host names of a configuration before it is applied.
@@ -172,25 +164,13 @@ class TargetNames(Component):
                 addresses = [*current.ipv4, *current.ipv6]
                 text = f"the target {name} has new addresses"
                 emit(log, "target", name, "resolved", text, level=logging.INFO, addresses=addresses)
-            if has_changed and not previous.at:  # a restart would have no address at all
+            if has_changed or time.monotonic() - self._saved_at >= SAVE_S:
                 self._save()
-            else:
-                self._has_unsaved_changes |= has_changed
-                self._save_if_due()
             self._on_lookup(name)
             await asyncio.sleep(RETRY_S if current.problem else min(current.ttl_s, PAUSE_MAX_S))
 
-    def _save_if_due(self) -> None:
-        now = time.monotonic()
-        if self._has_unsaved_changes and now - self._change_saved_at >= CHANGE_SAVE_S:
-            self._change_saved_at = now
-            self._save()
-        elif now - self._saved_at >= SAVE_S:
-            self._save()
-
     def _save(self) -> None:
         self._saved_at = time.monotonic()
-        self._has_unsaved_changes = False
         cached = self._spare | self.known
         self._context.directory.save(
             "targets",

@@ -1,13 +1,10 @@
 """Which addresses of a target's name are used, and when they stop to count."""
 
-import asyncio
 from types import SimpleNamespace
 
 import pytest
 
-from gslb.common.resolver.dns_query import DnsReply
 from gslb.common.resolver.names import ResolvedName
-from gslb.control.monitors import target_names
 from gslb.control.monitors.region_monitor import RegionMonitor
 from gslb.health.probe_options import ProbeOptions
 from gslb.health.targets import Targets
@@ -91,48 +88,3 @@ def test_the_number_of_addresses_of_a_region_is_bounded(monkeypatch):
     made = monitor(monkeypatch, one, ipv4=many)
     made.names.known["other.example.net"] = ResolvedName(("192.0.2.99",), at=999.0)
     assert made.names.addresses(one).ipv4 == ("198.51.100.1", *many)
-
-
-async def saved_addresses(monkeypatch, answers):
-    """Resolves HOST every 5 s to each of `answers`, and stops. Returns what each write saved."""
-    clock = SimpleNamespace(monotonic=lambda: 1000.0 + 5 * lookups, time=lambda: 1000.0)
-    lookups = 0
-    writes = []
-
-    async def look_up(*_):
-        nonlocal lookups
-        if lookups == len(answers):
-            raise asyncio.CancelledError
-        lookups += 1
-        return {"A": DnsReply(answers[lookups - 1]), "AAAA": DnsReply()}
-
-    monkeypatch.setattr(target_names, "time", clock)
-    monkeypatch.setattr(target_names, "_look_up", look_up)
-    monkeypatch.setattr(target_names, "PAUSE_MAX_S", 0)
-    directory = SimpleNamespace(
-        restore=lambda *_: None, save=lambda _, saved: writes.append(tuple(saved[HOST]["ipv4"]))
-    )
-    plans = SimpleNamespace(config=None, plan=None)
-    names = target_names.TargetNames(SimpleNamespace(directory=directory), plans, lambda _: None)
-    names.known[HOST] = ResolvedName()
-    with pytest.raises(asyncio.CancelledError):
-        await names._keep_resolving(HOST)
-    await names.stop()
-    return writes
-
-
-async def test_another_order_of_the_same_addresses_is_not_saved(monkeypatch):
-    addresses = ("192.0.2.1", "192.0.2.2")
-    assert await saved_addresses(monkeypatch, [addresses, addresses[::-1]] * 10) == [addresses]
-
-
-async def test_rotating_addresses_are_saved_once_a_minute_and_at_the_stop(monkeypatch):
-    answers = [(f"192.0.2.{number}",) for number in range(30)]
-    writes = await saved_addresses(monkeypatch, answers)
-    assert writes == [answers[index] for index in (0, 1, 13, 25, 29)]
-
-
-async def test_a_delayed_change_is_saved_although_no_other_follows(monkeypatch):
-    first, second, third, fourth = ((f"192.0.2.{number}",) for number in range(4))
-    answers = [first, second, *[third] * 12, fourth]
-    assert await saved_addresses(monkeypatch, answers) == [first, second, third, fourth]
