@@ -68,12 +68,13 @@ class _Sections:
 
 
 def print_node_statuses(responses: Responses[NodeStatus]) -> None:
-    """Print the problems of each node and a table of its components, then the failed requests."""
-    for name in responses.received:
-        status = _Sections.parse(responses.documents[name], name)
+    """Print the problems of all nodes, a table for each node, and then the failed requests."""
+    statuses = [_Sections.parse(responses.documents[name], name) for name in responses.received]
+    for status in statuses:
         print_configuration_state(status.node.node, status.rollout.configuration)
         for problem in status.workers.problems:
             console.print(f"[red]{escape(status.node.node)}: {escape(problem)}[/]")
+    for status in statuses:
         console.print(_heading(status))
         rows = table("  component", "state", "reason")
         for component, markup, reason in (

@@ -87,7 +87,7 @@ def test_every_task_of_a_region_fails_and_goes_on(sandbox, tmp_path):
         ) as found:
             assert {name for name, fine in found.items() if not fine} == set()
             assert {
-                "the servers of found",
+                "discovery for pool found",
                 "probes of web/web-1",
                 "ServerRegistry",
                 "Autoscaler",

@@ -124,7 +124,7 @@ def test_idle_connections_take_no_region_out(region, listener, sent):
 def test_one_client_closes_its_own_idle_connections(region):
     """Its address is that in the PROXY header: the connections of others behind the same proxy stay."""
     port = region.ports["proxy"]
-    closed = 'gslb_client_connections_limited_total{scope="worker",result="closed"}'
+    closed = 'gslb_client_connections_limited_total{result="closed",scope="worker"}'
     before = region.metric(closed)
     with holding(port, 20, b"PROXY TCP4 203.0.113.1 192.0.2.1 1 80\r\n") as others:
         with holding(port, 600, b"PROXY TCP4 203.0.113.2 192.0.2.1 1 80\r\n"):

@@ -79,7 +79,7 @@ def test_after_redis_was_added_the_edge_that_still_runs_without_it_is_named(smal
         told = small.gslb_here("restart", "--node", other)
         assert (
             "all workers are ready, with the previous configuration\n"
-            "edge-2: the new configuration is pending: edge-1 tries" in told.stdout
+            "edge-2: the new configuration is pending: edge-1 is the canary" in told.stdout
         )
         assert "edge-2: needs a restart after that: state.redis\n" in told.stdout
 

@@ -24,6 +24,7 @@ TARGETS = {
     "sessions",
     "clients",
     "drill-report",
+    "simulate",
     "soak",
     "attack",
     "combinations",

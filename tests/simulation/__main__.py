@@ -66,7 +66,7 @@ def _run_as_child(scenario: Scenario, result: Path) -> None:
 
 
 def shrink(scenario: Scenario, invariant: str) -> Scenario:
-    """Return a scenario that violates this invariant, too, and from which nothing can be removed."""
+    """Return a scenario that still violates this invariant, and can't be simplified further."""
     for simpler in scenario.simplifications():
         if any(violation.invariant == invariant for violation in violations(simpler, run(simpler))):
             return shrink(simpler, invariant)

@@ -29,7 +29,7 @@ from tests.simulation.event_loop import hash_by_creation
 from tests.simulation.network import network
 from tests.simulation.processes import Host, Process, clock, current_process
 from tests.simulation.scenario import LOCATIONS, STORE, Scenario, servers_of
-from tests.simulation.trace import FENCED, NEAREST, Notification, Trace
+from tests.simulation.trace import FENCE_REGION, FENCED, NEAREST, Notification, Trace
 
 RECEIVER = "webhook"
 DNS_PORT = 53
@@ -192,7 +192,7 @@ class SimulatedCluster:
         """Write a configuration in which everything that isn't an address has its default."""
         scenario = self._scenario
         files = {region: _region_settings(region) for region in scenario.regions}
-        fence = {"fence": {"countries": {"DE": scenario.regions[:1]}}}
+        fence = {"fence": {"countries": {"DE": [FENCE_REGION]}}}
         files["gslb"] = {
             "cluster": "simulated",
             "state": {"redis": [f"redis://{address(STORE)}:{REDIS_PORT}"]},

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
 from tests.simulation.scenario import FATAL, PLANNED, STORE, Action, Scenario, Step
-from tests.simulation.trace import FENCED, FENCED_CLIENT, Answer, Trace
+from tests.simulation.trace import FENCE_REGION, FENCED, FENCED_CLIENT, Answer, Trace
 
 FAILOVER_S = 3.0
 # After a fault of its own, an edge needs this long to have fresh evidence again.
@@ -124,7 +124,7 @@ def violations(scenario: Scenario, trace: Trace) -> list[Violation]:
 
 def _permitted_regions(scenario: Scenario, answer: Answer) -> list[str]:
     is_fenced = (answer.service, answer.client) == (FENCED, FENCED_CLIENT)
-    return scenario.regions[:1] if is_fenced else scenario.regions
+    return [FENCE_REGION] if is_fenced else scenario.regions
 
 
 def _can_fail_over(scenario: Scenario, death: Step, answer: Answer) -> bool:

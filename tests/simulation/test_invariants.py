@@ -20,7 +20,7 @@ RESOLVED = replace(FIRING, at_s=80.0, status="resolved")
 WRONG = {
     "no_exceptions": (KILL_REGION, Trace(exceptions=["Traceback"])),
     "answers_have_addresses": (KILL_REGION, Trace(answers=[replace(MOVED, regions=())])),
-    "fences_hold": (KILL_REGION, Trace(answers=[replace(MOVED, service=FENCED)])),
+    "fences_hold": (KILL_REGION, Trace(answers=[replace(USUAL, service=FENCED)])),
     "answers_leave_dead_regions": (KILL_REGION, Trace(answers=[LATE])),
     "healthy_regions_stay": (KILL_STORE, Trace(answers=[USUAL, MOVED])),
     "cluster_converges": (KILL_REGION, Trace(unsettled=["edge-1 sees dublin down"])),
@@ -43,9 +43,13 @@ def test_an_invariant_can_fail(name):
 
 
 def test_a_correct_failover_violates_nothing():
-    fenced = replace(LATE, service=FENCED)  # it has no other region
-    trace = Trace(answers=[USUAL, fenced, MOVED], notifications=[FIRING, RESOLVED])
+    trace = Trace(answers=[USUAL, MOVED], notifications=[FIRING, RESOLVED])
     assert violated(trace, KILL_REGION) == []
+
+
+def test_a_fenced_client_keeps_its_dead_region():
+    trace = Trace(answers=[replace(MOVED, service=FENCED)])
+    assert violated(trace, replace(KILL_REGION, host="virginia")) == []
 
 
 def test_an_edge_without_fresh_evidence_may_be_late():

@@ -50,7 +50,7 @@ def test_a_killed_region_is_left_and_used_again_in_the_same_way_for_the_same_see
 @pytest.mark.parametrize("action", [Action.FREEZE, Action.ISOLATE])
 def test_a_silent_region_is_left_while_the_store_is_down(action):
     trace = simulate(Step(Action.KILL, "redis", 20, 30), Step(action, "dublin", 30, 10))
-    assert regions_of_berlin(trace) == ["dublin", "virginia", "dublin"]
+    assert regions_of_berlin(trace) == ["dublin", "mumbai", "dublin"]
 
 
 @pytest.mark.slow
@@ -60,7 +60,7 @@ def test_a_drain_and_a_rolling_restart_send_no_alert():
         Step(Action.RESTART, "edge-1", 25, 10),
         Step(Action.RESTART, "edge-2", 40, 10),
     )
-    assert regions_of_berlin(trace) == ["dublin", "virginia", "dublin"]
+    assert regions_of_berlin(trace) == ["dublin", "mumbai", "dublin"]
     assert trace["notifications"] == []
 
 

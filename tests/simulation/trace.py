@@ -5,10 +5,11 @@ from __future__ import annotations
 import hashlib
 from dataclasses import dataclass, field
 
-# The services of a simulated cluster. Clients in Germany may get only the first region for FENCED.
+# The services of a simulated cluster. Clients in Germany may get only FENCE_REGION for FENCED.
 NEAREST = "www.example.com"
 FENCED = "bank.example.com"
 FENCED_CLIENT = "berlin"
+FENCE_REGION = "virginia"
 CLIENT_SUBNETS = {"berlin": "141.20.0.0/24", "new-york": "128.112.0.0/24"}
 
 

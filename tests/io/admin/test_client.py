@@ -59,4 +59,4 @@ def test_a_node_that_hangs_is_not_one_that_does_not_run():
             client.request_json(url, "/status", timeout_s=0.1)
     with pytest.raises(client.NodeUnreachable) as ended:
         client.request_json(url, "/status")
-    assert [one.value.answer.get("silent") for one in (hangs, ended)] == [None, True]
+    assert (hangs.value.is_refused, ended.value.is_refused) == (False, True)

@@ -16,7 +16,11 @@ def test_texts_become_what_the_fields_are():
 @pytest.mark.parametrize(
     ("model", "query", "says"),
     [
-        (ReloadQuery, "dryrun=yes", "dryrun= is unknown; known: dry_run, author, accept, now"),
+        (
+            ReloadQuery,
+            "dryrun=yes",
+            "dryrun= is unknown; known: dry_run, author, accept, skip_canary",
+        ),
         (ReloadQuery, "dry_run=true", "dry_run= should be 'yes' or 'no'"),
         (ReloadQuery, "dry_run=yes&dry_run=yes", "dry_run= appears more than once in the URL"),
         (EventsQuery, "begin=2h", "begin= is unknown; known: from, to, subject, limit, grouped"),

@@ -195,4 +195,4 @@ def test_routing_policies_in_the_comments_of_cli53_are_not_dropped(tmp_path):
 
 def test_mistakes_have_the_lines_of_the_export(tmp_path):
     text = f"{CLOUDFLARE}bad.example.com. 1 IN MX mail\n"
-    assert f"export:{text.count(chr(10))}: MX wants 2 fields" in run(tmp_path, text).stderr
+    assert f"export:{text.count(chr(10))}: MX needs 2 fields" in run(tmp_path, text).stderr
