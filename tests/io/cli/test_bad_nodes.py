@@ -19,7 +19,7 @@ from tests.support.sandbox import Sandbox
 
 
 def http_response(body, status=200):
-    return b"HTTP/1.1 %d X\r\nContent-Length: %d\r\n\r\n%b" % (status, len(body), body)
+    return b"HTTP/1.0 %d X\r\nContent-Length: %d\r\n\r\n%b" % (status, len(body), body)
 
 
 def json_response(document, status=200):
