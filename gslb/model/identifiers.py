@@ -31,6 +31,11 @@ class NodeId:
         return f"{self.name}/{self.instance}" if self.instance else self.name
 
 
+def is_region_node(node: str) -> bool:
+    """Return whether this is the name of a region's node. Otherwise it is that of an edge."""
+    return bool(node.partition("/")[2])
+
+
 class ServerKey(NamedTuple):
     """A server within its region: `web/web-1`. `server` is "" if the text names only a pool."""
 

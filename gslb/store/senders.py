@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from gslb.health.overrides import region_of
-from gslb.model.identifiers import NodeId
+from gslb.model.identifiers import NodeId, is_region_node
 
 # The fields of a region node's report that all nodes accept. The others count only in its own
 # region; `overrides` is filtered by target.
@@ -67,8 +67,10 @@ class Senders:
         if names is None:
             # With keys, a region's key could otherwise sign for an edge of the same name.
             return not self.keys
-        name = self._region_of(node) if kind == "region" else node
-        return name in names
+        if kind != "region":
+            return node in names
+        # Readers derive the role from the name: `eu-west` or `eu-west/` would pass as an edge.
+        return is_region_node(node) and self._region_of(node) in names
 
     def _region_of(self, node: str) -> str:
         name = NodeId.parse(node).name

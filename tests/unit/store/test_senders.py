@@ -48,7 +48,9 @@ KEYS = {"edge-1": frozenset({b"1"}), "eu": frozenset({b"2"}), "us": frozenset({b
         ("region", "eu/a", True),
         ("region", "edge-1/a", False),
         ("region", "mars/a", False),
-        ("region", "eu", True),
+        # Other nodes would count these as running edges, and not page when a real one fails.
+        ("region", "eu", False),
+        ("region", "eu/", False),
         ("view", "edge-1/a", False),
     ],
 )
