@@ -23,7 +23,7 @@ from gslb.common.lww_map import HybridClock
 from gslb.common.report_fields import Count, Displayed, Entries, ReportType
 from gslb.common.text import one_line
 from gslb.control.history.models import EventResponse
-from gslb.model.identifiers import NodeId
+from gslb.model.identifiers import NodeId, is_region_node
 from gslb.store.senders import Senders
 from gslb.store.signatures import Signer
 from gslb.store.store import EVENTS, NODE_NAME
@@ -102,11 +102,6 @@ class Entry:
 
 _ENTRY = ReportType[Entry | None](Entry, default=None)
 _SENT_FIELDS = tuple(field.name for field in fields(Entry) if field.name != "node")
-
-
-def is_region_node(node: str) -> bool:
-    """Return whether a node belongs to a region. Otherwise it is an edge."""
-    return NodeId.parse(node).name != node
 
 
 class EventClock:

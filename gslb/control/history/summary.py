@@ -9,10 +9,10 @@ from dataclasses import replace
 from datetime import datetime
 from typing import TypeVar
 
-from gslb.control.history.entries import Entry, is_region_node
+from gslb.control.history.entries import Entry
 from gslb.control.history.models import PastOverride, PastProblem, ServiceImpact, ServiceTotals
 from gslb.control.history.sums import FAILED, P95_US, REQUESTS, Sums, added
-from gslb.model.identifiers import NodeId, OverrideTarget
+from gslb.model.identifiers import NodeId, OverrideTarget, is_region_node
 from gslb.store.senders import Senders
 
 Interval = TypeVar("Interval", PastProblem, PastOverride)

@@ -21,7 +21,7 @@ from types import MappingProxyType
 from typing import Any, NamedTuple
 
 from gslb.common.text import one_line
-from gslb.control.history.entries import AHEAD_MAX_MS, BATCH_MAX_BYTES, NAME_MAX, is_region_node
+from gslb.control.history.entries import AHEAD_MAX_MS, BATCH_MAX_BYTES, NAME_MAX
 from gslb.control.history.problems import RegionTraffic, ServiceTraffic
 from gslb.control.traffic.latency import (
     BUCKETS,
@@ -33,7 +33,7 @@ from gslb.control.traffic.latency import (
     merge,
     p95_of,
 )
-from gslb.model.identifiers import NodeId
+from gslb.model.identifiers import NodeId, is_region_node
 from gslb.model.regions import REGIONS_MAX
 from gslb.store.signatures import Signer
 from gslb.store.store import NODE_NAME, NUMBER_MAX

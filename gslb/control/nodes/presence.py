@@ -15,7 +15,7 @@ from gslb.control.nodes.models import STOPPED_BY
 from gslb.control.nodes.problems import Absence, absent_nodes, lost_nodes
 from gslb.control.plans.component import Plans
 from gslb.control.sync.store_sync import StoreSync
-from gslb.model.identifiers import NodeId
+from gslb.model.identifiers import NodeId, is_region_node
 from gslb.model.problems import Problem
 from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.context import NodeContext
@@ -72,11 +72,13 @@ class NodePresence(Component):
     # ------------------------------------------------------------ problems
     def stopped(self) -> set[str]:
         """Returns the edges that were stopped on purpose while others run. They cause no page."""
-        return set(filter(_is_edge, self._left)) if self._running_edges() else set()
+        if not self._running_edges():
+            return set()
+        return {node for node in self._left if not is_region_node(node)}
 
     def _running_edges(self) -> set[str]:
         nodes = self.sync.lost.present() | {self._context.node}
-        return {node for node in nodes if _is_edge(node) and node not in self._left}
+        return {node for node in nodes if not is_region_node(node) and node not in self._left}
 
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
         yield from lost_nodes(
@@ -124,7 +126,7 @@ class NodePresence(Component):
 
     def _site(self, node: str) -> _Site:
         """Returns the edge or the region of a node, under its current name."""
-        if _is_edge(node):
+        if not is_region_node(node):
             return _Site(node, is_edge=True)
         name = NodeId.parse(node).name
         return _Site(self._plans.plan.former.get(name, name), is_edge=False)
@@ -136,7 +138,3 @@ class NodePresence(Component):
         address = edge_settings(config, name).admin if is_edge else config.balancers[name].admin
         since, author = stop or (0.0, "")
         return Absence(name, is_edge, stop is not None, author, since, admin_url(config, address))
-
-
-def _is_edge(node: str) -> bool:
-    return not NodeId.parse(node).instance

@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 from typing import NamedTuple
 
 from gslb.control.nodes.differences import Difference
-from gslb.model.identifiers import NodeId
+from gslb.model.identifiers import NodeId, is_region_node
 from gslb.model.problems import Level, Problem
 
 
@@ -111,8 +111,7 @@ def lost_nodes(
 
 def _region_of(node: str) -> str:
     """Returns the region of a region node, and "" for an edge."""
-    node_id = NodeId.parse(node)
-    return node_id.name if node_id.instance else ""
+    return NodeId.parse(node).name if is_region_node(node) else ""
 
 
 def node_differences(differences: Iterable[Difference]) -> Iterator[Problem]:
