@@ -1,7 +1,4 @@
-"""The requests that a drill sends to the admin API of an edge.
-
-The types below have only those fields of the responses that a drill reads.
-"""
+"""The requests that a drill sends to the admin API of an edge."""
 
 from __future__ import annotations
 
@@ -9,83 +6,31 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 from gslb.admin import client
+from gslb.admin.explanation import Explanation
+from gslb.control.alerts.models import AlertsResponse, AlertSummary
 from gslb.control.history.models import EventResponse, EventsResponse
+from gslb.control.monitors.responses import MonitoredRegion, ResolvedTarget
+from gslb.control.status.cluster_responses import ClusterResponse
+from gslb.health.overrides import ActiveOverride
 
 EVENTS_MAX = 300
 ALL_RULES = "*"
 
 
-# ---------------------------------------------------------------- GET /status
-@dataclass(frozen=True, slots=True)
-class _Region:
-    state: str
-    reason: str
-
-
-@dataclass(frozen=True, slots=True)
-class _Override:
-    target: str
-    action: str
-    author: str
-    reason: str
-
-
-@dataclass(frozen=True, slots=True)
-class _Alert:
-    rule: str
-    subject: str
-
-
-@dataclass(frozen=True, slots=True)
-class _TargetName:
-    addresses: Sequence[str] = ()
-
-
 @dataclass(frozen=True, slots=True)
 class DrilledEdgeStatus:
-    """The status of the edge. The pre-checks must not pass because a field is missing."""
+    """The fields of `GET /status` that a drill reads.
 
-    regions: Mapping[str, _Region]
+    Unlike the sections of the status, it has no defaults for the fields of the pre-checks, which
+    must not pass because one is missing.
+    """
+
+    regions: Mapping[str, MonitoredRegion]
     stale: bool
     isolated: bool
-    overrides: Sequence[_Override]
-    alerts: Sequence[_Alert]
-    targets: Mapping[str, _TargetName] = field(default_factory=dict)
-
-
-# ---------------------------------------------------------------- GET /alerts
-@dataclass(frozen=True, slots=True)
-class _Silence:
-    rule: str
-
-
-@dataclass(frozen=True, slots=True)
-class _Alerts:
-    silences: Sequence[_Silence]
-
-
-# ---------------------------------------------------------------- GET /cluster
-@dataclass(frozen=True, slots=True)
-class _Cluster:
-    at: float
-
-
-# ---------------------------------------------------------------- GET /explain
-@dataclass(frozen=True, slots=True)
-class _Note:
-    stage: str
-    kept: bool
-
-
-@dataclass(frozen=True, slots=True)
-class _Candidate:
-    name: str
-    notes: Sequence[_Note]
-
-
-@dataclass(frozen=True, slots=True)
-class _Explanation:
-    regions: Sequence[_Candidate]
+    overrides: Sequence[ActiveOverride]
+    alerts: Sequence[AlertSummary]
+    targets: Mapping[str, ResolvedTarget] = field(default_factory=dict)
 
 
 class DrilledEdge:
@@ -99,7 +44,7 @@ class DrilledEdge:
 
     def unix_s(self) -> float:
         """Return the Unix time by the edge's clock, which also timestamps its events."""
-        return client.request(self.url, "/cluster", _Cluster).at
+        return client.request(self.url, "/cluster", ClusterResponse).at
 
     def events_since(self, from_s: float) -> Sequence[EventResponse]:
         """Return the grouped events since a Unix time, newest first."""
@@ -108,9 +53,7 @@ class DrilledEdge:
 
     def is_fenced_in(self, service: str, address: str, region: str) -> bool:
         """Return whether a fence leaves the client at `address` no other region than `region`."""
-        explanation = client.request(
-            self.url, "/explain", _Explanation, name=service, client=address
-        )
+        explanation = client.request(self.url, "/explain", Explanation, name=service, client=address)
         return all(
             any(note.stage in {"fence", "address"} and not note.kept for note in other.notes)
             for other in explanation.regions
@@ -118,7 +61,7 @@ class DrilledEdge:
         )
 
     def are_all_alerts_silenced(self) -> bool:
-        silences = client.request(self.url, "/alerts", _Alerts).silences
+        silences = client.request(self.url, "/alerts", AlertsResponse).silences
         return any(silence.rule == ALL_RULES for silence in silences)
 
     def silence_all_alerts(self, duration_s: float, reason: str) -> None:
