@@ -187,12 +187,12 @@ export function activeOverrides(aside = null) {
   return section("active-overrides", "Active overrides", aside, content);
 }
 
-const EVENT_ICONS = { override: "override", clients: "moved", reload: "change", plan: "change" };
+const EVENT_ICONS = { override: "override", clients: "moved" };
 
 function eventIconName(event) {
   if (EVENT_ICONS[event.kind]) return EVENT_ICONS[event.kind];
   if (["up", "serving", "resolved", "ended"].includes(event.state)) return "ok";
-  if (["down", "failed", "lost"].includes(event.state)) return "down";
+  if (["down", "failed"].includes(event.state)) return "down";
   return "change";
 }
 

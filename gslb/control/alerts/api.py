@@ -26,9 +26,7 @@ class SilenceRequest(StrictModel):
         Le(7 * 86_400),
         doc("the duration in seconds; 0 ends this silence"),
     ] = 3600.0
-    reason: Annotated[str, MaxLen(TEXT_MAX), doc("the reason, which is shown with the silence")] = (
-        ""
-    )
+    reason: Annotated[str, MaxLen(TEXT_MAX), doc("the reason, shown with the silence")] = ""
     author: Annotated[
         str,
         MaxLen(TEXT_MAX),

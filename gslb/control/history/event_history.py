@@ -46,7 +46,7 @@ class EventHistory(SharedHistory[Entry]):
     """
 
     kind = EVENTS
-    messages_max = 10_000  # about 10 MB in Redis, at limit 80 MB
+    messages_max = 10_000  # about 10 MB in Redis, at most 80 MB
     title = "the history"
 
     def __init__(

@@ -69,9 +69,8 @@ class DashboardFeed(Component):
                 event = await self._newest()
                 now = time.monotonic()
                 if event is not sent or now - sent_at > IDLE_TIMEOUT_S / 2:
-                    async with asyncio.timeout(
-                        IDLE_TIMEOUT_S
-                    ):  # the client may have stopped reading
+                    # The client may have stopped reading.
+                    async with asyncio.timeout(IDLE_TIMEOUT_S):
                         await response.write(event if event is not sent else HEARTBEAT)
                     sent = event
                     sent_at = now

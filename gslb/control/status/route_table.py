@@ -8,11 +8,7 @@ from __future__ import annotations
 
 from gslb.config.compile.balancer import compile_route
 from gslb.config.schema.region import BalancerSection
-from gslb.control.status.region_responses import (
-    ConditionSummary,
-    RegionRoutes,
-    RouteSummary,
-)
+from gslb.control.status.region_responses import ConditionSummary, RegionRoutes, RouteSummary
 from gslb.model import Redirect, Region, Respond, Route, Split
 
 ROUTES_SHOWN_MAX = 1000

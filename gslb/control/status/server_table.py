@@ -11,9 +11,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Annotated, NamedTuple
 
 from gslb.common.report_fields import Count, Displayed, Entries, Quantity, ReportType, Row
-from gslb.control.status.region_responses import (
-    RegionServer,
-)
+from gslb.control.status.region_responses import RegionServer
 
 ROWS_MAX = 1000  # for each region; unhealthy servers come first
 TEXT_MAX = 200
