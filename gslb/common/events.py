@@ -35,7 +35,7 @@ class Event:
         state: Its new state, or the operator's action.
         text: A sentence for operators.
         author: The operator who requested the change; "" if there is none.
-        details: Further facts, such as the reason (`reason`).
+        details: Further facts, such as `reason`.
         at_s: The time, on the monotonic clock of this host.
     """
 

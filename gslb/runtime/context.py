@@ -264,7 +264,7 @@ class NodeContext(NodeOptions):
         return (at_ms - self.scoreboard.rows[0].header[CLOCK_WRONG_MS]) / 1000
 
     def sent_ms(self, report: Report) -> int:
-        """Returns the sender's `clock` at the time of a report. Older versions used Unix time."""
+        """Returns the sender's `clock` at the time of a report; the Unix time if it has none."""
         return sender_time_ms(report) or int(self.unix_s() * 1000)
 
     @property

@@ -38,7 +38,7 @@ class Inherited:
     sockets: dict[Key, deque[socket.socket]] = field(default_factory=lambda: defaultdict(deque))
     lock: tuple[str, int] | None = None  # the state directory and the descriptor that locks it
     old_workers: tuple[int, ...] = ()  # the predecessor's, which still serve
-    old_worker_table: OldWorkerTable | None = None  # None from an older version
+    old_worker_table: OldWorkerTable | None = None
     dry_run: bool = False  # only check whether this program can start
 
     def has(self, kind: int, host: str, port: int) -> bool:
@@ -134,9 +134,9 @@ def unpack(environment: MutableMapping[str, str]) -> Inherited:
         path, lock = values["lock"]
         os.set_inheritable(lock, False)
         inherited.lock = path, lock
-        if (table := values.get("old_worker_table")) is not None:
-            os.set_inheritable(table, False)
-            inherited.old_worker_table = OldWorkerTable(table)
+        table = values["old_worker_table"]
+        os.set_inheritable(table, False)
+        inherited.old_worker_table = OldWorkerTable(table)
     except (ValueError, KeyError, TypeError, OSError) as error:
         raise NodeError(f"{VARIABLE} can't be used: {error}: start the node without it") from error
     return inherited

@@ -226,7 +226,7 @@ class LostUpdates(Message):
 
 @dataclass(frozen=True, slots=True)
 class DnsUpdateAnswer(Message):
-    """The RCODE or TSIG error for a DnsUpdate. `reason` is the reason of a refusal, for the log."""
+    """The RCODE or TSIG error for a DnsUpdate. `reason` explains a refusal in the log."""
 
     mac: bytes
     is_forwarded: bool

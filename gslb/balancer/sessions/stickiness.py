@@ -475,7 +475,7 @@ class StickTable:
         return entry[0]
 
     def newest(self, now: int, count_max: int) -> list[tuple[bytes, str, int]]:
-        """Return the unexpired ones of the `most` sessions that were used last.
+        """Return the unexpired ones of the `count_max` sessions that were used last.
 
         Each is the hash of its key, the id of its server, and when it was renewed.
         """

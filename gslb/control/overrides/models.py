@@ -30,7 +30,7 @@ class OverrideChange:
     Attributes:
         target: The target, as the operator wrote it.
         action: See Override.
-        reason: The reason.
+        reason: Why the operator sets it.
         author: The operator.
         duration_s: When the override expires; None for never.
         sessions_until_s: When the sessions must leave a draining region; None for never.

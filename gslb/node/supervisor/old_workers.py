@@ -20,9 +20,7 @@ from gslb.runtime.stall_timer import StallTimer
 OLD_MAX = 4  # old workers for each new one; if there are more, the oldest ones end
 SURPLUS_S = 10.0  # surplus old workers end after this time, as when the node stops
 LATE_S = 5.0  # a worker that is this late is killed
-# A worker without a heartbeat for this time is killed. Workers of the previous version have no
-# heartbeat, and exit within 60 s.
-HANG_S = 65.0
+HANG_S = 65.0  # a worker without a heartbeat for this time is killed
 
 log = logging.getLogger("gslb.parent")
 

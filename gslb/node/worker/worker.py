@@ -54,7 +54,7 @@ from gslb.runtime.shared_memory import (
 BEAT_INTERVAL_S = 0.25
 FAILURES_INTERVAL_S = 1.0
 DRAIN_GRACE_S = 10.0
-# used after a restart in place if the new program is an older version, which sends no time
+# used if a worker gets SIGUSR2 without a row in the OldWorkerTable, which would hold its deadline
 HANDOVER_GRACE_S = 60.0
 GC_THRESHOLD = 100_000
 MESSAGES_MAX = 1024
