@@ -11,7 +11,6 @@ import time
 from pathlib import Path
 
 import click
-from pydantic import ValidationError
 
 from gslb.admin import client, unix_socket
 from gslb.admin.operators import fingerprint
@@ -19,7 +18,6 @@ from gslb.cli.answers import EXIT_FAILURE, EXIT_OK, show
 from gslb.cli.keys import new_token
 from gslb.cli.options import config_option, exit_on_signals, json_option
 from gslb.cli.terminal import new_console
-from gslb.common.json_documents import from_json
 from gslb.config.compile.plan import compile_plan, edge_settings
 from gslb.config.load import load
 from gslb.control.status.cluster_responses import ClusterResponse
@@ -185,9 +183,9 @@ def _wait_until_ready(cluster: Cluster, signals: _Signals) -> None:
         for name, member in cluster.members.items():
             if not member.running:
                 raise NodeError(f"{name} doesn't start: {cluster.log_tail(name) or 'no output'}")
-        with contextlib.suppress(NoAnswer, KeyError, ValidationError):
+        with contextlib.suppress(NoAnswer):
             _require_own_node(url, cluster.folder)
-            view = from_json(ClusterResponse, get(f"{url}/v1/cluster").json())
+            view = get(f"{url}/v1/cluster").parse(ClusterResponse)
             all_up = all(region.state is State.UP for region in view.regions)
             if view.nodes.reporting == node_count and all_up:
                 return

@@ -11,7 +11,6 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from urllib.parse import urlsplit
 
-from gslb.common.json_documents import from_json
 from gslb.config.compile.plan import edge_settings
 from gslb.control.monitors.responses import RegionHealthSection
 from gslb.model import Location, Region
@@ -127,8 +126,8 @@ class Rehearsal:
             expected = self._nearest(client, regions).name
             actual = self._dns_region(client)
             if expected != actual:
-                document = get(f"{self._admin}/v1/status").json()
-                status = from_json(RegionHealthSection, document).regions[expected]
+                health = get(f"{self._admin}/v1/status").parse(RegionHealthSection)
+                status = health.regions[expected]
                 views = [
                     f"{source}: {evidence.message}, {evidence.age_s} s ago"
                     for source, evidence in status.evidence.items()
@@ -171,9 +170,7 @@ class Rehearsal:
         def all_up() -> bool:
             self._nearest_answers(self._regions.values())
             name, location = self._front_region()
-            statuses = from_json(
-                RegionHealthSection, get(f"{self._admin}/v1/status").json()
-            ).regions
+            statuses = get(f"{self._admin}/v1/status").parse(RegionHealthSection).regions
             # Before all regions are up, answers are right only by chance.
             up = all(
                 region in statuses and statuses[region].state == "up" for region in self._regions
