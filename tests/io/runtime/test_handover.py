@@ -136,6 +136,7 @@ def predecessor():
             "sockets": [os.dup(sock.fileno())],
             "lock": ["", os.dup(0)],
             "elders": [],
+            "old_worker_table": OldWorkerTable().descriptor,
         }
         found = unpack({VARIABLE: json.dumps({**words, "rehearsal": dry_run})})
         opened.extend([sock, *found.sockets[kind, host_port(host, port)]])
