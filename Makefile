@@ -11,10 +11,10 @@ unexport PYTHONDONTWRITEBYTECODE  # without cached bytecode the tests need a fif
 
 # Both environment targets write to .venv.
 .NOTPARALLEL:
-.PHONY: help .venv demo check test test-all lint format lint-ci docs guards image screenshots bench judge sessions clients drill-report simulate soak attack combinations differential failover-load apps fuzz fuzz-codec lock newest clean fresh oldest
+.PHONY: help .venv demo check test test-all lint format lint-ci docs guards image screenshots bench compare-failures sessions clients drill-report simulate soak attack combinations differential failover-load apps fuzz fuzz-codec lock newest clean fresh oldest
 
 help:  ## list the targets
-	@grep -hE '^[a-z.-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## */\t/' | expand -t 10
+	@grep -hE '^[a-z.-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## */\t/' | expand -t 18
 
 .venv: .venv/.tools  ## install gslb, the test tools and the linters in .venv
 
@@ -48,7 +48,7 @@ help:  ## list the targets
 demo: .venv/.runtime  ## run two edges and three regions on loopback, with a dashboard that can kill a region (Ctrl-C stops them)
 	@exec $(BIN)/gslb demo
 
-fresh:  ## run `make demo` and `make test` as an ordinary user on a new, minimal Debian; FRESH=--help says more
+fresh:  ## run `make demo` and `make test` as an ordinary user on a new, minimal Debian; FRESH=--help lists the options
 	.ci/apt mmdebstrap:mmdebstrap
 	python3 -m tests.fresh $(if $(strip $(PYTHON)),--python $(PYTHON)) $(FRESH)
 
@@ -91,11 +91,11 @@ guards: .venv/.tools  ## remove each guard from a copy of the code: a test must 
 	.ci/apt redis-server:redis-server
 	$(BIN)/pytest --numprocesses 3 --require-programs -m guards tests/repo/test_guards.py
 
-image: .venv/.tools  ## build the image without Docker, on a Debian of its own, and ask it
+image: .venv/.tools  ## build the image without Docker, in a separate Debian root, and test it
 	.ci/apt buildah:buildah mmdebstrap:mmdebstrap
 	$(BIN)/pytest -m image tests/repo/test_image.py
 
-screenshots: .venv/.tools  ## make pictures of the dashboard in light, dark and phone width, and an animation of a failover; TO=folder
+screenshots: .venv/.tools  ## take screenshots of the dashboard in light, dark and phone width, and an animation of a failover; TO=folder
 	.ci/apt redis-server:redis-server chromium:chromium img2webp:webp
 	$(BIN)/python -m tests.support.screenshots $(or $(TO),screenshots)
 
@@ -104,16 +104,16 @@ bench: .venv/.tools  ## compare CPU time with gdnsd, nginx and HAProxy; BENCH="-
 		h2load:nghttp2-client openssl:openssl
 	$(BIN)/python tests/bench/run.py $(BENCH)
 
-judge: .venv/.tools  ## count what clients notice when servers fail, with gslb, nginx and HAProxy; PAIRWISE=1 tries gslb in more ways
+compare-failures: .venv/.tools  ## count client errors when servers fail behind gslb, nginx and HAProxy; PAIRWISE=1 tries more gslb settings
 	.ci/apt nginx:nginx haproxy:haproxy taskset:util-linux
-	$(BIN)/python -m tests.judge --runs $(or $(RUNS),5) $(if $(PAIRWISE),--pairwise) $(JUDGE)
+	$(BIN)/python -m tests.failures --runs $(or $(RUNS),5) $(if $(PAIRWISE),--pairwise) $(FAILURES)
 
-sessions: .venv/.tools  ## count the log-ins that users of a shop lose by each event; SESSIONS="--only reload" runs some, SESSIONS=--docs renews the table in docs/sessions.md
+sessions: .venv/.tools  ## count the sessions that users of a shop lose in each event; SESSIONS="--only reload" runs some, SESSIONS=--docs updates the table in docs/sessions.md
 	.ci/apt redis-server:redis-server chromium:chromium
 	$(BIN)/pytest -m browser tests/sessions
 	$(BIN)/python -m tests.sessions $(SESSIONS)
 
-clients: .venv/.tools  ## measure when clients of a lost region are served again, with gslb and with others; CLIENTS=--help says more
+clients: .venv/.tools  ## measure when clients of a failed region are served again, with gslb and other products; CLIENTS=--help lists the options
 	.ci/apt ip:iproute2 nft:nftables nginx:nginx unbound:unbound curl:curl go:golang-go java:default-jdk-headless \
 		chromium:chromium dig:bind9-dnsutils nsd:nsd knotd:knot gdnsd:gdnsd pdns_server:pdns-server \
 		/usr/share/doc/pdns-backend-bind:pdns-backend-bind /usr/share/doc/pdns-backend-geoip:pdns-backend-geoip
@@ -125,19 +125,19 @@ drill-report: .venv/.runtime  ## run each drill RUNS times and print percentiles
 	.ci/apt redis-server:redis-server
 	$(BIN)/gslb drill eu-west --runs $(or $(RUNS),50) --kinds $(or $(KINDS),all) --for 10s
 
-attack: .venv/.tools  ## attack a cluster from every position while it loses a region; ATTACK=--short tries one of each class
+attack: .venv/.tools  ## attack a cluster from every position during a region failure; ATTACK=--short tries one of each class
 	.ci/apt redis-server:redis-server
 	$(BIN)/python -m tests.attack $(ATTACK)
 
-combinations: .venv/.tools  ## start every pair of documented settings with real nodes; COMBINATIONS="--seed 1" mixes them anew
+combinations: .venv/.tools  ## start every pair of documented settings with real nodes; COMBINATIONS="--seed 1" uses other combinations
 	.ci/apt haproxy:haproxy curl:curl
 	$(BIN)/python -m tests.combinations $(COMBINATIONS)
 
-differential: .venv/.tools  ## send generated legitimate load through nginx and gslb for MINUTES; DIFFERENTIAL=--ci takes a minute, --help says more
+differential: .venv/.tools  ## send generated legitimate load through nginx and gslb for MINUTES; DIFFERENTIAL=--ci takes a minute, --help lists the options
 	.ci/apt nginx:nginx ip:iproute2
 	$(BIN)/python -m tests.differential --minutes $(MINUTES) $(if $(SEED),--seed $(SEED)) $(DIFFERENTIAL)
 
-failover-load: .venv/.tools  ## kill a region with 5,000 busy TLS clients, which all reconnect at once; FAILOVER=--help says more
+failover-load: .venv/.tools  ## kill a region with 5,000 busy TLS clients, which all reconnect at once; FAILOVER=--help lists the options
 	.ci/apt ip:iproute2
 	$(BIN)/python -m tests.differential.failover $(FAILOVER)
 
@@ -149,7 +149,7 @@ apps: .venv/.tools  ## run git, S3, Django, etcd and a browser behind a region a
 	-command -v weed .cache/seaweedfs/bin/weed || micromamba create -qy -p .cache/seaweedfs -c conda-forge seaweedfs
 	PATH="$$PATH:$(CURDIR)/.cache/seaweedfs/bin" $(BIN)/python -m tests.apps $(APPS)
 
-fuzz: .venv/.tools  ## look for inputs that take time, for MINUTES
+fuzz: .venv/.tools  ## search for inputs that are slow to process, for MINUTES
 	$(BIN)/python -m tests.attack.fuzz --minutes $(MINUTES)
 
 fuzz-codec: .venv/.tools  ## fuzz the codec of HTTP/2 under AddressSanitizer, for MINUTES; FUZZ=--planted tests the fuzzer
@@ -161,7 +161,7 @@ soak: .venv/.tools  ## run a cluster under load for MINUTES, with a random fault
 	.ci/apt redis-server:redis-server ip:iproute2
 	$(BIN)/python -m tests.chaos.soak --minutes $(MINUTES) $(if $(SEED),--seed $(SEED))
 
-simulate: .venv/.tools  ## run whole clusters on a virtual clock through random faults for MINUTES; SEED=7 replays one, SIMULATE=--help says more
+simulate: .venv/.tools  ## run whole clusters on a virtual clock through random faults for MINUTES; SEED=7 replays one, SIMULATE=--help lists the options
 	$(BIN)/python -m tests.simulation $(if $(SEED),--seed $(SEED),--minutes $(MINUTES)) $(SIMULATE)
 
 LOCK := .cache/lock/bin/uv --quiet pip compile --upgrade --universal --generate-hashes --no-annotate \
@@ -179,7 +179,7 @@ newest:  ## run lint and the tests with the newest release of each package, in .
 	.cache/newest/bin/python -m pip --quiet install --upgrade --upgrade-strategy eager --editable '.[build,test,lint]'
 	$(MAKE) --assume-old=.venv/.tools BIN=.cache/newest/bin lint test-all
 
-# Needs Python 3.11: old releases have no wheels for newer ones. pip fails if a bound can't be installed exactly.
+# Needs Python 3.11: old releases have no wheels for newer ones. pip fails if a lower bound can't be installed exactly.
 oldest:  ## run the tests with the lowest release of each package that pyproject.toml allows, in .cache/oldest
 	PYTHON="$(PYTHON)" .ci/venv .cache/oldest
 	sed -nE 's/^[^#"]*"([a-z0-9.-]+)(\[[a-z]+\])?>=([0-9.]+).*/\1==\3/p' pyproject.toml > .cache/oldest/bounds.txt

@@ -25,7 +25,7 @@ VOLUME /var/lib/gslb
 # 9470 is the admin address of the sample configurations here; set GSLB_HEALTH if yours differs.
 HEALTHCHECK --interval=5s --timeout=3s --start-period=10s --retries=3 \
     CMD ["python", "-c", "import os, urllib.request as r; r.urlopen(os.environ['GSLB_HEALTH'], timeout=2)"]
-# The node ends its workers itself and lets them drain for 10 seconds.
+# The node stops its own workers, after draining them for 10 seconds.
 STOPSIGNAL SIGTERM
 ENTRYPOINT ["gslb"]
 CMD ["--help"]

@@ -1,12 +1,12 @@
 # Mumbai.
 region: ap-south
 location: {latitude: 19.08, longitude: 72.88, country: IN}
-addresses: ["203.0.113.10", "2001:db8:3::10"]   # what DNS answers
+addresses: ["203.0.113.10", "2001:db8:3::10"]   # the addresses in DNS answers
 url: "http://127.0.0.1:8103"            # where the front door sends clients, and where edges probe
-capacity: 20000                        # requests a second this region can hold
+capacity: 20000                        # requests per second that this region can serve
 
 balancer:
-  workers: auto                        # data processes: one per core
+  workers: auto                        # worker processes: one per core
   listen: ["127.0.0.1:8103"]
   admin: "127.0.0.1:9473"
   routes:                              # the first that matches; a service's host also matches by this region's url
@@ -19,4 +19,4 @@ balancer:
         - {id: web-2, host: 127.0.0.1, port: 9022}
         - {id: web-3, host: 127.0.0.1, port: 9023}
       health: {type: http, path: /health, interval: 1s, timeout: 500ms, rise: 2, fall: 3}
-      retries: {attempts: 2}           # the first included; again only after a failed connect, on a fresh server
+      retries: {attempts: 2}           # including the first; a failed connect is retried on another server

@@ -1,12 +1,12 @@
 # Northern Virginia.
 region: us-east
 location: {latitude: 38.95, longitude: -77.45, country: US}
-addresses: ["198.51.100.10", "2001:db8:2::10"]   # what DNS answers
+addresses: ["198.51.100.10", "2001:db8:2::10"]   # the addresses in DNS answers
 url: "http://127.0.0.1:8102"            # where the front door sends clients, and where edges probe
-capacity: 20000                        # requests a second this region can hold
+capacity: 20000                        # requests per second that this region can serve
 
 balancer:
-  workers: auto                        # data processes: one per core
+  workers: auto                        # worker processes: one per core
   listen: ["127.0.0.1:8102"]
   admin: "127.0.0.1:9472"
   routes:                              # the first that matches; a service's host also matches by this region's url
@@ -19,12 +19,12 @@ balancer:
         - {id: web-2, host: 127.0.0.1, port: 9012}
         - {id: web-3, host: 127.0.0.1, port: 9013}
       health: {type: http, path: /health, interval: 1s, timeout: 500ms, rise: 2, fall: 3}
-      retries: {attempts: 2}           # the first included; again only after a failed connect, on a fresh server
-      scaling:                         # servers come and go by load; `gslb scaling` tells why
+      retries: {attempts: 2}           # including the first; a failed connect is retried on another server
+      scaling:                         # autoscaling; `gslb scaling` shows its decisions
         min: 3
         max: 6
         window: 10s
-        up: {requests: 300}            # a second, of each server
+        up: {requests: 300}            # per second and server
         down: {requests: 50}
         cooldown: {up: 20s, down: 30s}
         drain: 10s

@@ -4,8 +4,8 @@
 #   docker compose -f deploy/compose/compose.yaml up --build
 #   dig @127.0.0.1 -p 5300 www.example.com +subnet=141.20.0.0/16     # a client in Germany
 #   curl -sL --resolve www.example.com:8080:127.0.0.1 http://www.example.com:8080/hello
-#   docker compose -f deploy/compose/compose.yaml stop eu-west       # … and ask again after a few seconds
-# The nodes have fixed addresses, since DNS hands them out and the front door redirects to them.
+#   docker compose -f deploy/compose/compose.yaml stop eu-west       # … and query again after a few seconds
+# The nodes have fixed addresses, since DNS returns them and the front door redirects to them.
 name: gslb
 
 x-node: &node
@@ -17,10 +17,10 @@ x-node: &node
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
-  sysctls: {net.ipv4.ip_unprivileged_port_start: "0"}   # port 80 without any right
+  sysctls: {net.ipv4.ip_unprivileged_port_start: "0"}   # port 80 without privileges
   ulimits: {nofile: 65536}
   tmpfs: [/tmp]
-  environment:                    # config/gslb.yaml names them
+  environment:                    # referenced in config/gslb.yaml
     CLUSTER_KEY: "${CLUSTER_KEY:?make deploy/compose/.env first, as compose.yaml says}"
     REDIS_EU_WEST: "redis://:${REDIS_PASSWORD}@172.28.0.31:6379/0"
     REDIS_US_EAST: "redis://:${REDIS_PASSWORD}@172.28.0.32:6379/0"
@@ -85,7 +85,7 @@ services:
     command: [ap-south, "0.0.0.0:9001", "0.0.0.0:9002", "0.0.0.0:9003"]
     networks: {gslb: {ipv4_address: 172.28.0.23}}
 
-  # Nobody waits for a Redis: nodes start, and answer, without any.
+  # Nodes don't depend on Redis: they start and serve without it.
   redis-eu-west:
     <<: *redis
     networks: {gslb: {ipv4_address: 172.28.0.31}}

@@ -37,7 +37,8 @@ spec:
             - {name: dns-tcp, containerPort: 5300, protocol: TCP}
             - {name: http, containerPort: 8080}
             - {name: admin, containerPort: 9470}
-          # Only the start asks control, whose stall no query feels; a worker that hangs is replaced by its parent.
+          # Only the startup probe uses the control process: a stall there affects no query.
+          # The supervisor replaces hung workers.
           startupProbe: {httpGet: {path: /healthz, port: admin}, periodSeconds: 1, failureThreshold: 60}
           readinessProbe: {tcpSocket: {port: dns-tcp}, periodSeconds: 2, failureThreshold: 2}
           resources: {requests: {cpu: 500m, memory: 256Mi}, limits: {memory: 1Gi}}
@@ -59,7 +60,7 @@ metadata:
   labels: {app.kubernetes.io/name: gslb, app.kubernetes.io/component: edge}
 spec:
   type: LoadBalancer
-  externalTrafficPolicy: Local   # keeps the client's address: steering goes by it
+  externalTrafficPolicy: Local   # preserves the client address, which steering uses
   selector: {app.kubernetes.io/name: gslb, app.kubernetes.io/component: edge}
   ports:
     - {name: dns-udp, port: 53, targetPort: dns-udp, protocol: UDP}

@@ -13,5 +13,5 @@ images:
 configMapGenerator:
   - name: gslb-config
     files: [config/gslb.yaml, config/eu-west.yaml, config/us-east.yaml]
-# The name stays, so that a change reaches the nodes as files: then `gslb reload`, or a rollout.
+# No hash suffix, so that a change updates the mounted files. Apply it with `gslb reload` or a rollout.
 generatorOptions: {disableNameSuffixHash: true}

@@ -1,4 +1,4 @@
-# This region's Redis. Nobody waits for it, and it keeps nothing that is not said again in half a second.
+# This region's Redis. Nodes don't depend on it. It needs no persistence: reports are rewritten twice a second.
 apiVersion: apps/v1
 kind: Deployment
 metadata:

@@ -1,4 +1,4 @@
-# The nodes of region eu-west: told apart by --node-id.
+# The nodes of region eu-west, each with its own --node-id.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:

@@ -1,4 +1,4 @@
-# When the alerts that page do fire, and when they don't. promtool test rules gslb.rules.test.yaml
+# Unit tests for the paging alerts. promtool test rules gslb.rules.test.yaml
 rule_files: [gslb.rules.yaml]
 evaluation_interval: 5s
 tests:
@@ -15,7 +15,7 @@ tests:
         alertname: GslbEdgeDown
         exp_alerts:
           - exp_labels: {node: edge-1, severity: warning}
-            exp_annotations: {summary: "edge edge-1 can't be reached; resolvers ask the others"}
+            exp_annotations: {summary: "edge edge-1 can't be reached; resolvers query the others"}
       - {eval_time: 5m, alertname: GslbOneEdgeLeft, exp_alerts: []}
       - eval_time: 8m
         alertname: GslbOneEdgeLeft
@@ -32,7 +32,7 @@ tests:
         alertname: GslbServerErrors
         exp_alerts:
           - exp_labels: {instance: r1, pool: web, severity: critical}
-            exp_annotations: {summary: "10% of pool web's answers are 5xx"}
+            exp_annotations: {summary: "10% of pool web's responses are 5xx"}
   - name: all edges dead page
     interval: 5s
     input_series:
@@ -90,7 +90,7 @@ tests:
         alertname: GslbRegionDown
         exp_alerts:
           - exp_labels: {region: eu, severity: critical}
-            exp_annotations: {summary: "region eu is up at no edge; traffic goes to the others"}
+            exp_annotations: {summary: "region eu is down at all edges; traffic goes to the other regions"}
   - name: a service whose regions are all down pages
     interval: 5s
     input_series:
@@ -101,7 +101,7 @@ tests:
         alertname: GslbServiceAllDown
         exp_alerts:
           - exp_labels: {service: www, severity: critical}
-            exp_annotations: {summary: "www has no region that is up: it fails open, as its when_all_down says"}
+            exp_annotations: {summary: "www has no region that is up: it fails open according to when_all_down"}
   - name: a pool without a server pages
     interval: 5s
     input_series:
@@ -129,7 +129,7 @@ tests:
         alertname: GslbIsolated
         exp_alerts:
           - exp_labels: {instance: e1, severity: critical}
-            exp_annotations: {summary: "e1 sees no region and goes on with the last good state"}
+            exp_annotations: {summary: "e1 reaches no region and uses the last known good state"}
       - eval_time: 5s
         alertname: GslbRegionsHeld
         exp_alerts:

@@ -1,11 +1,11 @@
-# Alerts on what every node says at /metrics (docs/metrics.md). promtool check rules deploy/prometheus/gslb.rules.yaml
+# Alerting rules for the metrics of all nodes (docs/metrics.md). promtool check rules deploy/prometheus/gslb.rules.yaml
 groups:
   - name: gslb
     rules:
       - record: gslb:http_request_seconds:p99_5m
         expr: histogram_quantile(0.99, sum by (le, pool) (rate(gslb_http_request_seconds_bucket[5m])))
 
-      # ------------------------------------------------------------ dead edges: without any, there is no DNS
+      # ------------------------------------------------------------ edge availability
       - alert: GslbAllEdgesDown
         expr: count(last_over_time(gslb_build_info{role="edge"}[1d])) unless count(gslb_build_info{role="edge"})
         for: 30s
@@ -24,7 +24,7 @@ groups:
           unless max by (node) (gslb_build_info{role="edge"})
         for: 2m
         labels: {severity: warning}
-        annotations: {summary: "edge {{ $labels.node }} can't be reached; resolvers ask the others"}
+        annotations: {summary: "edge {{ $labels.node }} can't be reached; resolvers query the others"}
       - alert: GslbNoDnsAnswers
         expr: >-
           sum(rate(gslb_dns_answers_total[5m])) == 0
@@ -41,13 +41,13 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} answers no DNS queries, but other edges do"}
 
-      # ------------------------------------------------------------ what clients feel
+      # ------------------------------------------------------------ client impact
       - alert: GslbServiceAllDown
         expr: max by (service) (gslb_service_regions_up) == 0
         for: 15s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.service }} has no region that is up: it fails open, as its when_all_down says"
+          summary: "{{ $labels.service }} has no region that is up: it fails open according to when_all_down"
       - alert: GslbPoolWithoutServers
         expr: >-
           sum by (instance, pool) (gslb_server_up) == 0
@@ -62,21 +62,21 @@ groups:
           / sum by (instance, pool) (rate(gslb_http_requests_total[5m])) > 0.05
         for: 5m
         labels: {severity: critical}
-        annotations: {summary: "{{ $value | humanizePercentage }} of pool {{ $labels.pool }}'s answers are 5xx"}
+        annotations: {summary: "{{ $value | humanizePercentage }} of pool {{ $labels.pool }}'s responses are 5xx"}
       - alert: GslbServfail
         expr: sum by (instance) (rate(gslb_dns_answers_total{rcode="SERVFAIL"}[5m])) > 0
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} answers SERVFAIL"}
 
-      # ------------------------------------------------------------ what failed over
+      # ------------------------------------------------------------ failover
       - alert: GslbRegionDown
         expr: >-
           max by (region) (gslb_region_up) == 0
           unless max by (region) (gslb_region_state{state="draining"}) == 1
         for: 30s
         labels: {severity: critical}
-        annotations: {summary: "region {{ $labels.region }} is up at no edge; traffic goes to the others"}
+        annotations: {summary: "region {{ $labels.region }} is down at all edges; traffic goes to the other regions"}
       - alert: GslbEdgesDisagree
         expr: max by (region) (gslb_region_up) != min by (region) (gslb_region_up)
         for: 2m
@@ -90,7 +90,7 @@ groups:
         expr: gslb_suspect_observers > 0
         for: 1m
         labels: {severity: warning}
-        annotations: {summary: "{{ $labels.instance }} hears observers that see nothing up while others do"}
+        annotations: {summary: "{{ $labels.instance }} ignores observers that see no region up while others do"}
       - alert: GslbRegionShort
         expr: gslb_own_capacity_ratio < 1
         for: 1m
@@ -105,19 +105,19 @@ groups:
         expr: gslb_isolated == 1
         for: 15s
         labels: {severity: critical}
-        annotations: {summary: "{{ $labels.instance }} sees no region and goes on with the last good state"}
+        annotations: {summary: "{{ $labels.instance }} reaches no region and uses the last known good state"}
       - alert: GslbStateStale
         expr: gslb_state_stale == 1
         for: 1m
         labels: {severity: warning}
-        annotations: {summary: "{{ $labels.instance }} answers by last known good state from disk"}
+        annotations: {summary: "{{ $labels.instance }} uses the last known good state from disk"}
 
-      # ------------------------------------------------------------ what can wait till morning
+      # ------------------------------------------------------------ not urgent
       - alert: GslbStoreAway
         expr: gslb_store_up == 0
         for: 2m
         labels: {severity: warning}
-        annotations: {summary: "{{ $labels.instance }} can't reach {{ $labels.endpoint }}; it goes on without"}
+        annotations: {summary: "{{ $labels.instance }} can't reach {{ $labels.endpoint }}; it continues without it"}
       - alert: GslbReloadRefused
         expr: increase(gslb_config_reloads_total{result="refused"}[15m]) > 0
         labels: {severity: warning}
@@ -130,12 +130,12 @@ groups:
         expr: gslb_worker_up == 0
         for: 30s
         labels: {severity: warning}
-        annotations: {summary: "{{ $labels.role }} {{ $labels.index }} of {{ $labels.instance }} does not serve"}
+        annotations: {summary: "{{ $labels.role }} {{ $labels.index }} of {{ $labels.instance }} is not running"}
       - alert: GslbGeoDatabaseBroken
         expr: gslb_geo_database_ok == 0
         for: 5m
         labels: {severity: warning}
-        annotations: {summary: "{{ $labels.instance }} can't read its GeoIP file and goes on with the last one"}
+        annotations: {summary: "{{ $labels.instance }} can't read its GeoIP file and uses the previous one"}
       - alert: GslbServerDown
         expr: gslb_server_up == 0
         for: 5m

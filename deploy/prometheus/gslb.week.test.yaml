@@ -1,4 +1,5 @@
-# A calm week, with days and nights, a marketing mail and a deploy, pages nobody. promtool test rules gslb.week.test.yaml
+# A normal week, with daily cycles, a marketing mail and a deploy, must not page.
+# promtool test rules gslb.week.test.yaml
 rule_files: [gslb.rules.yaml]
 evaluation_interval: 15m
 tests:

@@ -104,6 +104,6 @@ class AcceptQueue:
     def _log_refusal(self, source: str) -> None:
         if self._throttle.allows("refused", time.monotonic()):
             log.warning(
-                "limit reached: too many new connections wait at the admin address",
+                "limit reached: too many pending connections at the admin address",
                 extra={"limit": "admin_accept_queue", "key": "LimitNOFILE", "client": source},
             )

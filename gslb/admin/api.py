@@ -304,16 +304,16 @@ class AdminApi:
         api.get(OPENAPI, "The OpenAPI document", lambda: openapi.document(api.registered))
         api.get(SESSION, "The user who is signed in", self._session)
         api.change(
-            "POST", SESSION, "Signs a browser in with a cookie", self._sign_in, self._verify_token
+            "POST", SESSION, "Sign in with a session cookie", self._sign_in, self._verify_token
         )
-        api.change("DELETE", SESSION, "Signs a browser out", self._sign_out, self._preview_sign_out)
+        api.change("DELETE", SESSION, "Sign out", self._sign_out, self._preview_sign_out)
         api.get(
             "/status",
             "The complete state of this node",
             node.status,
             sections=node.status_sections(),
         )
-        api.get("/explain", "Explains the answers that a client gets", self._explain)
+        api.get("/explain", "Explain the answers that a client gets", self._explain)
         api.get("/answers", "The answers for a sample of clients, for `gslb plan`", self._answers)
         api.change(
             "POST",
@@ -364,7 +364,8 @@ class AdminApi:
         """Responds after a reload that read the configuration after this request arrived."""
         if self._reloading >= RELOADS_MAX:
             raise web.HTTPServiceUnavailable(
-                reason=f"{RELOADS_MAX} requests wait for a reload", headers={hdrs.RETRY_AFTER: "1"}
+                reason=f"{RELOADS_MAX} requests are waiting for a reload",
+                headers={hdrs.RETRY_AFTER: "1"},
             )
         self._reloading += 1
         try:

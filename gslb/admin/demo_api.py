@@ -57,10 +57,8 @@ def add_routes(api: Operations) -> None:
     """Adds the endpoints if this node belongs to a demo."""
     if is_demo():
         api.get("/demo", "The regions of the demo, and the measured failover times", _state)
-        api.change(
-            "POST", "/demo/{region}/kill", "Kills all processes of a region", _kill, _preview
-        )
-        api.change("POST", "/demo/{region}/start", "Starts a region again", _start, _preview)
+        api.change("POST", "/demo/{region}/kill", "Kill all processes of a region", _kill, _preview)
+        api.change("POST", "/demo/{region}/start", "Restart a region", _start, _preview)
 
 
 async def _state() -> DemoState:

@@ -100,7 +100,7 @@ def _run_once(cluster: Cluster, regions: dict[str, Region], service: str, *, as_
         else:
             console.print(f"[red]Failed[/] at: {report.steps[-1].name}")
 
-    console.print(f"Testing the loss of a region of {service}; starting the cluster …")
+    console.print(f"Testing a region failure of {service}; starting the cluster …")
     report = Rehearsal(cluster, regions, service, print_step).run()
     show(report, print_result, as_json=as_json)
     return EXIT_OK if report.ok else EXIT_FAILURE

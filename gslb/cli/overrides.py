@@ -291,7 +291,7 @@ def _print_dry_run(losses: Sequence[LostLogins]) -> None:
     if losses:
         _print_cost(losses)
     else:
-        click.echo("as far as this node knows, nobody will have to log in again")
+        click.echo("no user is expected to have to log in again")
 
 
 def _print_cost(losses: Sequence[LostLogins]) -> None:

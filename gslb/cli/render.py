@@ -195,7 +195,7 @@ def describe_drain(drain: DrainReport) -> str:
             end = f"leave within {drain.sessions_end_in_s:.0f} s"
         parts.append(f"sessions in use in the last 2 minutes: {drain.sessions_left}; they {end}")
     elif drain.sessions_known_in_s:
-        parts.append(f"no sessions in use so far, certain in {drain.sessions_known_in_s:.0f} s")
+        parts.append(f"no sessions in use so far, confirmed in {drain.sessions_known_in_s:.0f} s")
     if drain.dns_ends_in_s:
         parts.append(f"resolvers may send clients for another {drain.dns_ends_in_s:.0f} s")
     proxied = drain.region_failover["proxied"]

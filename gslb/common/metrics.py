@@ -458,7 +458,7 @@ _ALL = (
     Metric(
         "gslb_session_lookups_total",
         "counter",
-        "Requests whose session was looked up for a key that the worker didn't know.",
+        "Requests whose session was looked up for a key that was not in the worker's cache.",
         ("result",),
         ("found", "unknown", "late", "skipped"),
         _region,

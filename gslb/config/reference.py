@@ -142,7 +142,7 @@ def _section(model: type[Any], headings: dict[type[Any], str]) -> Iterator[str]:
                 "`type`",
                 "[check](health.md#checks)",
                 "*required*",
-                "write its options beside these keys",
+                "write its options at the same level as these keys",
             ),
         )
     yield _table(("key", "type", "default", "meaning"), rows)

@@ -29,10 +29,10 @@ KINDS = {
         0.1, 2 << 30, "of the disk of {}", "delete old files there, or rotate the logs sooner"
     ),
     "inodes": _Kind(
-        0.05, math.inf, "of the files that fit on the disk of {}", "delete old files, however small"
+        0.05, math.inf, "of the inodes on the disk of {}", "delete old files, however small"
     ),
     # During a reload, control holds a second Plan. Below a few percent, the kernel kills processes.
-    "memory": _Kind(0.1, 2 << 30, "of the memory of {}", "give it more, or fewer workers"),
+    "memory": _Kind(0.1, 2 << 30, "of the memory of {}", "add memory, or use fewer workers"),
 }
 
 

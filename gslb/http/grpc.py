@@ -29,9 +29,7 @@ _UNAVAILABLE = b"14"
 _OF_ERRORS = {400: _INTERNAL, 404: _UNIMPLEMENTED, 414: _INTERNAL, 431: _INTERNAL, 500: _INTERNAL}
 
 # The trailers of a response that can't be completed.
-BROKEN_OFF = (
-    b"grpc-status: %b\r\ngrpc-message: gslb: the response was broken off\r\n" % _UNAVAILABLE
-)
+BROKEN_OFF = b"grpc-status: %b\r\ngrpc-message: gslb: the response was truncated\r\n" % _UNAVAILABLE
 
 
 def is_type(content_type: bytes) -> bool:

@@ -38,7 +38,7 @@ ERRORS = {
     "queue_timeout": (503, "all servers of this pool were at their limit for too long; try again"),
     "concurrency_limited": (503, "too many concurrent requests; try again"),
     "client_limited": (503, "this client uses too much of a scarce resource; try again"),
-    "too_many_connections": (503, "this node has no room for another connection; try again"),
+    "too_many_connections": (503, "this node has reached its connection limit; try again"),
     "overloaded": (503, "this node is overloaded; try again"),
     "route_open": (503, "too many requests of this route have failed; try again"),
     "server_busy": (503, "this node has no descriptor or port for a connection to the server"),

@@ -331,7 +331,7 @@ def _request_line(line: bytes, target_bytes_max: int) -> tuple[bytes, bytes, int
     if method in (b"TRACE", b"CONNECT"):
         raise bad_request("method_not_allowed", "TRACE and CONNECT are not allowed", 405)
     if _METHOD(method) is None:
-        raise bad_request("unknown_method", "the method is not known", 501)
+        raise bad_request("unknown_method", "the method is unknown", 501)
     if _ANY_TARGET(target) is None:
         raise bad_request(
             "bad_target", "the request target has a fragment or a byte that is not allowed"

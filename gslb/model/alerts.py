@@ -28,7 +28,7 @@ class AlertRule:
 
     for_s: Annotated[Wait, doc("how long the condition must hold before the alert fires")] = 0.0
     keep_s: Annotated[
-        Wait, doc("how long the condition must be gone before the alert is resolved")
+        Wait, doc("how long the condition must be false before the alert is resolved")
     ] = 30.0
     level: Annotated[
         AlertLevel,

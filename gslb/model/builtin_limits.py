@@ -35,7 +35,7 @@ class BuiltinLimit(Enum):
     )
     CLIENT_CONNECTIONS = (
         (
-            "a client has as many connections as it may have: its idle ones are closed, or new "
+            "a client has reached its connection limit: its idle ones are closed, or new "
             "ones are refused"
         ),
         "balancer.client_connections",
@@ -111,12 +111,12 @@ class BuiltinLimit(Enum):
         "edge.frontdoor.timeouts.head",
     )
     IDLE_TIMEOUT = (
-        "no data of a request or a response moved for too long",
+        "a request or a response was idle for too long",
         "balancer.timeouts.idle",
         "edge.frontdoor.timeouts.idle",
     )
     TUNNEL_TIMEOUT = (
-        "no data moved on a WebSocket or another tunnel for too long",
+        "a WebSocket or another tunnel was idle for too long",
         "balancer.timeouts.tunnel",
         "edge.frontdoor.timeouts.tunnel",
     )

@@ -92,7 +92,9 @@ class Shedding:
 
     def __post_init__(self) -> None:
         if not 0 < self.batch <= self.normal <= 1:
-            raise ValueError("the shares are not in order: write 0% < batch <= normal <= 100%")
+            raise ValueError(
+                "the shares are not in ascending order: write 0% < batch <= normal <= 100%"
+            )
 
 
 @dataclass(frozen=True, slots=True)

@@ -262,7 +262,7 @@ def parse_failback(never: str) -> Callable[[Any], float]:
             return parse_duration(duration)
         except ValueError:
             raise refusal(
-                f"{value!r} is not a failback", f"write {never}, immediate, or after 10m"
+                f"{value!r} is not a valid failback mode", f"write {never}, immediate, or after 10m"
             ) from None
 
     return read
@@ -398,7 +398,7 @@ def _workers(value: object) -> int | Literal["auto"]:
 
 
 def _secret(value: object, info: ValidationInfo) -> str:
-    remedy = "write {file: path} or {env: NAME}: secrets themselves don't belong into these files"
+    remedy = "write {file: path} or {env: NAME}: secrets must not be written in the configuration"
     if not isinstance(value, dict) or len(value) != 1:
         raise refusal("this doesn't specify the source of the secret", remedy)
     ((kind, source),) = value.items()
@@ -436,7 +436,8 @@ def _keys(value: object, info: ValidationInfo) -> tuple[str, ...]:
     sources = value if isinstance(value, list) else [value]
     if not 0 < len(sources) <= KEYS_MAX:
         raise refusal(
-            "these are too many or no keys", f"write 1 to {KEYS_MAX}: the first signs, all verify"
+            "there are too many keys, or none",
+            f"write 1 to {KEYS_MAX}: the first signs, all verify",
         )
     return tuple(_secret(source, info) for source in sources)
 

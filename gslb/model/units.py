@@ -118,7 +118,7 @@ def unescaped(text: str) -> bytes:
     for match in _ESCAPE.finditer(text):
         escape = match[1]
         if escape not in _NAMED and len(escape) < 3:
-            raise ValueError(rf"\{escape} means nothing: write \r \n \t \0 \\ or \xNN")
+            raise ValueError(rf"\{escape} is not a valid escape: write \r \n \t \0 \\ or \xNN")
         result += text[position : match.start()].encode() + (
             _NAMED.get(escape) or bytes.fromhex(escape[1:])
         )

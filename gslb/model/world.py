@@ -170,7 +170,7 @@ class Leadership:
     """
 
     region: str = ""
-    reason: str = "no check has a result here, so no leader is known"
+    reason: str = "no check has a result on this node, so the leader is unknown"
     checks: Mapping[str, RegionStatus] = field(default_factory=dict)
 
     @property

@@ -177,7 +177,7 @@ class StatusEvaluator:
         stalled_s = self._supervisor_stall.look(os.getppid(), beats, now)
         if reason := self._components.overrides.draining:
             return reason
-        return "the supervisor hangs" if stalled_s > SUPERVISOR_HANG_S else ""
+        return "the supervisor is not responding" if stalled_s > SUPERVISOR_HANG_S else ""
 
     def _publish(self, status: Status) -> None:
         self._publisher.publish(status)

@@ -199,7 +199,7 @@ def decide(
     address_limit = min(
         (result.address_limit for result in results if result.address_limit), default=ADDRESSES_MAX
     )
-    reason = f"an answer holds {address_limit} addresses"
+    reason = f"an answer contains {address_limit} addresses"
     notes.extend(
         Note("answer", candidate.region.name, kept=False, reason=reason)
         for candidate in rankings[0][address_limit:]
@@ -407,13 +407,18 @@ def _run_chain(
     if not any(result.address_limit for result in results):
         first, *rest = rankings[0]
         notes.append(
-            Note("answer", first.region.name, kept=True, reason="first: an answer holds one region")
+            Note(
+                "answer",
+                first.region.name,
+                kept=True,
+                reason="first: an answer contains one region",
+            )
         )
         for candidate in rest:
             if candidate.state is first.state:
-                reason = "an answer holds one region"
+                reason = "an answer contains one region"
             else:
-                reason = "unknown ranks behind up"
+                reason = "regions that are up are preferred to unknown ones"
             notes.append(Note("answer", candidate.region.name, kept=False, reason=reason))
         rankings = [ranking[:1] for ranking in rankings]
     return rankings, results
@@ -502,9 +507,9 @@ def _spill(
             if stays:
                 result = "this client stays"
             elif not with_room:
-                result = "no other has room for this one"
+                result = "no other region has capacity for this client"
             else:
-                result = "this client goes to another"
+                result = "this client goes to another region"
                 for other in service.overflow.get(name, ()):
                     if other in up:
                         substitutes[name] = up[other]

@@ -66,14 +66,14 @@ def apply_rules(
         notes = []
         for name, candidate in by_name.items():
             if name in named:
-                notes.append(Note(policy, name, kept=True, reason=f"{title} names it"))
+                notes.append(Note(policy, name, kept=True, reason=f"{title} lists it"))
             elif others == "last":
                 ranked.append(candidate)
                 notes.append(
-                    Note(policy, name, kept=True, reason=f"{title} does not name it: last")
+                    Note(policy, name, kept=True, reason=f"{title} does not list it: last")
                 )
             else:
-                notes.append(Note(policy, name, kept=False, reason=f"{title} does not name it"))
+                notes.append(Note(policy, name, kept=False, reason=f"{title} does not list it"))
         return PolicyResult(tuple(ranked), tuple(notes))
     reason = "no rule for this client has a region left: all are kept"
     return PolicyResult(

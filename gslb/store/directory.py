@@ -239,7 +239,7 @@ class StateDirectory:
 
     def _set_aside(self, name: str, error: Exception) -> None:
         log.warning(
-            "%s is broken; it is renamed to %s.broken",
+            "%s is corrupt; renaming it to %s.broken",
             self.path / name,
             name,
             extra={"reason": str(error)},

@@ -42,7 +42,7 @@ class ImageFiles:
             return None
         image = SharedBytes(data)
         if image.digest != digest:
-            log.warning("%s is damaged; it is built again", path)
+            log.warning("%s is corrupt; rebuilding it", path)
             return None
         return image
 

@@ -61,7 +61,7 @@ def test_a_region_whose_network_loses_large_packets_is_left_and_the_reason_named
         hosts.lose_large_packets("eu-west", other)
     until(lambda: hosts.answers() == BOTH_US, LOST_S, "both edges answer with the other region")
     until(
-        lambda: "large packets are lost on the way" in hosts.status("edge-2"),
+        lambda: "large packets are dropped" in hosts.status("edge-2"),
         5,
         "the reason is in the status",
     )

@@ -161,7 +161,7 @@ class Cluster(Hosts):
                 region,
                 sys.executable,
                 "-m",
-                "tests.support.ill_servers",
+                "tests.support.unhealthy_servers",
                 *words,
             )
         self.disk.mkdir(parents=True)

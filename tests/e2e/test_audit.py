@@ -119,7 +119,7 @@ def test_it_finds_what_would_hurt(audit):
     kinds = [one["kind"] for one in json.loads(done.stdout)["risks"]]
     assert (done.exit_code, kinds) == (1, ["glue", "answer_mismatch", "ttl_long", "ipv6_elsewhere"])
     assert len(audit("www.ill.example.com").stdout.splitlines()) <= 20
-    assert "IPv6 leads elsewhere" in audit("www.ill.example.com", "--all").stdout
+    assert "IPv6 points to another location" in audit("www.ill.example.com", "--all").stdout
     assert "198.51.100.53 fails: it answers REFUSED" in audit("lame.example.com").stdout
 
 

@@ -199,7 +199,7 @@ def test_log_ins_survive_a_drain_behind_balancers_that_end_tls(sandbox, shops, t
                     "drain", drained, "--sessions-until", "10m", "--dry-run", "--node", own
                 )
                 assert (
-                    "its users will have to log in again: their sessions have to leave"
+                    "its users will have to log in again: their sessions must move out of"
                     in cost.stdout
                 ), cost
             order = sandbox.gslb("drain", drained, "--sessions-until", "10m")

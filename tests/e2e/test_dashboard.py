@@ -188,7 +188,7 @@ async def test_a_page_stays_open_while_its_node_restarts_and_until_its_token_is_
         until(lambda: get(f"{sandbox.admin}/healthz").status == 200, 20, "the edge runs")
         async with opened(browser, f"{sandbox.admin}/#token={made['secret']}") as page:
             await page.shows("Signed in as ada")
-            assert "Not known: the nodes share no Redis" in await page.section("busiest")
+            assert "Unknown: the nodes share no Redis" in await page.section("busiest")
             # as from another host, since this one may read without a token
             await page.browser.call("Network.enable")
             await page.browser.call(
@@ -398,10 +398,10 @@ async def test_a_region_dies_and_comes_back_while_the_browsers_clock_is_wrong(de
         assert "web-1" in await page.show("region/ap-south")
         os.killpg(int((logs / "ap-south.pid").read_text()), signal.SIGKILL)
         await page.shows("Region ap-south is down", 15)
-        await page.shows("The servers aren't known: no node of ap-south is reporting", 30)
+        await page.shows("The servers are unknown: no node of ap-south is reporting", 30)
         await page.resize(PHONE)
         await page.assert_fits(PHONE, "a region that is down")
-        assert "The servers of ap-south aren't known" in await page.show("servers")
+        assert "The servers of ap-south are unknown" in await page.show("servers")
         await page.shows(r", since \d\d:\d\d:\d\d")  # the end of the alarm
         await page.assert_fits(PHONE, "the alarm")
         assert re.search(r"Since \d\d:\d\d:\d\d, \d+\ss ago", await page.show("overview"))

@@ -51,7 +51,7 @@ def test_an_edge_that_is_stopped_is_a_problem_and_an_event(small):
             20,
             "both starts in the history",
         )
-        assert re.search(rf"edge-2 stops: no new clients.* by {operator()}", history(small))
+        assert re.search(rf"edge-2 is stopping: no new clients.* by {operator()}", history(small))
 
 
 @pytest.mark.needs("redis-server")

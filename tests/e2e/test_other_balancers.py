@@ -273,7 +273,7 @@ def test_targets_that_lead_nowhere(small, tmp_path):
         "redirects": "the check got a redirect (301) to https://www.example.com/: ",
         "nowhere": "nowhere.example.net: it has no address",
         "local": "local.example.net has no address that clients can use",
-        "circle": "circle.example.net: it leads back to our service www.example.com",
+        "circle": "circle.example.net: it points back to the service www.example.com",
     }
     for name in reasons:
         address = (NGINX, port) if name == "redirects" else (f"{name}.example.net", 80)

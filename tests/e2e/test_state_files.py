@@ -52,7 +52,7 @@ def test_no_file_stops_a_start_and_a_full_disk_is_reported(small):
     with running(small.cluster(), *nodes) as cluster:
         until(served, 20, "answers in spite of the files")
         logs = cluster.log_tail("edge-1", 400) + cluster.log_tail("eu-west", 400)
-        assert {name for name in PARTS if f"/{name} is broken" in logs} == UNUSABLE
+        assert {name for name in PARTS if f"/{name} is corrupt" in logs} == UNUSABLE
 
         edge = next(folder for folder in folders if folder.name == "edge-1")
         obstacle = edge / ".alerts.new"  # in place of a full disk: this file can't be written now

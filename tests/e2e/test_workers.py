@@ -187,7 +187,7 @@ def test_an_edge_beside_four_busy_loops_starts_and_answers(sandbox):
         cluster = stack.enter_context(running(sandbox.cluster(), "edge-1"))
         os.sched_setaffinity(cluster.members["edge-1"].process.pid, cpu)
         until(lambda: bool(sandbox.region_of()), 90, "DNS")
-        assert "is replaced" not in cluster.log_tail("edge-1", 400)
+        assert "; replacing it" not in cluster.log_tail("edge-1", 400)
 
 
 def test_children_die_with_their_parent(sandbox):

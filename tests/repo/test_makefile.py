@@ -20,7 +20,7 @@ TARGETS = {
     "image",
     "screenshots",
     "bench",
-    "judge",
+    "compare-failures",
     "sessions",
     "clients",
     "drill-report",

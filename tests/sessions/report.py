@@ -23,18 +23,18 @@ PAGE_COLUMNS = (
     ("cookie", "`cookie`"),
     ("learned", "`learned`"),
     ("header", "`header`"),
-    ("without Redis", "`header`, Redis gone"),
+    ("without Redis", "`header`, Redis down"),
     ("immediate", "`immediate`"),
     (SHARED, "shared store"),
 )
 MEASURED = "\n## Measured\n"  # the last heading of PAGE: `renew_page` writes what is below it
 INTRO = """\
 `make sessions` runs a shop in two regions with three servers each. For each column, {customers} customers log in and
-look at their account every 2 seconds. These are the log-ins that they lost, measured on {date}:
+look at their account every 2 seconds. These are the sessions that they lost, measured on {date}:
 
-- The servers have the log-ins in their memory, and lose them when they die. Those of the last column are in a store.
-- `immediate` is `cookie` with that `failback`: whoever has moved loses a second log-in on the way back.
-- gslb's own Redis servers were there, and were gone. Only `header` needs them, and an answer within 20 ms.
+- The servers keep sessions in memory, and lose them when they crash. In the last column, sessions are in a store.
+- `immediate` is `cookie` with that `failback`: users who have moved lose their session again when they return.
+- Each run was made with and without gslb's own Redis. Only `header` needs it, with a response within 20 ms.
 
 """
 

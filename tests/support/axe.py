@@ -1,4 +1,4 @@
-"""axe-core, which finds what keeps people with disabilities out of a page. npm fetches it; it isn't committed."""
+"""axe-core, which finds accessibility problems in a page. npm fetches it; it isn't committed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A real Chromium without a window, driven by the DevTools protocol."""
+"""A headless Chromium, driven by the DevTools protocol."""
 
 from __future__ import annotations
 

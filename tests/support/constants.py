@@ -1,4 +1,4 @@
-"""Gives nodes other values for constants of gslb: a pause that a test would wait for, a timeout that it isn't about.
+"""Overrides constants of gslb in nodes, to shorten pauses and to extend unrelated timeouts.
 
 The module `sitecustomize` (see wrong_clock.py) sets them in each process that a node forks.
 """

@@ -1,4 +1,4 @@
-"""A simulation of edges, regions and a store that exchange probes and reports, and can be lost."""
+"""A simulation of edges, regions and a store that exchange probes and reports, and can fail."""
 
 from __future__ import annotations
 
@@ -106,9 +106,9 @@ class Simulation:
             body = b'{"state": "up"}' if ok and name in self.observers.values() else None
             before = health.own_view()
             health.record_probe(name, ok, "", body, self.now, took_s)
-            if health.own_view() != before:  # it is reported and judged at once
+            if health.own_view() != before:  # it is reported and evaluated at once
                 self.share(node)
-                self.judge_at("edge-1")
+                self.evaluate_at("edge-1")
             doubt = health.observations[name].tracker.changing
             pause_s = (options.fast_interval_s if doubt else options.interval_s) * self.rng.uniform(
                 0.9, 1.1
@@ -147,13 +147,13 @@ class Simulation:
                     self.heard[reader, writer] = number
                     take(writer, region_report(report), self.now)
             if changed != payload:
-                self.judge_at(reader)
+                self.evaluate_at(reader)
 
     def evaluate(self) -> None:
         self.at(self.now + TICK_S, self.evaluate)
-        self.judge_at("edge-1")
+        self.evaluate_at("edge-1")
 
-    def judge_at(self, node: str) -> None:
+    def evaluate_at(self, node: str) -> None:
         if node != "edge-1":
             return
         answer = frozenset(self.answer_of(node, WhenAllDown.ALL))

@@ -1,4 +1,4 @@
-"""The zone of a large site, as many hands have written it over many years: for tests of what reads it."""
+"""A large zone with inconsistent formatting, for tests of the code that reads zones."""
 
 from __future__ import annotations
 

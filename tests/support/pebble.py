@@ -1,4 +1,4 @@
-"""Pebble, Let's Encrypt's ACME server for tests. It asks one DNS server about the challenges."""
+"""Pebble, Let's Encrypt's ACME server for tests. It queries one DNS server for the challenges."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Whether clients are sent to eu-west, and how long that may take after its loss or return."""
+"""Whether clients are sent to eu-west, and how long that may take after it fails or recovers."""
 
 LOST_S = 8.0
 BACK_S = 30.0

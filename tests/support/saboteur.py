@@ -1,4 +1,4 @@
-"""Runs a node with `workers: 0`, and throws an exception into each of its tasks: `saboteur.py FILE gslb's words`.
+"""Runs a node with `workers: 0`, and throws an exception into each of its tasks: `saboteur.py FILE ARGUMENTS`.
 
 Then it writes to FILE, as JSON, what each task did: true if it failed, was started again and waits for work as before.
 """

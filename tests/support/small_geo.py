@@ -1,4 +1,4 @@
-"""The shipped GeoIP database with one place for each /16: an edge builds its tables in 0.3 s, not in 4 s."""
+"""The shipped GeoIP database with one location for each /16: an edge builds its tables in 0.3 s, not in 4 s."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A sandbox for tests that aren't about the size of a cluster or about timeouts: few processes, and much patience."""
+"""A sandbox for tests that aren't about the size of a cluster or about timeouts: few processes, and long timeouts."""
 
 from __future__ import annotations
 

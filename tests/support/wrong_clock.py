@@ -1,4 +1,4 @@
-"""Gives a node a time of day of its own.
+"""Skews the wall clock of a node.
 
 The module `sitecustomize` replaces `time.time` in its processes. libfaketime would also replace the waiting for locks:
 on a busy machine, threads then took all CPU time, and control stopped for seconds.

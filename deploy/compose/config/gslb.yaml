@@ -11,7 +11,7 @@ secrets:
 geo:
   database: /opt/gslb/gslb-geo.mmdb
 
-# Others than this container may read /healthz, /version and /metrics. For more, they need a token: docs/admin.md.
+# Other hosts may read /healthz, /version and /metrics. For more, they need a token: docs/admin.md.
 admin: {metrics: open}
 
 edge:

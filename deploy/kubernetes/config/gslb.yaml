@@ -1,4 +1,4 @@
-# The same for every cluster; addresses of the documentation ranges stand for your load balancers'.
+# The same for every cluster; replace the example addresses with those of your load balancers.
 cluster: example
 
 state:
@@ -14,7 +14,7 @@ geo:
 # Other hosts may read /healthz, /version and /metrics. For more, they need a token: docs/admin.md.
 admin: {metrics: open}
 
-# Port 53 and 80 are the Service's.
+# The Service maps ports 53 and 80 to these.
 edge:
   workers: 1
   dns: {listen: ["0.0.0.0:5300"]}

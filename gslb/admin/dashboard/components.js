@@ -214,7 +214,7 @@ function eventItem(event, withSeconds) {
 /** A list of events. `events` is null if the node can't read its history. */
 export function eventList(events, title, { aside = null, withSeconds = false } = {}) {
   const wrap = (content) => section("events", title, aside, content);
-  if (events === null) return wrap(h("p.empty", {}, "Not known: the history can't be read."));
+  if (events === null) return wrap(h("p.empty", {}, "Unknown: the history can't be read."));
   if (!events.length) return wrap(h("p.empty", {}, "No events."));
   const items = events.map((event) => eventItem(event, withSeconds));
   return wrap(h("ol", {}, items));

@@ -50,7 +50,7 @@ async function render() {
   const withRole = (role) => nodes.filter((node) => node.role === role);
   return [
     h("header.title", {}, h("h1", {}, "Nodes"), h("p", {}, versionSummary(nodes))),
-    isolation_reason && notice("ticket", `Other nodes aren't known: ${isolation_reason}.`),
+    isolation_reason && notice("ticket", `Other nodes are unknown: ${isolation_reason}.`),
     h(
       "div.columns.even",
       {},

@@ -79,7 +79,7 @@ function summary() {
     h(
       "div",
       {},
-      h("h1", {}, icon(text ? iconName : "unknown"), `${text || "Not known"}.`),
+      h("h1", {}, icon(text ? iconName : "unknown"), `${text || "Unknown"}.`),
       h("p", {}, since, others > 0 && `${others} more like this. `, unknown.join(". ")),
     ),
   );
@@ -148,7 +148,7 @@ function mapLegend(service) {
   const movedText = `${wholePercent(movedShare)} of the clients moved in the last hour`;
   const clientsText = state.clients[service]?.measured
     ? "clients, and the region that serves them"
-    : "too few clients are known yet: these are spread evenly over the Internet";
+    : "too few recent clients: showing an even sample of the Internet";
   return h(
     "p.legend",
     {},
@@ -305,7 +305,7 @@ function requestsByService() {
     section("busiest", "Requests by service", link("#service", "All services"), content);
   if (!busiest) {
     const reason = state.cluster.isolation_reason || "not every region reports them";
-    return wrap(h("p.empty", {}, `Not known: ${reason}.`));
+    return wrap(h("p.empty", {}, `Unknown: ${reason}.`));
   }
   if (!busiest.length) {
     return wrap(h("p.empty", {}, "No node has reported HTTP requests in the last few seconds."));

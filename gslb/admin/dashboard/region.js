@@ -207,7 +207,7 @@ function poolSection(region, pool, servers, size) {
 function poolSections(region, details) {
   if (!details.servers.length) {
     const text = details.unknown_reason
-      ? `The servers aren't known: ${details.unknown_reason}.`
+      ? `The servers are unknown: ${details.unknown_reason}.`
       : "This region has no servers.";
     return section("pool", "Servers", null, h("p.empty", {}, text));
   }

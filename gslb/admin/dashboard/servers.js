@@ -63,7 +63,7 @@ async function render(encodedSearch = "") {
   return [
     h("header.title", {}, h("h1", {}, "Servers"), status, field),
     Object.entries(result.unknown_regions).map(([region, reason]) =>
-      notice("unknown", "The servers of ", regionLink(region), ` aren't known: ${reason}.`),
+      notice("unknown", "The servers of ", regionLink(region), ` are unknown: ${reason}.`),
     ),
     result.not_searched > 0 &&
       notice(

@@ -589,7 +589,7 @@ def refuse_admin(
         address = host_port(*peer[:2])
         if not is_repeat("admin address", host, address):
             log.error(
-                "the server %s is not used: its name leads to the admin API of a node",
+                "the server %s is not used: it resolves to the admin API of a node",
                 host,
                 extra={"address": address},
             )

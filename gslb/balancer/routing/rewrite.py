@@ -151,7 +151,7 @@ class TargetRewrite:
             or len(result) > len(target) + TARGET_BYTES_MAX
         ):
             raise HttpError(
-                "the route's rewrite makes no valid target",
+                "the route's rewrite produced an invalid target",
                 blame="us",
                 status=500,
                 reason="bad_rewrite",

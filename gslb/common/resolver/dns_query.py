@@ -130,7 +130,7 @@ class _Reader:
             if length >= 0xC0:
                 target = (length & 0x3F) << 8 | self.wire[at + 1]
                 if target >= start or pointers == POINTERS_MAX:
-                    raise UnusableReply("it is malformed: a compression pointer that leads nowhere")
+                    raise UnusableReply("it is malformed: an invalid compression pointer")
                 if target not in self._names:
                     self._names[target] = self.name(target, pointers + 1)[0]
                 labels += filter(None, [self._names[target]])

@@ -80,7 +80,7 @@ def _explain(
         choices = [
             word.strip("'") for word in context["expected"].replace(" or ", ", ").split(", ")
         ]
-        return f"{shown} is not known here", suggest(str(error["input"]), choices)
+        return f"{shown} is not a valid value", suggest(str(error["input"]), choices)
     if kind in _LIMITS:
         limit, word = _LIMITS[kind]
         return f"{shown} is out of range", f"it must be {word} {context[limit]:g}"

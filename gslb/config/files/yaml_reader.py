@@ -217,7 +217,7 @@ def _text(data: bytes) -> str:
         raise _FatalError(
             0,
             f"the file is longer than {FILE_BYTES_MAX >> 20} MiB",
-            "remove what isn't configuration",
+            "remove everything that isn't configuration",
         )
     try:
         return data.decode("utf-8-sig")
@@ -287,7 +287,7 @@ class _Builder:
         if isinstance(event, AliasEvent):
             if event.anchor not in self._anchors:
                 remedy = f"quote text that starts with *, or write the &{event.anchor} first"
-                raise _FatalError(line, f"*{event.anchor} is not known here", remedy)
+                raise _FatalError(line, f"*{event.anchor} is not defined", remedy)
             value, size = self._anchors[event.anchor]
             self._count(size, line)
             return value
@@ -305,7 +305,7 @@ class _Builder:
             raise _FatalError(
                 line,
                 f"more than {DEPTH_MAX} levels deep",
-                "nothing in the configuration is that deep",
+                "no setting is nested that deeply",
             )
         elif isinstance(event, MappingStartEvent):
             value = self._mapping(line, depth)

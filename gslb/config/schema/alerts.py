@@ -377,7 +377,8 @@ class RulesSection(Section):
         AlertRule(), description="a scaling driver lists servers that gslb didn't start"
     )
     process_replaced: AlertRule = Field(
-        AlertRule(), description="a process died or hung, and was replaced in the last ten minutes"
+        AlertRule(),
+        description="a process crashed or hung, and was replaced in the last ten minutes",
     )
     task_failed: AlertRule = Field(
         AlertRule(),

@@ -98,7 +98,7 @@ class StateSection(Section):
 class GeoSection(Section):
     """How clients are located."""
 
-    database: Annotated[FilePath | None, Hint(default="the one that ships with gslb")] = Field(
+    database: Annotated[FilePath | None, Hint(default="the bundled database")] = Field(
         str(geo_database()),
         description="a City or Country database in the GeoIP2 schema, such as GeoLite2; with "
         "`null`, clients have no location and `nearest` keeps the configured order",

@@ -57,7 +57,8 @@ def _host_pattern(text: str) -> str:
         return "*." + host_name(text[2:])
     if "*" in text:
         raise refusal(
-            f"{text!r} is not a host to match", "a wildcard is a whole first label: *.example.com"
+            f"{text!r} is not a valid host pattern",
+            "a wildcard is a whole first label: *.example.com",
         )
     return host_name(text)
 
@@ -68,18 +69,20 @@ HostPattern = Annotated[str, AfterValidator(_host_pattern), Hint("DNS name, or `
 def _path(value: object) -> str | Regex:
     if isinstance(value, Mapping):
         if set(value) != {"regex"}:
-            raise refusal("this is not a path to match", 'write a path, or {regex: "/v[0-9]+/.*"}')
+            raise refusal(
+                "this is not a valid path pattern", 'write a path, or {regex: "/v[0-9]+/.*"}'
+            )
         return Regex(regex(value["regex"]))
     if value == "*":
         return "*"
     if not isinstance(value, str) or len(value) > URL_MAX or not _PATH.fullmatch(value):
         raise refusal(
-            f"{value!r} is not a path to match",
+            f"{value!r} is not a valid path pattern",
             "start it with /; end it with * to match all below: /api/*",
         )
     if "***" in value:
         raise refusal(
-            f"{value!r} is not a path to match",
+            f"{value!r} is not a valid path pattern",
             "write * for anything within a segment, ** for anything",
         )
     return normal_path(value)
@@ -139,7 +142,7 @@ def _parameter(name: str) -> str:
     if not re.fullmatch(r"[!$%'()*+,./0-9:;?@A-Z\[\]^_`a-z{|}~-]{1,128}", name):
         raise refusal(
             f"{name!r} is not a parameter's name",
-            "write it as it stands in the query, without & and =",
+            "write it as it appears in the query, without & and =",
         )
     return name
 

@@ -96,7 +96,7 @@ class CorrectionSection(Section):
             raise refusal("only one of latitude and longitude is set", "write both, or none")
         if self.latitude is None and centroid(self.country) is None:
             raise refusal(
-                f"the centre of {self.country} is not known", "write latitude and longitude, too"
+                f"the centre of {self.country} is unknown", "write latitude and longitude, too"
             )
         return self
 
@@ -299,7 +299,7 @@ class RegionFile(Section):
     failback: RegionFailback = Field(
         "immediate",
         validate_default=True,
-        description="when the region gets new clients after a loss; `manual`: after `gslb undrain`",
+        description="when the region gets new clients after an outage; `manual`: after `gslb undrain`",
     )
     balancer: BalancerSection | None = Field(
         None, description="the load balancer of the region's nodes"
@@ -319,12 +319,12 @@ class RegionFile(Section):
         needed, other = ("check", "addresses") if self.targets else ("addresses", "check")
         if getattr(self, other):
             beside = "targets" if self.targets else "balancer"
-            raise refusal_at((other,), f"{other!r} doesn't belong beside {beside!r}", "remove it")
+            raise refusal_at((other,), f"{other!r} can't be combined with {beside!r}", "remove it")
         if not getattr(self, needed):
             remedy = f"write it: {type(self).model_fields[needed].description}"
             raise refusal_at((needed,), f"{needed!r} is missing", remedy)
         if self.answer == "cname" and (len(self.targets) != 1 or not self.named_targets):
-            message = "a CNAME leads to one host name, and `targets` has others"
+            message = "a CNAME points to one host name, but `targets` has others"
             raise refusal_at(("answer",), message, "write one name there, or answer: addresses")
         return self
 

@@ -58,7 +58,7 @@ def _new_path(text: str) -> str:
 
 def _prefix(text: str) -> str:
     if "?" in text:
-        raise refusal(f"{text!r} holds a query", "write the beginning of a path, such as /new")
+        raise refusal(f"{text!r} contains a query", "write the beginning of a path, such as /new")
     return _new_path(text)
 
 
@@ -200,7 +200,7 @@ class RewriteSection(Section):
             )
         if (self.regex is None) != (self.substitute is None):
             raise refusal(
-                "regex and substitute go together",
+                "regex and substitute must be used together",
                 'write {regex: "/old/(.*)", substitute: "/new/\\\\1"}',
             )
         if self.regex is not None and self.substitute is not None:
@@ -217,7 +217,9 @@ class RewriteSection(Section):
                 or not is_strict_target(literal.encode())
             ):
                 raise refusal_at(
-                    ("substitute",), f"{self.substitute!r} makes no path", "start it with /"
+                    ("substitute",),
+                    f"{self.substitute!r} does not produce a valid path",
+                    "start it with /",
                 )
         return self
 
@@ -338,7 +340,9 @@ class RouteSection(Section):
             for key in (*_BESIDE_POOLS, "by"):
                 if key in self.model_fields_set:
                     raise refusal_at(
-                        (key,), f"{key} is for routes to pools", f"leave it out beside {written[0]}"
+                        (key,),
+                        f"{key} is for routes to pools",
+                        f"leave it out: it can't be combined with {written[0]}",
                     )
         elif "by" in self.model_fields_set and self.pools is None:
             raise refusal_at(

@@ -104,7 +104,7 @@ def _all_down(value: Any) -> AllDown:
         raise refusal("fallback has no address", "write {fallback: [192.0.2.80]}")
     if parsed is None and value not in keywords:
         choices = f"{plugins.suggest(str(value), keywords)}, {{fallback: [addresses]}}"
-        raise refusal("this is not a value of when_all_down", choices)
+        raise refusal("this is not a valid value for when_all_down", choices)
     return parsed or AllDown(WhenAllDown(value))
 
 
@@ -256,7 +256,7 @@ def _record_type(text: str) -> str:
     kind = text.upper()
     if kind == "SOA":
         remedy = "its values are the zone's contact, ttl, refresh, retry, expire and minimum"
-        raise refusal("the SOA record is made from the zone", remedy)
+        raise refusal("the SOA record is generated from the zone's settings", remedy)
     try:
         return type_name(type_number(kind))
     except ValueError as error:
@@ -352,7 +352,7 @@ class SecondarySection(Section):
             )
         if self.key is None and not self.addresses:
             raise refusal(
-                "nobody may fetch the zone by this entry",
+                "this entry allows no zone transfers",
                 "write `key` and `secret`, `addresses`, or all",
             )
         return self
@@ -393,6 +393,6 @@ def different_keys(keys: tuple[Key, ...]) -> tuple[Key, ...]:
     names = [entry.key for entry in keys if entry.key is not None]
     if len(names) != len(set(names)):
         raise refusal(
-            "two of these keys have one name", "write all of a key's names into one entry"
+            "two of these keys have the same name", "write all of a key's names into one entry"
         )
     return keys

@@ -191,7 +191,7 @@ def _check_regions(regions: Sequence[Source[RegionFile]]) -> None:
             document.add_at(("region",), f"the region {source.region!r} is defined twice", remedy)
         if source.model is not None and source.model.was and used[source.model.was] > 1:
             message = f"{source.model.was!r} is the name or the former name of another region, too"
-            document.add_at(("was",), message, "a name can lead to one region only: remove `was`")
+            document.add_at(("was",), message, "a name can refer to only one region: remove `was`")
         if source.model is not None:
             first = urls.setdefault(source.model.url, source)
             if first is not source:
@@ -356,7 +356,7 @@ def _check_geo(document: Document, cluster: ClusterFile, regions: set[str], *, f
                 suggest(correction.region, regions),
             )
     for key, alternative in (
-        ("database", ", or leave the key out to use the database that ships"),
+        ("database", ", or leave the key out to use the bundled database"),
         ("asn_database", ""),
     ):
         path = getattr(cluster.geo, key)
@@ -372,7 +372,7 @@ def _check_network(document: Document, path: KeyPath, text: str) -> None:
     """Report IPv6 networks that embed IPv4 addresses: such clients are located by those."""
     network = ipaddress.ip_network(text)
     if network.version == 6 and is_embedded(int(network.network_address), network.prefixlen):
-        message = f"addresses in {text} contain an IPv4 address, and clients are found by that"
+        message = f"addresses in {text} embed an IPv4 address, which is used to locate the client"
         document.add_at(path, message, "write the IPv4 network", document.line_of(text, *path))
 
 
@@ -430,7 +430,9 @@ def _check_node_keys(
         )
     if not cluster.secrets.cluster and valid_secrets:
         document.add_at(
-            path, "secrets.cluster is missing", "it still signs sessions, and what has no own key"
+            path,
+            "secrets.cluster is missing",
+            "it is still needed to sign sessions, and data without its own key",
         )
     if cluster.secrets.node in cluster.secrets.cluster:
         document.add_at(

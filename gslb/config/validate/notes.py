@@ -200,7 +200,7 @@ def _wildcard_urls(config: Config) -> Iterator[str]:
         if ambiguous:
             yield (
                 f"{name}: the front door sends its clients to {', '.join(ambiguous)} by a URL that "
-                "doesn't say for which name they came. "
+                "doesn't identify the requested name. "
                 f'Write `urls: {{{ambiguous[0]}: "https://*.{ambiguous[0]}.{name[2:]}"}}`'
             )
 

@@ -31,7 +31,7 @@ from gslb.model.units import host_port
 
 Conflict = tuple[str, str]  # a problem with a listener, and its remedy
 
-_BEHIND_A_PROXY = "If a proxy is before this listener, name it in trusted_proxies"
+_BEHIND_A_PROXY = "If a proxy is in front of this listener, add it to trusted_proxies"
 _WRONG_DATE = frozenset({9, 10})  # OpenSSL's X509_V_ERR_…; keys.py reports these
 
 
@@ -119,7 +119,7 @@ def _protocol_conflict(listener: Listener, url: str) -> Conflict | None:
     if listener.proxy_networks:
         return (
             "which expects a PROXY header",
-            "write the URL of the proxy before it, or of another listener",
+            "write the URL of the proxy in front of it, or of another listener",
         )
     if listener.pool:
         return None  # the servers speak the protocol
@@ -180,10 +180,7 @@ def _certificate_conflict(
         return None
     if error is None or error.verify_code in _WRONG_DATE:
         return None
-    remedy = (
-        "name its authority in probe.ca in gslb.yaml, and put intermediate certificates into its "
-        "file"
-    )
+    remedy = "add its CA to probe.ca in gslb.yaml, and put intermediate certificates into its file"
     return f"whose certificate nodes can't verify ({error.verify_message})", remedy
 
 

@@ -76,8 +76,8 @@ def _addresses(config: Config) -> Iterator[str]:
     for address, names in regions_at.items():
         if len(names) > 1 and not is_loopback(address):
             yield (
-                f"{' and '.join(names)} have the address {address}: it leads the clients of each "
-                "to the same place"
+                f"{' and '.join(names)} have the address {address}: their clients all reach "
+                "the same host"
             )
 
 
@@ -109,11 +109,11 @@ def _times(config: Config) -> Iterator[str]:
     )
     if probe.timeout_s < FAR_S:
         yield (
-            f"probe: edges see regions down that answer after {probe.timeout_s * 1000:g} ms, as "
+            f"probe: edges mark regions down that respond after {probe.timeout_s * 1000:g} ms, as "
             "distant ones do"
         )
     if detection_s > DETECTION_MAX_S:
-        yield f"probe: edges would notice the loss of a region after {detection_s:,.0f} s"
+        yield f"probe: edges would detect a region failure after {detection_s:,.0f} s"
     for name, service in config.services.items():
         if service.ttl.max > CACHED_MAX_S and len(service.regions) > 1:
             yield (
@@ -173,7 +173,7 @@ def _servers(balancer: BalancerSection) -> Iterator[str]:
             continue
         detection_s = check.interval_s * (1 + (check.fall - 1) / 5) + check.timeout_s
         if detection_s > DETECTION_MAX_S:
-            yield f"the pool {name} would notice the loss of a server after {detection_s:,.0f} s"
+            yield f"the pool {name} would detect a server failure after {detection_s:,.0f} s"
 
 
 def _redirects(balancer: BalancerSection) -> Iterator[str]:

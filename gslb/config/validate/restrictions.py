@@ -68,18 +68,18 @@ def _fence_errors(
         )
     if service.when_all_down.fallback:
         yield (
-            "the fence can't be kept with `fallback` addresses: they are in no region",
+            "the fence can't be enforced with `fallback` addresses: they are in no region",
             "write `when_all_down: all`, `primary` or `last_good`",
         )
     if config.geo.database is None and not config.geo.corrections:
         yield (
-            "the fence can't be kept: geo.database is null, so no client has a location",
+            "the fence can't be enforced: geo.database is null, so no client has a location",
             "set a GeoIP database",
         )
     for country in sorted({code[:2] for code in (*fence.countries, *fence.subdivisions)}):
         if centroid(country) is None:
             yield (
-                f"no country has the code {country}, so this rule would fence nobody",
+                f"no country has the code {country}, so this rule would match no client",
                 "write its ISO 3166-1 code",
             )
     for location, regions in rules.items():
@@ -89,7 +89,7 @@ def _fence_errors(
         for family, capable in _regions_by_family(config, service).items():
             if capable.isdisjoint(regions):
                 lack = f"the service has IPv{family} addresses, but none in {', '.join(regions)}"
-                yield f"the fence for {location} can't be kept: {lack}", _family_remedy(family)
+                yield f"the fence for {location} can't be enforced: {lack}", _family_remedy(family)
 
 
 def _leader_errors(config: Config, service: ServiceSection) -> Iterator[tuple[str, str]]:
@@ -160,17 +160,21 @@ def check_secondaries(document: Document, config: Config) -> None:
     for origin, name, service in _transferred(plan):
         for user in sorted(restricted.intersection(service.users or (service.name,))):
             answered = f"the secondaries of {origin} would answer {name}"
-            message = f"the fence can't be kept: {answered} with the same addresses for all clients"
+            message = (
+                f"the fence can't be enforced: {answered} with the same addresses for all clients"
+            )
             if follows_leader(config.services[user].steering):
                 message = (
-                    f"`leader` can't be kept: {answered} from a copy of the zone, which may have "
+                    f"`leader` can't be enforced: {answered} from a copy of the zone, which may have "
                     "an old leader"
                 )
             if name == service.name:
-                remedy = "move this name to a zone without secondaries, and lead to it with a CNAME"
+                remedy = (
+                    "move this name to a zone without secondaries, and point to it with a CNAME"
+                )
                 document.add_at((*_path(document, user), "steering"), message, remedy)
             else:
-                remedy = "write a CNAME instead, or do without secondaries in this zone"
+                remedy = "write a CNAME instead, or remove the secondaries of this zone"
                 message += f"; its ALIAS leads to {service.name}"
                 document.add_at(_alias_path(document, config, origin, name), message, remedy)
 

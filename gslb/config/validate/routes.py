@@ -52,7 +52,7 @@ def check_routes(
             )
     for index, covering in _unreachable(document, balancer, aliases):
         line = document.line(*_ROUTES, covering)
-        message = f"no request reaches this route: the one on line {line} takes them all"
+        message = f"this route is unreachable: the one on line {line} takes them all"
         document.add_at((*_ROUTES, index), message, "put it before that one, or remove it")
 
 

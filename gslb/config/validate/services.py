@@ -50,7 +50,7 @@ def _check_families(
         own = service.addresses.get(name, ())
         if region is not None and region.named_targets and not own:
             message = (
-                f"only DNS knows the families of {', '.join(region.named_targets)}, a target of "
+                f"only DNS determines the address families of {', '.join(region.named_targets)}, a target of "
                 f"{name}"
             )
             remedy = (

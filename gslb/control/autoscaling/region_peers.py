@@ -107,7 +107,7 @@ class RegionPeers:
         if self._store_up_since is None:
             self._store_up_since = now
         if now < self._store_up_since + DISCOVERY_S:
-            return "the other nodes of the region may not be known yet"
+            return "the region's other nodes may not have reported yet"
         self.known = tuple(sorted(self._peers))
         return ""
 

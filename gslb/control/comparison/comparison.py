@@ -24,8 +24,7 @@ MOVES_SHOWN = 3  # moves that the text of a service names
 URL = -1  # the kind of an address that is a URL
 NO_REGION = "nowhere"
 NO_ALIAS = (
-    "no service has it in its `aliases` any more, so regions don't know to which service its "
-    "requests belong"
+    "no service has it in its `aliases` any more, so regions can't match its requests to a service"
 )
 _ROUNDING = 1e-6
 _WILDCARD = b"\1*"

@@ -67,7 +67,7 @@ class MinuteSums(SumHistory):
     """The traffic by the minute, kept for a day."""
 
     kind = "minutes"
-    title = "the traffic by the minute"
+    title = "the per-minute traffic history"
     polls = 5
     span_s = 60
     keep_s = 86_400
@@ -78,7 +78,7 @@ class HourSums(SumHistory):
     """The traffic by the hour, kept for 30 days."""
 
     kind = "hours"
-    title = "the traffic by the hour"
+    title = "the hourly traffic history"
     polls = 60
     span_s = 3600
     keep_s = KEEP_S

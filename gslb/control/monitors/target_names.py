@@ -309,5 +309,5 @@ async def _query(name: str, kind: str, config: Config, plan: Plan) -> DnsReply |
         return str(error)
     service = next((alias for alias in reply.aliases if alias in plan.services), "")
     if service:
-        return f"it leads back to our service {service}: write the name of the region's balancer"
+        return f"it points back to the service {service}: write the name of the region's balancer"
     return reply

@@ -300,7 +300,7 @@ class TrafficMonitor(Component):
             return ""
         if max(servers.values()) > UNEVEN * total / len(servers):
             return ""
-        return f"all servers answer {status}: look at what they share, such as a database"
+        return f"all servers answer {status}: check their shared dependencies, such as a database"
 
     def _countries(self, pool: str) -> tuple[CountryShare, ...]:
         """Returns the top countries of the clients whose requests fail.

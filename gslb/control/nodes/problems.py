@@ -88,7 +88,7 @@ def lost_nodes(
         command = f"gslb history --subject {node}"
         if not has_store:
             text = (
-                f"node {node} was lost at {clock} UTC; "
+                f"node {node} became unreachable at {clock} UTC; "
                 "without Redis, {nodes} can't detect whether it is running again"
             )
             yield Problem("node_unreachable", node, text, command=command, since=seen_at)
@@ -96,7 +96,7 @@ def lost_nodes(
 
         region = _region_of(node)
         peers = running_regions.count(region)
-        text = f"node {node} died or lost its network; last seen at {clock} UTC"
+        text = f"node {node} crashed or is unreachable; last seen at {clock} UTC"
         level: Level = ""
         if peers < 2:
             kind = f"node of {region}" if region else "edge"

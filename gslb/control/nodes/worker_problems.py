@@ -33,13 +33,13 @@ class WorkerProblems:
         text = f"{self._node}: {descriptions[0]}"
         if len(descriptions) > 1:
             text += f"; {len(descriptions) - 1} more workers are behind"
-        clients = "some clients get old answers, or none"
+        clients = "some clients get stale answers, or none"
         yield Problem("worker_behind", self._node, text, clients=clients, command="gslb restart")
 
     def replaced(self, count: int, now: float) -> Iterator[Problem]:
         """Reports if the `count` of replaced processes has risen recently."""
         if self._counters.changed_within("processes", count, FAILURE_WINDOW_S, now):
-            text = f"a process of {self._node} died or hung and was replaced"
+            text = f"a process of {self._node} crashed or hung and was replaced"
             command = f"gslb history --subject {self._node}"
             yield Problem("process_replaced", self._node, text, command=command)
 

@@ -135,7 +135,7 @@ def _logout_reason(
     if rule is None:
         return f"another balancer serves {name}, so no region can forward them there"
     if move_sessions and rule.sticky:
-        return f"their sessions have to leave {name}"
+        return f"their sessions must move out of {name}"
     for other in new:
         if other.name != name and rule.sticky - rules.get(other.name, SessionRule()).forwarded:
             return f"{other.name} can't forward them to {name}"

@@ -132,5 +132,5 @@ def _check_sessions_until(target: OverrideTarget, change: OverrideChange) -> Non
         )
         raise ChangeRefused(message, 400, "sessions_until")
     if change.duration_s and change.sessions_until_s >= change.duration_s:
-        message = "the drain would end before its sessions have to leave"
+        message = "the drain would expire before its session deadline"
         raise ChangeRefused(message, 400, "sessions_until")

@@ -182,7 +182,7 @@ class Reloads(Component):
             await self._run_prechecks(config, texts, is_new=is_new)
         elif is_new:
             author = confirmation.author or "an operator"
-            log.warning("%s confirms the new configuration, whatever it changes", author)
+            log.warning("%s confirms the new configuration, regardless of its impact", author)
         self.refused = ""
 
         if is_new:

@@ -72,7 +72,7 @@ def canary_problems(
         became_isolated: This edge reaches no region, and did before the configuration was applied.
     """
     if process_lost:
-        yield "a process died or hung"
+        yield "a process crashed or hung"
     yield from workers
     if servers:
         yield servers

@@ -28,9 +28,9 @@ from gslb.runtime.component import Component
 
 # The summary of each action, and the settings that it changes. None restores the configured value.
 ACTIONS: Mapping[str, tuple[str, PartialSettings]] = {
-    "drain": ("Sends no new requests to a server", {"status": MAINTENANCE}),
-    "undrain": ("Sends requests to a drained server again", {"status": None}),
-    "reset": ("Reverts all changes to a server", dict.fromkeys(CHANGEABLE)),
+    "drain": ("Drain a server: send it no new requests", {"status": MAINTENANCE}),
+    "undrain": ("Send requests to a drained server again", {"status": None}),
+    "reset": ("Revert all changes to a server", dict.fromkeys(CHANGEABLE)),
 }
 SERVER_PATH = "/servers/{pool}/{server_id}"
 
@@ -53,7 +53,7 @@ class ServersApi(Component):
         api.change(
             "POST",
             "/servers",
-            "Registers a server (201), or updates it (200)",
+            "Register a server (201), or update it (200)",
             self._register,
             self._preview_register,
         )
@@ -62,14 +62,14 @@ class ServersApi(Component):
         api.change(
             "PATCH",
             SERVER_PATH,
-            "Changes a server's settings; null restores the configured value",
+            "Change a server's settings; null restores the configured value",
             self._change,
             self._preview_change,
         )
         api.change(
             "DELETE",
             SERVER_PATH,
-            "Removes a server that was added at run time",
+            "Remove a server that was added at run time",
             self._remove,
             self._preview_remove,
         )

@@ -242,7 +242,7 @@ class SessionSync(Component):
         if len(self._lookups) + len(message.keys) <= WANTED_MAX:
             self._lookups.extend((slot, message.pool, key) for key in message.keys)
             if self._reading is None:
-                self._reading = run_once("the search for sessions", self._read())
+                self._reading = run_once("the session lookup", self._read())
 
     async def _read(self) -> None:
         """Answers the queued lookups, one batch of keys at a time."""

@@ -92,7 +92,7 @@ class Prober:
         except TimeoutError:
             reason = f"no answer within {target.timeout_s:g} s"
             if target.notes.has_gap:
-                reason += ": large packets are lost on the way (compare the MTUs)"
+                reason += ": large packets are dropped (check the path MTU)"
             return Result(False, reason), None
         except ssl.SSLError as error:
             return Result(False, f"TLS failed: {tls_reason(error)}"), None

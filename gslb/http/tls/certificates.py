@@ -142,7 +142,7 @@ def _public_of(key: bytes, passphrase: bytes | None) -> bytes:
         if passphrase is not None:
             return _public_of(key, None)
         raise TlsError(
-            "is encrypted", "name the file of its passphrase: passphrase_file", "key"
+            "is encrypted", "set passphrase_file to the file with its passphrase", "key"
         ) from error
     except ValueError as error:
         if passphrase is not None:

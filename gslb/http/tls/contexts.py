@@ -131,7 +131,9 @@ def set_ciphers(context: ssl.SSLContext, ciphers: str) -> None:
             context.set_ciphers(ciphers)
         except ssl.SSLError:
             raise TlsError(
-                f"OpenSSL knows no cipher of {ciphers!r}", "see openssl ciphers -v", "ciphers"
+                f"OpenSSL supports none of the ciphers {ciphers!r}",
+                "see openssl ciphers -v",
+                "ciphers",
             ) from None
 
 
@@ -187,7 +189,7 @@ def tls_reason(error: ssl.SSLError) -> str:
     """Describe a TLS error, such as `its certificate has expired`, or with OpenSSL's reason."""
     if isinstance(error, ssl.SSLCertVerificationError):
         if error.verify_code in _UNKNOWN_AUTHORITY:
-            return "this node doesn't know the authority of its certificate: name that in `ca`"
+            return "its certificate is signed by an unknown CA: add that CA to `ca`"
         # "Hostname mismatch, cert…"
         return f"its {error.verify_message.rpartition('mismatch, ')[2].rstrip('.')}"
     return (error.reason or type(error).__name__).lower().replace("_", " ")

@@ -51,9 +51,7 @@ class OldWorkers:
             if row is not None and self._is_late(row, now):
                 late.append(pid)
         if late:
-            log.warning(
-                "%d old workers hang, or have not ended in time; they are killed", len(late)
-            )
+            log.warning("%d old workers did not exit in time; killing them", len(late))
             self._signal(signal.SIGKILL, late)
 
     def _start_draining(self, now: float) -> None:
@@ -61,7 +59,7 @@ class OldWorkers:
         if not serving:
             return
         log.info(
-            "the new workers serve; %d old ones drain",
+            "the new workers are serving; %d old workers are draining",
             len(serving),
             extra={"within_s": self._serve_s},
         )

@@ -36,7 +36,7 @@ class InPlaceRestart:
         """Starts the dry run, unless one is running."""
         if self._dry_run is not None:
             return
-        log.info("restarting in place: a dry run of the new program starts")
+        log.info("restarting in place: starting a dry run of the new program")
         environment = self._environment((), dry_run=True)
         try:
             self._dry_run = subprocess.Popen(  # noqa: S603 - this program's own command line

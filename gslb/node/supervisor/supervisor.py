@@ -228,7 +228,7 @@ class Supervisor:
         try:
             ends = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         except OSError as error:  # `_catch_up` tries again
-            log.error("%s gets no link yet: %s", worker.row.title, error)
+            log.error("can't create a link for %s yet: %s", worker.row.title, error)
             return
         for child, end in zip(pair, ends, strict=True):
             with end:
@@ -248,7 +248,7 @@ class Supervisor:
             pid, status, used = os.wait4(child.pid, os.WNOHANG)
             if pid:
                 code = os.waitstatus_to_exitcode(status)
-                text = f"{child.row.title} (pid {pid}) ended with {code}; it is replaced"
+                text = f"{child.row.title} (pid {pid}) ended with {code}; replacing it"
                 emit(log, "process", child.row.title, "ended", text, level=logging.ERROR)
                 if child.slot and now - child.started < SOON_S:
                     self.context.sockets.discard_waiting(child.slot - 1)
@@ -302,7 +302,7 @@ class Supervisor:
                 self._catch_up(child, now)
 
     def _kill(self, child: Child, reason: str, now: float) -> None:
-        text = f"{child.row.title} (pid {child.pid}) {reason}; it is killed"
+        text = f"{child.row.title} (pid {child.pid}) {reason}; killing it"
         emit(log, "process", child.row.title, "killed", text, level=logging.ERROR)
         os.kill(child.pid, signal.SIGKILL)
         child.heartbeat = StallTimer(now)
@@ -320,7 +320,7 @@ class Supervisor:
             if worker.new_links >= NEW_LINKS_MAX and not worker.row.header[READY]:
                 self._kill(worker, "has not started serving", now)
                 return
-            log.warning("%s lags behind control; it gets a new link", worker.row.title)
+            log.warning("%s lags behind the control process; creating a new link", worker.row.title)
             worker.new_links += 1
             worker.catching_up = StallTimer(now)
             self._connect(worker)
@@ -374,7 +374,9 @@ class Supervisor:
                     os.kill(child.pid, signal.SIGTERM)
                     os.kill(child.pid, signal.SIGCONT)
             if group is not last:  # only now: a user's name may come from a slow directory
-                text = f"{self.context.node} stops: no new clients; open connections may finish"
+                text = (
+                    f"{self.context.node} is stopping: no new clients; open connections may finish"
+                )
                 emit(
                     log,
                     "node",

@@ -112,7 +112,7 @@ class ZoneTransfers:
         if not wait_s:
             authorized_by = key.name if key is not None else "its address"
             log.info(
-                "%s fetches the zone %s, serial %d",
+                "%s is transferring the zone %s, serial %d",
                 source,
                 request.zone,
                 transfer.serial,

@@ -77,14 +77,14 @@ def _common_network(addresses: Iterable[str]) -> str:
 def _ttl_risks(records: Sequence[Record]) -> Iterator[Finding]:
     ttl_s = max(record.ttl_s for record in records if record.type != "CNAME")
     if ttl_s > ADDRESS_TTL_MAX_S:
-        message = f"the TTL of the addresses hides a change for {rough_duration(ttl_s)}"
+        message = f"the TTL of the addresses delays a change by {rough_duration(ttl_s)}"
         yield Finding(
             "ttl_long", message, f"set it to {ADDRESS_TTL_MAX_S} s or less, before you need it"
         )
     for record in records:
         if record.type == "CNAME" and record.ttl_s > CNAME_TTL_MAX_S:
             message = (
-                f"the TTL of the CNAME {record.owner} hides a new target for "
+                f"the TTL of the CNAME {record.owner} delays a change of target by "
                 f"{rough_duration(record.ttl_s)}"
             )
             yield Finding(
@@ -109,7 +109,7 @@ def _address_risks(records: Sequence[Record], locate: Locate) -> Iterator[Findin
         apart_km = min(distance_km(location, other) for other in locations4.values())
         if apart_km > APART_KM:
             message = (
-                "IPv6 leads elsewhere: by GeoIP, "
+                "IPv6 points to another location: by GeoIP, "
                 f"{address} is {round(apart_km, -2):,.0f} km from IPv4"
             )
             remedy = "check if the AAAA record is stale; check and move both together"

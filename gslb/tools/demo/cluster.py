@@ -175,7 +175,7 @@ class Cluster:
                     "so no demo can run it"
                 )
                 raise NodeError(
-                    f"{problem}; to see its loss, run: gslb drill {region.region} --kind kill"
+                    f"{problem}; to test its failure, run: gslb drill {region.region} --kind kill"
                 )
             return [stand_in or host_port(host, url.port or 80)]
         servers = (server for pool in region.balancer.pools.values() for server in pool.servers)

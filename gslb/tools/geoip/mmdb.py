@@ -133,7 +133,7 @@ def serialize(
     size = node_count + len(_SEPARATOR) + len(data.content)
     if size >= 1 << 32:
         raise GeoError(
-            "too many networks and records for one MaxMind DB file; ask for a smaller size"
+            "too many networks and records for one MaxMind DB file; use a smaller --size"
         )
     width = 3 if size < 1 << 24 else 4
     nodes = bytearray()

@@ -219,7 +219,7 @@ def _prepare(sources: Sequence[Path], size_bytes: int, progress: Progress) -> tu
     places: dict[int, dict[int, GazetteerPlace]] = {}  # by family and record
     scales: dict[int, float] = {}
     for family, source in families.items():
-        progress(f"weigh the places of IPv{family}", 0.1)
+        progress(f"weigh the locations of IPv{family}", 0.1)
         by_record = _weigh(source, family)
         located = ((record, source.place(record)) for record in by_record)
         places[family] = {
@@ -229,7 +229,7 @@ def _prepare(sources: Sequence[Path], size_bytes: int, progress: Progress) -> tu
         scales[family] = FAMILY_SHARE[family] / total if total else 0.0
         for record, place in places[family].items():
             weights[place] = weights.get(place, 0.0) + by_record[record] * scales[family]
-    progress(f"choose among {len(weights):,} places", 0.2)
+    progress(f"choose among {len(weights):,} locations", 0.2)
     gazetteer, labels = gather(weights, RADIUS_KM)
     shapes: dict[int, prune.Shape] = {}
     for family, source in families.items():

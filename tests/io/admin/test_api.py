@@ -291,7 +291,7 @@ async def test_requests_that_wait_for_a_reload_are_bounded(own, monkeypatch):
     status, body, headers = await own.ask("/v1/reload", method="POST")
     assert (status, body["error"], headers["Retry-After"]) == (
         503,
-        "2 requests wait for a reload",
+        "2 requests are waiting for a reload",
         "1",
     )
     own.node.gate.set()

@@ -58,7 +58,7 @@ region: eu-west
 location: {latitude: 53.34, longitude: -6.26, country: IE}
 addresses: ["192.0.2.10", "2001:db8:1::10"]
 url: "http://127.0.0.1:8101"
-capacity: 20000                  # requests a second this region can hold
+capacity: 20000                  # requests per second that this region can serve
 balancer:
   workers: auto
   listen: ["127.0.0.1:8101"]

@@ -84,9 +84,9 @@ class Fall(Simulation):
     def evaluate(self) -> None:
         self.at(self.now + TICK_S, self.evaluate)
         for node in self.edges:
-            self.at(self.now + self.rng.random() * TICK_S, lambda node=node: self.judge_at(node))
+            self.at(self.now + self.rng.random() * TICK_S, lambda node=node: self.evaluate_at(node))
 
-    def judge_at(self, node: str) -> None:
+    def evaluate_at(self, node: str) -> None:
         if node not in self.edges:
             return
         health, before = self.health[node], self.found[node]

@@ -270,7 +270,7 @@ def test_an_answer_has_no_more_regions_than_addresses() -> None:
     decision = decide(replace(SERVICE, chain=(Failover(), Limit(regions=3, addresses=2))))
     assert names(decision) == ["eu", "us"]
     assert [note.reason for note in decision.trace if not note.kept] == [
-        "an answer holds 2 addresses"
+        "an answer contains 2 addresses"
     ]
 
 
@@ -386,8 +386,8 @@ def test_the_trace_reads_well() -> None:
         "health: ap in: unknown: no evidence yet",
         "nearest: eu in: 1,303 km, nearest",
         "nearest: ap in: 6,301 km, behind eu",
-        "answer: eu in: first: an answer holds one region",
-        "answer: ap out: unknown ranks behind up",
+        "answer: eu in: first: an answer contains one region",
+        "answer: ap out: regions that are up are preferred to unknown ones",
     ]
 
 

@@ -11,7 +11,7 @@ RULES = (("first", ("gone",)), ("second", ("ap", "eu", "ap")), ("third", ("us",)
 def run(others: Others, count: int = len(RULES)) -> tuple[list[str], dict[str, str]]:
     result = apply_rules("test", RULES[:count], CANDIDATES, others)
     assert all(
-        note.stage == "test" and note.kept == (note.reason != "second does not name it")
+        note.stage == "test" and note.kept == (note.reason != "second does not list it")
         for note in result.notes
     )
     return [one.region.name for one in result.candidates], {
@@ -23,13 +23,13 @@ def test_the_first_rule_with_a_candidate_decides() -> None:
     names, reason = run("removed")
     assert names == ["ap", "eu"]
     assert reason == {
-        "eu": "second names it",
-        "us": "second does not name it",
-        "ap": "second names it",
+        "eu": "second lists it",
+        "us": "second does not list it",
+        "ap": "second lists it",
     }
     names, reason = run("last")
     assert names == ["ap", "eu", "us"]
-    assert reason["us"] == "second does not name it: last"
+    assert reason["us"] == "second does not list it: last"
 
 
 def test_without_a_rule_all_stay() -> None:

@@ -238,7 +238,7 @@ def test_a_broken_file_is_renamed_and_logged(directory, caplog):
         assert (directory.path / "last-good.broken").read_bytes() == bad
         assert not file.exists()
         assert (
-            len([line for line in caplog.messages if "is broken; it is renamed" in line]) == number
+            len([line for line in caplog.messages if "is corrupt; renaming it" in line]) == number
         )
     directory.save("last-good", STATE)
     assert directory.load("last-good") == STATE
@@ -252,7 +252,7 @@ def test_a_value_that_its_user_cannot_use_counts_as_broken(directory, caplog):
     assert taken == [{}, STATE]
     assert caplog.messages == []
     directory.restore("last-good", sum)
-    assert [line for line in caplog.messages if "last-good is broken" in line]
+    assert [line for line in caplog.messages if "last-good is corrupt" in line]
     assert directory.load("last-good") == {}
 
 
@@ -269,7 +269,7 @@ def test_what_others_could_have_put_there_is_not_read(directory, caplog):
     assert directory.load("last-good") == {}
     file.mkdir()
     assert directory.load("last-good") == {}
-    assert len([line for line in caplog.messages if "is broken; it is renamed" in line]) == 4
+    assert len([line for line in caplog.messages if "is corrupt; renaming it" in line]) == 4
 
 
 @settings(suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])

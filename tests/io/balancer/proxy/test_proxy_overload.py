@@ -604,7 +604,7 @@ async def test_a_failed_tls_connection_is_logged_once_with_its_reason(
         assert parsed(await talk(running.port, GET)).getheader("X-Gslb-Error") == "tls_failed"
     [record] = [one for one in caplog.records if one.name == "gslb.worker"]
     assert "no TLS connection" in record.getMessage()
-    assert "authority of its certificate" in record.reason
+    assert "signed by an unknown CA" in record.reason
 
 
 # ---------------------------------------------------------------- HTTP/2

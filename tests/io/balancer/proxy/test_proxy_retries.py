@@ -11,7 +11,7 @@ import pytest
 
 from gslb.balancer.retry_policy import BUDGET_MIN
 from gslb.model import Backoff, Retries, Timeouts
-from tests.judge.servers import dead_port
+from tests.failures.servers import dead_port
 from tests.support.proxy_harness import (
     OK,
     Backend,

@@ -185,7 +185,7 @@ async def test_the_system_s_authorities_do_not_know_ours(secure):
     found = await verdict(TlsCheck(), await secure("127.0.0.1"))
     assert found == (
         False,
-        "TLS failed: this node doesn't know the authority of its certificate: name that in `ca`",
+        "TLS failed: its certificate is signed by an unknown CA: add that CA to `ca`",
     )
 
 

@@ -169,7 +169,7 @@ async def test_each_node_has_its_own_log(box, restore_logging):
         await asyncio.gather(*jobs)
         log.warning("outside all nodes")
 
-    refusal = "the server web-1 is not used: its name leads to the admin API of a node"
+    refusal = "the server web-1 is not used: it resolves to the admin API of a node"
 
     def json_messages(name):
         lines = [json.loads(line) for line in streams[name].getvalue().splitlines()]

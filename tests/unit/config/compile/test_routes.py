@@ -99,15 +99,19 @@ def test_routes_are_what_the_file_says(tmp_path, words, route):
 @pytest.mark.parametrize(
     ("words", "message", "remedy"),
     [
-        ("{match: {path: api}, pool: api}", "is not a path to match", "start it with /"),
-        ("{match: {path: /a***b}, pool: api}", "is not a path to match", "** for anything"),
+        ("{match: {path: api}, pool: api}", "is not a valid path pattern", "start it with /"),
+        ("{match: {path: /a***b}, pool: api}", "is not a valid path pattern", "** for anything"),
         (
             "{match: {path: {regex: '(a'}}, pool: api}",
             "RE2 rejects the pattern",
             "no look-around",
         ),
-        ("{match: {path: {rgex: a}}, pool: api}", "not a path to match", "regex"),
-        ("{match: {host: 'a.*.com'}, pool: api}", "is not a host to match", "whole first label"),
+        ("{match: {path: {rgex: a}}, pool: api}", "not a valid path pattern", "regex"),
+        (
+            "{match: {host: 'a.*.com'}, pool: api}",
+            "is not a valid host pattern",
+            "whole first label",
+        ),
         ("{match: {method: get}, pool: api}", "'get' is not a method", "capitals"),
         ("{match: {method: TRACE}, pool: api}", "never forwarded", "405"),
         ("{match: {headers: {X: {prfix: a}}}, pool: api}", "unknown key 'prfix'", "prefix"),
@@ -144,7 +148,11 @@ def test_routes_are_what_the_file_says(tmp_path, words, route):
             "write the host",
         ),
         ("{match: {path: /x}, redirect: {to: 'ftp://x'}}", "not a valid location", "https://"),
-        ("{match: {path: /x}, redirect: {path: /y, status: 200}}", "200 is not known here", "301"),
+        (
+            "{match: {path: /x}, redirect: {path: /y, status: 200}}",
+            "200 is not a valid value",
+            "301",
+        ),
         ("{match: {path: /a*b}, redirect: {prefix: /y}}", "a pattern has no prefix", "regex"),
         (
             "{match: {path: /x}, respond: {status: 204, body: x}}",
@@ -167,7 +175,11 @@ def test_routes_are_what_the_file_says(tmp_path, words, route):
             "the key host",
         ),
         ("{match: {path: /x}, pool: web, rewrite: {}}", "this is not a rewrite", "write one of"),
-        ("{match: {path: /x}, pool: web, rewrite: {regex: '(.*)'}}", "go together", "substitute"),
+        (
+            "{match: {path: /x}, pool: web, rewrite: {regex: '(.*)'}}",
+            "must be used together",
+            "substitute",
+        ),
         (
             "{match: {path: /x}, pool: web, rewrite: {regex: '(.*)', substitute: '/\\2'}}",
             "the pattern has 1 groups",
@@ -215,7 +227,7 @@ def test_a_route_that_nothing_reaches(tmp_path, first, second):
     [problem] = problems(
         tmp_path, {"west.yaml": changed("west.yaml", OLD, f"    - {first}\n    - {second}\n")}
     )
-    assert "no request reaches this route" in problem.message
+    assert "this route is unreachable" in problem.message
 
 
 @pytest.mark.parametrize(

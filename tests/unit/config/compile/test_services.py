@@ -95,7 +95,7 @@ def test_together_leaves_ipv6_out_unless_all_regions_have_it(tmp_path):
 @pytest.mark.parametrize(
     ("east", "message"),
     [
-        (OTHER, "only DNS knows the families of lb.example.net"),
+        (OTHER, "only DNS determines the address families of lb.example.net"),
         (OTHER.replace("lb.example.net]", '"2001:db8::7"]'), "no client would get east"),
     ],
 )

@@ -201,7 +201,7 @@ def test_paths_are_dotted():
         ("k:\n  " + "[" * (DEPTH_MAX + 1), 2, f"more than {DEPTH_MAX} levels deep"),
         ("k: " + "{a: " * 2_000, 1, "levels deep"),
         (LAUGHS, 7, "more than 1,000,000 values"),
-        ("a: &a [*a]", 1, "*a is not known here"),
+        ("a: &a [*a]", 1, "*a is not defined"),
         ("a: 1\na: 2\na: 3", 2, "the key 'a' is defined twice"),
         ("a: {b: 1,\n b: 2}", 2, "the key 'b' is defined twice"),
         ("a: !!python/object/apply:os.system [x]", 1, "the tag"),

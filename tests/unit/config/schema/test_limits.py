@@ -82,7 +82,7 @@ def test_shedding_and_who_names_limits(tmp_path):
             "at most 3",
         ),
         ("{a: {adaptive: {min: 9, max: 3}}}", "min is greater than max", "smaller one"),
-        ("{a: {rate: 9/s, scope: global}}", "'global' is not known here", "shared"),
+        ("{a: {rate: 9/s, scope: global}}", "'global' is not a valid value", "shared"),
         ("{'a b': {rate: 9/s}}", "'a b'", ""),
     ],
 )
@@ -109,4 +109,4 @@ def test_a_limit_that_nothing_has(tmp_path):
 
 def test_shares_that_are_out_of_order(tmp_path):
     [problem] = problems(tmp_path, with_limits("{}", "  shedding: {normal: 50%, batch: 60%}\n"))
-    assert "not in order" in problem.message
+    assert "not in ascending order" in problem.message

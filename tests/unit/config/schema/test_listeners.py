@@ -105,7 +105,7 @@ def test_what_a_reload_can_change(tmp_path):
         ),
         (
             '{address: "127.0.0.1:1", tls: {certificates: [{certificate: a, key: b}], min_version: "1.1"}}',
-            "'1.1' is not known here",
+            "'1.1' is not a valid value",
             "known: 1.2, 1.3",
         ),
         (

@@ -50,7 +50,7 @@ def test_it_is_steered_like_any_other(tmp_path):
         (
             "check:",
             "answer: cname\ncheck:",
-            "a CNAME leads to one host name",
+            "a CNAME points to one host name",
             "answer: addresses",
             5,
         ),

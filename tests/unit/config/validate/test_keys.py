@@ -103,7 +103,9 @@ def test_authorities_and_ciphers(tmp_path, authority):
     [problem] = told(tmp_path, with_tls(issued.listen, f', client_ca: "{issued.key}"'), ALL)
     assert problem.path.endswith("tls.client_ca") and "contains no certificate" in problem.message
     [problem] = told(tmp_path, with_tls(issued.listen, ", ciphers: NOSUCH"), ALL)
-    assert problem.path.endswith("tls.ciphers") and "knows no cipher" in problem.message
+    assert (
+        problem.path.endswith("tls.ciphers") and "supports none of the ciphers" in problem.message
+    )
 
 
 def test_a_pools_files(tmp_path, authority):

@@ -58,7 +58,7 @@ def test_one_key_or_several_or_none(tmp_path):
             files("secrets: {node: {env: OWN}}", **KEYS),
             {},
             "secrets.cluster is missing",
-            "it still signs",
+            "still needed to sign",
         ),
         (with_keys(west="ab" * 32), {}, "this is not the public key of a node", "gslb keys"),
         (with_keys(west="7"), {}, "these are not public keys", "write one"),

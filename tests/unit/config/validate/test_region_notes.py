@@ -82,7 +82,7 @@ def own(address, check="    check: {type: http, path: /}\n"):
             in_east("198.51.100.10", "10.0.0.10"),
             "only hosts in the same network can reach 10.0.0.10",
         ),
-        ({"gslb": CLUSTER.replace("timeout: 800ms", "timeout: 20ms")}, "that answer after 20 ms"),
+        ({"gslb": CLUSTER.replace("timeout: 800ms", "timeout: 20ms")}, "that respond after 20 ms"),
         (
             in_east("0.0.0.0:80", "127.0.0.1:80"),
             'no listener takes IPv4 from other hosts. Add "0.0.0.0:80"',
@@ -110,7 +110,7 @@ def own(address, check="    check: {type: http, path: /}\n"):
         (both(west="shop") | {"gslb": CLUSTER + SECRET}, "unless the pools have the same name"),
         (
             {"gslb": CLUSTER.replace("probe: {interval: 1s", "probe: {interval: 1h")},
-            "loss of a region after 3,60",
+            "region failure after 3,60",
         ),
         ({"gslb": CLUSTER.replace("max: 10s", "max: 1h")}, "to a failed region for up to 3,600 s"),
         (own("198.51.100.20", ""), "api.example.com: nothing checks its own addresses in east"),

@@ -31,10 +31,13 @@ def messages(folder, *service, **more):
     [
         (
             FENCE + "\n    when_all_down: {fallback: [192.0.2.80]}",
-            "can't be kept with `fallback` addresses",
+            "can't be enforced with `fallback` addresses",
         ),
         (FENCE.replace("west", "east"), "the service has IPv6 addresses, but none in east"),
-        ("steering: [{fence: {unknown: [east]}}]", "the fence for unknown location can't be kept"),
+        (
+            "steering: [{fence: {unknown: [east]}}]",
+            "the fence for unknown location can't be enforced",
+        ),
         (
             FENCE + "\n    addresses: {west: ['2001:db8::1']}",
             "the service has IPv4 addresses, but none in west",
@@ -86,7 +89,7 @@ def test_secondaries_must_not_answer_the_service_by_any_name(tmp_path):
         "example.net would answer east.example.net": messages(tmp_path, other_zone=SECONDARIES),
     }
     for expected, (found,) in refused.items():
-        assert f"the fence can't be kept: the secondaries of {expected}" in found
+        assert f"the fence can't be enforced: the secondaries of {expected}" in found
     assert messages(tmp_path, other_zone=record("CNAME"), east=elsewhere) == []
 
 
@@ -153,7 +156,7 @@ def test_leader_is_refused_with_secondaries(tmp_path):
     assert messages(tmp_path, LEADER) == []
     (found,) = messages(tmp_path, LEADER, zone=SECONDARIES)
     assert found.startswith(
-        "`leader` can't be kept: the secondaries of example.com would answer www.example.com"
+        "`leader` can't be enforced: the secondaries of example.com would answer www.example.com"
     )
 
 

@@ -37,7 +37,7 @@ def pool(machines=1):
 
 def test_the_first_node_by_name_leads_until_it_is_lost():
     peers = RegionPeers("eu/b", "eu", Store())
-    assert "not be known yet" in peers.problem(0.0)
+    assert "not have reported yet" in peers.problem(0.0)
     sent = json.loads(
         json.dumps(RegionPeers("eu/a", "eu", Store()).report({"web": pool()}, {"web": (2.0, 30.0)}))
     )

@@ -104,7 +104,7 @@ def test_a_fault_behind_all_servers_is_told_from_one_in_a_server():
     node.monitor._receive_failures(
         1, FailedRequests(tuple((failed._replace(server=one), 20) for one in IDS))
     )
-    text = "all servers answer 500: look at what they share, such as a database"
+    text = "all servers answer 500: check their shared dependencies, such as a database"
     assert node.monitor.shared_fault("web") == text
     node.monitor._receive_failures(1, FailedRequests(((failed._replace(server="web-3"), 100),)))
     assert node.monitor.shared_fault("web") == "", "web-3 is worse"

@@ -264,7 +264,7 @@ def test_a_drain_says_until_when_sessions_stay(tmp_path):
         ("eu-west/web/web-1", "drain", {}, "a server that drains keeps them"),
         ("www.example.com@eu-west", "drain", {}, "only the drain of a whole region"),
         ("eu-west", "down", {}, "only the drain of a whole region"),
-        ("eu-west", "drain", {"duration_s": 60}, "would end before"),
+        ("eu-west", "drain", {"duration_s": 60}, "would expire before"),
     ],
 )
 def test_a_time_for_sessions_that_would_have_no_effect_is_refused(

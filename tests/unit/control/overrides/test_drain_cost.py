@@ -91,7 +91,7 @@ def test_a_region_whose_clients_are_not_known_has_users_all_the_same():
 def test_sessions_that_have_to_leave():
     rules = {"eu": OURS, "us": OURS}
     assert cost("eu", "eu", "us", rules=rules, move_sessions=True) == [
-        LostLogins("eu", "their sessions have to leave eu", 10)
+        LostLogins("eu", "their sessions must move out of eu", 10)
     ]
 
 

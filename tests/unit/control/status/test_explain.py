@@ -139,7 +139,7 @@ def test_a_rule_for_the_clients_network_is_shown_with_its_scope():
     assert {
         "stage": "cidr",
         "kept": True,
-        "reason": "network 203.0.113.0/28 names it",
+        "reason": "network 203.0.113.0/28 lists it",
     } in explanation["regions"][1]["notes"]
 
 

@@ -36,9 +36,9 @@ def test_the_most_specific_network_with_a_candidate_decides(
 def test_the_trace_names_the_network() -> None:
     notes = run(Cidr(RULES, "last"), ("10.1.0.0/16",)).notes
     assert {note.region: note.reason for note in notes} == {
-        "ap": "network 10.1.0.0/16 names it",
-        "eu": "network 10.1.0.0/16 does not name it: last",
-        "us": "network 10.1.0.0/16 does not name it: last",
+        "ap": "network 10.1.0.0/16 lists it",
+        "eu": "network 10.1.0.0/16 does not list it: last",
+        "us": "network 10.1.0.0/16 does not list it: last",
     }
 
 

@@ -68,10 +68,10 @@ def test_a_wider_rule_takes_over_when_a_narrower_has_no_candidate(
 
 def test_notes_name_the_rule() -> None:
     assert {(note.region, note.kept, note.reason) for note in run(CALIFORNIA).notes} == {
-        ("us-west", True, "subdivision US-CA names it"),
-        ("eu", False, "subdivision US-CA does not name it"),
-        ("us-east", False, "subdivision US-CA does not name it"),
-        ("af", False, "subdivision US-CA does not name it"),
+        ("us-west", True, "subdivision US-CA lists it"),
+        ("eu", False, "subdivision US-CA does not list it"),
+        ("us-east", False, "subdivision US-CA does not list it"),
+        ("af", False, "subdivision US-CA does not list it"),
     }
 
 

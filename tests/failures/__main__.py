@@ -1,4 +1,4 @@
-"""Plays what fails in a night before gslb, nginx and HAProxy, and counts what clients notice: `make judge`.
+"""Counts client errors when servers fail behind gslb, nginx and HAProxy: `make compare-failures`.
 
 All three get the same requests at the same rate, half of what the slowest of them can do. The median of five runs
 counts. The exit code is 1 if a GET failed at gslb, if a POST came to servers twice, or if a figure of gslb is more than
@@ -19,12 +19,12 @@ from dataclasses import replace
 
 from gslb.balancer.selection.algorithm import ALGORITHMS
 from tests.bench.machine import LOAD_CORE, NotMeasuredError
-from tests.judge import report
-from tests.judge.balancers import START, Protocols, start_gslb
-from tests.judge.load import STREAMS
-from tests.judge.pairwise import combinations
-from tests.judge.report import Row
-from tests.judge.situation import Result, Situation, play
+from tests.failures import report
+from tests.failures.balancers import START, Protocols, start_gslb
+from tests.failures.load import STREAMS
+from tests.failures.pairwise import combinations
+from tests.failures.report import Row
+from tests.failures.situation import Result, Situation, play
 
 SITUATIONS = {
     "kill-12": Situation("`kill -9` of a server, 12 clients", 12, "kill"),
@@ -51,7 +51,7 @@ FAULTS = ("kill", "closed", "drops", "resets")
 
 def say(text: str) -> None:
     """Prints a line of progress."""
-    sys.stderr.write(f"judge: {text}\n")
+    sys.stderr.write(f"compare-failures: {text}\n")
 
 
 @functools.cache
@@ -176,7 +176,7 @@ def main() -> int:
     signal.signal(signal.SIGTERM, lambda number, frame: sys.exit(128 + number))
     os.environ["PATH"] += ":/usr/sbin:/sbin"
     if missing := [tool for tool in ("taskset", "nginx", "haproxy") if shutil.which(tool) is None]:
-        say(f"missing: {', '.join(missing)}; `make judge` installs them")
+        say(f"missing: {', '.join(missing)}; `make compare-failures` installs them")
         return 2
     hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))

@@ -12,9 +12,9 @@ from pathlib import Path
 import uvloop
 
 from tests.bench.machine import Processes
-from tests.judge.balancers import BalancedServer, Protocols
-from tests.judge.load import Load
-from tests.judge.servers import Server, dead_port, received_posts
+from tests.failures.balancers import BalancedServer, Protocols
+from tests.failures.load import Load
+from tests.failures.servers import Server, dead_port, received_posts
 
 FAULT_AT_S = 0.4
 DIES_S = 0.05  # so long after a kill a request may still have been sent to the dead server
@@ -65,7 +65,7 @@ class Result:
 def play(start: Start, situation: Situation, rate: float, seconds: float) -> Result:
     """Plays the situation once."""
     with contextlib.ExitStack() as stack:
-        folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="gslb-judge-")))
+        folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="gslb-failures-")))
         folder.chmod(0o755)  # nginx's worker is another user
         log = folder / "posts"
         log.touch()

@@ -1,4 +1,4 @@
-"""The results of the judge: medians of several runs, their table, and whether gslb holds the bar."""
+"""The results of the comparison: medians of several runs, their table, and whether gslb passes."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import statistics
 from collections import Counter
 from dataclasses import dataclass
 
-from tests.judge.situation import Result, Situation
+from tests.failures.situation import Result, Situation
 
 RATIO_MAX = 1.1  # to the better of the two others
 HEAD = (

@@ -1,4 +1,4 @@
-"""The judge itself, and a short run of it: a server dies under 64 clients, and no GET fails."""
+"""Tests of the comparison, and a short run: a server crashes under 64 clients, and no GET fails."""
 
 import dataclasses
 import json
@@ -10,10 +10,10 @@ from itertools import product
 
 import pytest
 
-from tests.judge.balancers import PROGRAM
-from tests.judge.pairwise import combinations
-from tests.judge.report import Row, as_markdown, worse
-from tests.judge.situation import Result, Situation
+from tests.failures.balancers import PROGRAM
+from tests.failures.pairwise import combinations
+from tests.failures.report import Row, as_markdown, worse
+from tests.failures.situation import Result, Situation
 from tests.support.forked_gslb import forked_gslb
 from tests.support.sandbox import ROOT
 
@@ -21,8 +21,8 @@ KILL = Situation("kill", 64, "kill")
 GOOD = Result(1000, 0, 0, 0, 0, 0, 0.0, 20.0, 0.0, (0.1, 0.45, 0.45), 0.0, {})
 
 
-def run_judge(*options):
-    command = [sys.executable, "-m", "tests.judge", "--json", "--runs", "1", *options]
+def run_comparison(*options):
+    command = [sys.executable, "-m", "tests.failures", "--json", "--runs", "1", *options]
     with forked_gslb() as programs:
         environment = os.environ | {PROGRAM: f"{programs}/gslb"}
         done = subprocess.run(
@@ -37,7 +37,7 @@ def run_judge(*options):
 @pytest.mark.e2e
 @pytest.mark.slow
 def test_a_server_that_is_killed_costs_no_get_and_no_post_is_sent_twice():
-    runs = run_judge("--balancers", "gslb", "--only", "kill-64,resets,posts", "--rate", "800")
+    runs = run_comparison("--balancers", "gslb", "--only", "kill-64,resets,posts", "--rate", "800")
     assert len(runs) == 3
     for run in runs:
         assert run["requests"] > 1300
@@ -52,7 +52,7 @@ def test_a_server_that_is_killed_costs_no_get_and_no_post_is_sent_twice():
 @pytest.mark.e2e
 @pytest.mark.slow
 def test_over_http2_a_server_that_is_killed_costs_no_stream():
-    [run] = run_judge("--balancers", "gslb", "--only", "kill-64", "--rate", "400", "--http2")
+    [run] = run_comparison("--balancers", "gslb", "--only", "kill-64", "--rate", "400", "--http2")
     assert run["failures"] == 0, run
     assert run["http2"]["connections"] == 1
     assert run["http2"]["streams"] == run["requests"] > 0

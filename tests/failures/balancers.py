@@ -24,7 +24,7 @@ from tests.bench.machine import (
 )
 
 HERE = Path(__file__).parent
-PROGRAM = "GSLB_JUDGED"  # in the environment: another program than the `gslb` of this checkout
+PROGRAM = "GSLB_COMPARED"  # in the environment: another program than the `gslb` of this checkout
 START_MAX_S = 120.0  # its tests run on busy machines, too
 ALGORITHMS = {  # gslb's name -> that of nginx and HAProxy; round robin is nginx's default
     "round_robin": ("", "roundrobin"),

@@ -1,5 +1,5 @@
 # What all nodes of the cluster share. {{…}} is replaced.
-cluster: judge
+cluster: failures
 geo: {database: null}
 state: {redis: [], directory: "{{folder}}/state"}
 zones:

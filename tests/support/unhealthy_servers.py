@@ -1,6 +1,6 @@
 """HTTP servers with one fault each, all in one process.
 
-`python -m tests.support.ill_servers 9001=slow 9002=/checkout 9003=resets 9004=fine 9005=fine,a.pem,a.key`
+`python -m tests.support.unhealthy_servers 9001=slow 9002=/checkout 9003=resets 9004=fine 9005=fine,a.pem,a.key`
 
 A path is one that always fails. With a certificate and its key, the server has TLS.
 """
@@ -22,7 +22,7 @@ def answer(status: str, *fields: str) -> bytes:
     return "\r\n".join((f"HTTP/1.1 {status}", *fields, "Content-Length: 3", "", "ok\n")).encode()
 
 
-class IllServer:
+class UnhealthyServer:
     def __init__(self, fault: str) -> None:
         self._fault, self._count = fault, itertools.count(1)
 
@@ -60,7 +60,9 @@ async def main(*words: str) -> None:
         if context is not None:
             context.load_cert_chain(*files)
         servers.append(
-            await asyncio.start_server(IllServer(fault).serve, "127.0.0.1", int(port), ssl=context)
+            await asyncio.start_server(
+                UnhealthyServer(fault).serve, "127.0.0.1", int(port), ssl=context
+            )
         )
     await asyncio.gather(*(one.serve_forever() for one in servers))
 

@@ -13,7 +13,7 @@ from collections import Counter, deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from tests.judge.servers import BODY
+from tests.failures.servers import BODY
 from tests.support.http2_channel import Channel
 
 TICK_S = 0.001
