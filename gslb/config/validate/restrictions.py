@@ -165,8 +165,8 @@ def check_secondaries(document: Document, config: Config) -> None:
             )
             if follows_leader(config.services[user].steering):
                 message = (
-                    f"`leader` can't be enforced: {answered} from a copy of the zone, which may have "
-                    "an old leader"
+                    f"`leader` can't be enforced: {answered} from a copy of the zone, which may "
+                    "have an old leader"
                 )
             if name == service.name:
                 remedy = (

@@ -50,8 +50,8 @@ def _check_families(
         own = service.addresses.get(name, ())
         if region is not None and region.named_targets and not own:
             message = (
-                f"only DNS determines the address families of {', '.join(region.named_targets)}, a target of "
-                f"{name}"
+                f"only DNS determines the address families of {', '.join(region.named_targets)}, "
+                f"a target of {name}"
             )
             remedy = (
                 "leave `families` out, or write its addresses for this service: addresses: "
