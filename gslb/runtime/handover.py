@@ -103,9 +103,9 @@ def pack(context: NodeContext, old_workers: tuple[int, ...], *, dry_run: bool) -
             "from": os.getpid(),
             "sockets": sockets,
             "lock": [str(context.directory.path), lock],
-            "elders": list(old_workers),
+            "old_workers": list(old_workers),
             "old_worker_table": table,
-            "rehearsal": dry_run,
+            "dry_run": dry_run,
         }
     )
 
@@ -123,7 +123,7 @@ def unpack(environment: MutableMapping[str, str]) -> Inherited:
         values = json.loads(text)
         if values["from"] not in {os.getpid(), os.getppid()}:
             return Inherited()  # it was for another process
-        inherited = Inherited(old_workers=tuple(values["elders"]), dry_run=values["rehearsal"])
+        inherited = Inherited(old_workers=tuple(values["old_workers"]), dry_run=values["dry_run"])
         for descriptor in values["sockets"]:
             sock = socket.socket(fileno=descriptor)
             sock.set_inheritable(False)

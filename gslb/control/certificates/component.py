@@ -195,7 +195,7 @@ class CertificateWatcher(Component):
             return
         had_error = self.errors.pop(key, None) is not None
         if had_error or previous not in (None, loaded[key]):
-            emit(log, "certificate", name, "in use", f"{name} was reloaded", level=logging.INFO)
+            emit(log, "certificate", name, "applied", f"{name} was reloaded", level=logging.INFO)
 
     def _log_expiring(self, pairs: dict[KeyPair, CertifiedKey], now: float) -> None:
         """Logs the certificates that expire within two weeks, once a day."""

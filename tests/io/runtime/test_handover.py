@@ -94,7 +94,7 @@ def test_what_was_meant_for_another_process_is_not_believed(context):
 
 
 @pytest.mark.parametrize(
-    "text", ["{", "[]", "{}", '{"from": %d}', '{"from": %d, "elders": 3, "rehearsal": true}']
+    "text", ["{", "[]", "{}", '{"from": %d}', '{"from": %d, "old_workers": 3, "dry_run": true}']
 )
 def test_nonsense_is_told(text):
     with pytest.raises(NodeError, match=VARIABLE):
@@ -135,10 +135,10 @@ def predecessor():
             "from": os.getpid(),
             "sockets": [os.dup(sock.fileno())],
             "lock": ["", os.dup(0)],
-            "elders": [],
+            "old_workers": [],
             "old_worker_table": OldWorkerTable().descriptor,
         }
-        found = unpack({VARIABLE: json.dumps({**words, "rehearsal": dry_run})})
+        found = unpack({VARIABLE: json.dumps({**words, "dry_run": dry_run})})
         opened.extend([sock, *found.sockets[kind, host_port(host, port)]])
         return sock, port, found
 
@@ -227,7 +227,7 @@ def ended(old_workers, **words):
 GOES, STAYS = "lambda *_: sys.exit()", "signal.SIG_IGN"
 
 
-def test_elders_serve_until_they_are_relieved(elder):
+def test_old_workers_serve_until_they_are_replaced(elder):
     old_workers = OldWorkers([elder(GOES)], OldWorkerTable(), workers=1, serve_s=60.0)
     old_workers.check(1.0, relieved=False)
     time.sleep(0.05)
@@ -260,7 +260,7 @@ def test_an_elder_that_hangs_is_killed_long_before_its_time(elder):
     )
 
 
-def test_who_restarts_often_gets_no_more_elders_than_fit(elder):
+def test_frequent_restarts_leave_a_limited_number_of_old_workers(elder):
     """Those of the last restart count as they are, even if there are fewer new workers now."""
     table, pids = OldWorkerTable(), [elder(STAYS) for _ in range(6)]
     for count in (1, 6):
