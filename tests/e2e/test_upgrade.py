@@ -25,7 +25,7 @@ from tests.support.sample_edits import one_worker, without_ap_south
 from tests.support.sandbox import FORK_SERVER, ROOT, running, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.needs("git", "redis-server")]
-LAST_RELEASE = "6e3d70af1fb65808fd01c8df038fcd61d4a8efbe"
+LAST_RELEASE = "cef90695d7cedfa210b31dfdfe3db18b187d090b"
 BERLIN, NEW_YORK = "141.20.0.0/24", "128.112.0.0/24"
 EU_WEST, US_EAST = ["192.0.2.10"], ["198.51.100.10"]
 NODES = ("edge-1", "edge-2", "eu-west", "us-east")
