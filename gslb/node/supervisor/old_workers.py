@@ -20,9 +20,7 @@ from gslb.runtime.stall_timer import StallTimer
 OLD_MAX = 4  # old workers for each new one; if there are more, the oldest ones end
 SURPLUS_S = 10.0  # surplus old workers end after this time, as when the node stops
 LATE_S = 5.0  # a worker that is this late is killed
-# A worker without a heartbeat for this time is killed. Workers of the previous version have no
-# heartbeat, and exit within 60 s.
-HANG_S = 65.0
+HANG_S = 65.0  # a worker without a heartbeat for this time is killed
 
 log = logging.getLogger("gslb.parent")
 
@@ -51,9 +49,7 @@ class OldWorkers:
             if row is not None and self._is_late(row, now):
                 late.append(pid)
         if late:
-            log.warning(
-                "%d old workers hang, or have not ended in time; they are killed", len(late)
-            )
+            log.warning("%d old workers did not exit in time; killing them", len(late))
             self._signal(signal.SIGKILL, late)
 
     def _start_draining(self, now: float) -> None:
@@ -61,7 +57,7 @@ class OldWorkers:
         if not serving:
             return
         log.info(
-            "the new workers serve; %d old ones drain",
+            "the new workers are serving; %d old workers are draining",
             len(serving),
             extra={"within_s": self._serve_s},
         )
