@@ -53,7 +53,9 @@ class DrilledEdge:
 
     def is_fenced_in(self, service: str, address: str, region: str) -> bool:
         """Return whether a fence leaves the client at `address` no other region than `region`."""
-        explanation = client.request(self.url, "/explain", Explanation, name=service, client=address)
+        explanation = client.request(
+            self.url, "/explain", Explanation, name=service, client=address
+        )
         return all(
             any(note.stage in {"fence", "address"} and not note.kept for note in other.notes)
             for other in explanation.regions
