@@ -187,12 +187,12 @@ export function activeOverrides(aside = null) {
   return section("active-overrides", "Active overrides", aside, content);
 }
 
-const EVENT_ICONS = { override: "override", clients: "moved", reload: "change", plan: "change" };
+const EVENT_ICONS = { override: "override", clients: "moved" };
 
 function eventIconName(event) {
   if (EVENT_ICONS[event.kind]) return EVENT_ICONS[event.kind];
   if (["up", "serving", "resolved", "ended"].includes(event.state)) return "ok";
-  if (["down", "failed", "lost"].includes(event.state)) return "down";
+  if (["down", "failed"].includes(event.state)) return "down";
   return "change";
 }
 
@@ -214,7 +214,7 @@ function eventItem(event, withSeconds) {
 /** A list of events. `events` is null if the node can't read its history. */
 export function eventList(events, title, { aside = null, withSeconds = false } = {}) {
   const wrap = (content) => section("events", title, aside, content);
-  if (events === null) return wrap(h("p.empty", {}, "Not known: the history can't be read."));
+  if (events === null) return wrap(h("p.empty", {}, "Unknown: the history can't be read."));
   if (!events.length) return wrap(h("p.empty", {}, "No events."));
   const items = events.map((event) => eventItem(event, withSeconds));
   return wrap(h("ol", {}, items));

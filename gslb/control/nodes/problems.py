@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 from typing import NamedTuple
 
 from gslb.control.nodes.differences import Difference
-from gslb.model.identifiers import NodeId
+from gslb.model.identifiers import NodeId, is_region_node
 from gslb.model.problems import Level, Problem
 
 
@@ -88,7 +88,7 @@ def lost_nodes(
         command = f"gslb history --subject {node}"
         if not has_store:
             text = (
-                f"node {node} was lost at {clock} UTC; "
+                f"node {node} became unreachable at {clock} UTC; "
                 "without Redis, {nodes} can't detect whether it is running again"
             )
             yield Problem("node_unreachable", node, text, command=command, since=seen_at)
@@ -96,7 +96,7 @@ def lost_nodes(
 
         region = _region_of(node)
         peers = running_regions.count(region)
-        text = f"node {node} died or lost its network; last seen at {clock} UTC"
+        text = f"node {node} crashed or is unreachable; last seen at {clock} UTC"
         level: Level = ""
         if peers < 2:
             kind = f"node of {region}" if region else "edge"
@@ -111,8 +111,7 @@ def lost_nodes(
 
 def _region_of(node: str) -> str:
     """Returns the region of a region node, and "" for an edge."""
-    node_id = NodeId.parse(node)
-    return node_id.name if node_id.instance else ""
+    return NodeId.parse(node).name if is_region_node(node) else ""
 
 
 def node_differences(differences: Iterable[Difference]) -> Iterator[Problem]:

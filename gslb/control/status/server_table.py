@@ -12,9 +12,7 @@ from itertools import islice
 from typing import Annotated, NamedTuple
 
 from gslb.common.report_fields import Count, Displayed, Entries, Quantity, ReportType, Row
-from gslb.control.status.region_responses import (
-    RegionServer,
-)
+from gslb.control.status.region_responses import RegionServer
 
 ROWS_MAX = 1000  # for each region; unhealthy servers come first
 NODE_STATES_MAX = 16  # the nodes that are listed if they disagree about a server
