@@ -62,6 +62,10 @@ lint: .venv/.tools .cache/biome/.installed  ## run ruff, mypy --strict, the impo
 	$(BIN)/lint-imports
 	$(BIOME) check --error-on-warnings
 
+reference: .venv/.runtime  ## regenerate docs/configuration.md and docs/metrics.md from the code
+	@$(BIN)/python -m gslb.config.reference > docs/configuration.md
+	@$(BIN)/python -m gslb.common.telemetry > docs/metrics.md
+
 format: .venv/.tools .cache/biome/.installed  ## format the Python code, the JavaScript and the CSS
 	$(BIN)/ruff format .
 	$(BIOME) format --write

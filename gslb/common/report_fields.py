@@ -9,7 +9,10 @@ has been validated. A feature declares each of its fields once:
         requests: Count
 
     QUEUES: ReportField[tuple[QueueLength, ...]] = declare_field(
-        "queues", Annotated[tuple[Row[QueueLength], ...], Entries(100)], default=()
+        "queues",
+        Annotated[tuple[Row[QueueLength], ...], Entries(100)],
+        default=(),
+        from_any_region=True,
     )
 
 Its component writes JSON under `QUEUES.name`, and reads typed values with `report.get(QUEUES)`.
@@ -103,9 +106,12 @@ class ReportType(Generic[T_co]):
 class ReportField(ReportType[T_co]):
     """A key in the payload of a report, with the type of its value."""
 
-    def __init__(self, name: str, annotation: Any, *, default: T_co) -> None:
+    def __init__(
+        self, name: str, annotation: Any, *, default: T_co, from_any_region: bool = False
+    ) -> None:
         super().__init__(annotation, default=default)
         self.name = name
+        self.from_any_region = from_any_region
 
     def read(self, payload: Mapping[str, object]) -> T_co:
         """Return the valid part of this field in a payload; the default if it is missing."""
@@ -115,15 +121,25 @@ class ReportField(ReportType[T_co]):
 DECLARED_FIELDS: dict[str, ReportField[Any]] = {}
 
 
-def declare_field(name: str, annotation: Any, *, default: T) -> ReportField[T]:
-    """Define a field that is validated in every incoming report. See ReportType.
+def declare_field(
+    name: str, annotation: Any, *, default: T, from_any_region: bool
+) -> ReportField[T]:
+    """Define a field that is validated in every incoming report.
+
+    Args:
+        name: Its key in the payload.
+        annotation: The type by which pydantic validates a value.
+        default: The result for a value that is missing or invalid. It must not be modified.
+        from_any_region: Whether all nodes accept the field from a region node. If False and
+            `node_keys` is set, only the nodes of the same region do. Choose False if a compromised
+            host could control other regions with it. All nodes accept every field from an edge.
 
     Raises:
         ValueError: Another feature has declared a field with this name.
     """
     if name in DECLARED_FIELDS:
         raise ValueError(f"the report field {name!r} is declared twice")
-    field = ReportField(name, annotation, default=default)
+    field = ReportField(name, annotation, default=default, from_any_region=from_any_region)
     DECLARED_FIELDS[name] = field
     return field
 
@@ -167,7 +183,7 @@ class Entries:
 
 
 class _Positional:
-    """See Row."""
+    """Validates an array as the fields of a class, in their order. Used through `Row`."""
 
     def __get_pydantic_core_schema__(
         self, source: Any, handler: GetCoreSchemaHandler

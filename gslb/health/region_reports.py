@@ -30,18 +30,22 @@ CapacityShare = Annotated[
 ReportedState = Annotated[State, FromText(State)]
 ReportedSelfState = Annotated[SelfReportState, FromText(SelfReportState)]
 
-REGION: ReportField[str | None] = declare_field("region", Name, default=None)
+REGION: ReportField[str | None] = declare_field("region", Name, default=None, from_any_region=True)
 REGION_STATE: ReportField[SelfReportState | None] = declare_field(
-    "state", ReportedSelfState, default=None
+    "state", ReportedSelfState, default=None, from_any_region=True
 )
-SHARE: ReportField[float] = declare_field("share", CapacityShare, default=1.0)
+SHARE: ReportField[float] = declare_field("share", CapacityShare, default=1.0, from_any_region=True)
 VIEW: ReportField[Mapping[str, State] | None] = declare_field(
-    "regions", Annotated[Mapping[Name, ReportedState], Entries(REGIONS_MAX)], default=None
+    "regions",
+    Annotated[Mapping[Name, ReportedState], Entries(REGIONS_MAX)],
+    default=None,
+    from_any_region=True,
 )
 FAILURES: ReportField[Mapping[str, str]] = declare_field(
     "region_failures",
     Annotated[Mapping[Name, Annotated[str, Displayed(REASON_MAX)]], Entries(REGIONS_MAX)],
     default={},
+    from_any_region=True,
 )
 
 

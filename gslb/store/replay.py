@@ -58,7 +58,9 @@ class Freshness:
     now_ms: OrDefault[UnixMilliseconds] = 0
 
 
-FRESHNESS: ReportField[Freshness | None] = declare_field("freshness", Freshness, default=None)
+FRESHNESS: ReportField[Freshness | None] = declare_field(
+    "freshness", Freshness, default=None, from_any_region=True
+)
 
 
 @dataclass(slots=True)

@@ -11,36 +11,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
+from gslb.common.report_fields import DECLARED_FIELDS
 from gslb.health.overrides import region_of
 from gslb.model.identifiers import NodeId
-
-# The fields of a region node's report that all nodes accept. The others count only in its own
-# region; `overrides` is filtered by target.
-REGION_FIELDS = frozenset(
-    {
-        "region",
-        "state",
-        "servers",
-        "healthy_capacity",
-        "share",
-        "generation",
-        "regions",
-        "service_checks",
-        "notifications",
-        "freshness",
-        "configuration",
-        "summary",
-        "problems",
-        "traffic",
-        "unusual",
-        "overridden_health",
-        "stopped_by",
-        "region_failures",
-        "server_table",
-        "wanted_tables",
-        "name_servers",
-    }
-)
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,7 +53,9 @@ class Senders:
         """Return the part of a payload that its sender is authorized to send.
 
         While all nodes share one key, this is all of it, since any node could sign as an edge.
-        The payload is not validated yet: what is removed here never needs to be.
+        Otherwise a node of another region may send the fields that are declared with
+        `from_any_region`, and the overrides of its own region. The payload is not validated yet:
+        what is removed here never needs to be.
         """
         if self.former:
             payload = self._renamed(payload)
@@ -90,7 +65,7 @@ class Senders:
         authorized = {
             name: value
             for name, value in payload.items()
-            if region == self.home or name in REGION_FIELDS
+            if region == self.home or _is_accepted_from_any_region(name)
         }
         rows = payload.get("overrides")
         if not isinstance(rows, list):
@@ -115,3 +90,7 @@ class Senders:
                 self.former.get(name, name): state for name, state in states.items()
             }
         return renamed
+
+
+def _is_accepted_from_any_region(name: str) -> bool:
+    return name in DECLARED_FIELDS and DECLARED_FIELDS[name].from_any_region

@@ -626,7 +626,7 @@ GUARDS = [
     Guard(
         13,
         "gslb/store/senders.py",
-        "if region == self.home or name in REGION_FIELDS",
+        "if region == self.home or _is_accepted_from_any_region(name)",
         "",
         "tests/unit/store/test_senders.py",
     ),

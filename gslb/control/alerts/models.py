@@ -160,9 +160,11 @@ NOTIFICATIONS: ReportField[tuple[SentNotification, ...]] = declare_field(
     "notifications",
     Annotated[tuple[Row[SentNotification], ...], Entries(NOTIFICATIONS_MAX)],
     default=(),
+    from_any_region=True,
 )
 SILENCES: ReportField[tuple[Silence, ...]] = declare_field(
     "silences",
     Annotated[tuple[Silence, ...], Entries(SILENCES_MAX * (TOMBSTONES_PER_ENTRY + 1))],
     default=(),
+    from_any_region=False,
 )

@@ -177,7 +177,10 @@ class PeerPool:
 
 
 SCALING: ReportField[Mapping[str, PeerPool] | None] = declare_field(
-    "scaling", Annotated[Mapping[Name, PeerPool], Entries(REPORTED_POOLS_MAX)], default=None
+    "scaling",
+    Annotated[Mapping[Name, PeerPool], Entries(REPORTED_POOLS_MAX)],
+    default=None,
+    from_any_region=False,
 )
 
 

@@ -181,5 +181,8 @@ class UnusualRow:
 
 
 UNUSUAL: ReportField[tuple[UnusualRow, ...]] = declare_field(
-    "unusual", Annotated[tuple[Row[UnusualRow], ...], Entries(UNUSUAL_MAX)], default=()
+    "unusual",
+    Annotated[tuple[Row[UnusualRow], ...], Entries(UNUSUAL_MAX)],
+    default=(),
+    from_any_region=True,
 )

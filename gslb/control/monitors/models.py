@@ -33,6 +33,7 @@ NAME_SERVERS: ReportField[tuple[NameServerRow, ...]] = declare_field(
     "name_servers",
     Annotated[tuple[Row[NameServerRow], ...], Entries(ADDRESSES_MAX * len(TRANSPORTS))],
     default=(),
+    from_any_region=True,
 )
 
 

@@ -22,12 +22,15 @@ SummaryValue = Annotated[
 
 # What all nodes should have in common; differences.py has the keys.
 SUMMARY: ReportField[Mapping[str, str]] = declare_field(
-    "summary", Annotated[Mapping[Name, SummaryValue], Entries(SUMMARY_ENTRIES_MAX)], default={}
+    "summary",
+    Annotated[Mapping[Name, SummaryValue], Entries(SUMMARY_ENTRIES_MAX)],
+    default={},
+    from_any_region=True,
 )
 
 # Who is stopping the node: "" if that is unknown, None if the node isn't stopping.
 STOPPED_BY: ReportField[str | None] = declare_field(
-    "stopped_by", Annotated[str, Displayed(AUTHOR_MAX)], default=None
+    "stopped_by", Annotated[str, Displayed(AUTHOR_MAX)], default=None, from_any_region=True
 )
 
 

@@ -164,12 +164,14 @@ class DrainStatus:
 
 
 # ---------------------------------------------------------------- reports
+# Other nodes accept a region node's overrides only for its own region: see store/senders.py.
 OVERRIDES: ReportField[tuple[Override, ...]] = declare_field(
     "overrides",
     Annotated[tuple[Override, ...], Entries(OVERRIDES_MAX * (TOMBSTONES_PER_ENTRY + 1))],
     default=(),
+    from_any_region=False,
 )
 # Whether a draining region node has no clients left; None if it doesn't drain.
 DRAINED: ReportField[bool | None] = declare_field(
-    "drained", Annotated[bool, Strict()], default=None
+    "drained", Annotated[bool, Strict()], default=None, from_any_region=False
 )

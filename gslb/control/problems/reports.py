@@ -36,5 +36,8 @@ class ProblemRow(NamedTuple):
 
 
 PROBLEMS: ReportField[tuple[ProblemRow, ...]] = declare_field(
-    "problems", Annotated[tuple[Row[ProblemRow], ...], Entries(ROWS_MAX)], default=()
+    "problems",
+    Annotated[tuple[Row[ProblemRow], ...], Entries(ROWS_MAX)],
+    default=(),
+    from_any_region=True,
 )

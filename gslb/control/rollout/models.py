@@ -42,10 +42,10 @@ class RollbackReport:
 
 
 CONFIGURATION: ReportField[ConfigurationReport | None] = declare_field(
-    "configuration", ConfigurationReport, default=None
+    "configuration", ConfigurationReport, default=None, from_any_region=True
 )
 ROLLBACK: ReportField[RollbackReport | None] = declare_field(
-    "rollback", Row[RollbackReport], default=None
+    "rollback", Row[RollbackReport], default=None, from_any_region=False
 )
 
 

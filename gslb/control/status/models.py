@@ -40,10 +40,15 @@ class ReportedLocation(NamedTuple):
 
 
 # The DNS queries per second of an edge.
-QUERY_RATE: ReportField[float | None] = declare_field("queries_per_s", Quantity, default=None)
+QUERY_RATE: ReportField[float | None] = declare_field(
+    "queries_per_s", Quantity, default=None, from_any_region=False
+)
 
 CLIENTS: ReportField[tuple[ReportedLocation, ...] | None] = declare_field(
-    "clients", Annotated[tuple[Row[ReportedLocation], ...], Entries(LOCATIONS_MAX)], default=None
+    "clients",
+    Annotated[tuple[Row[ReportedLocation], ...], Entries(LOCATIONS_MAX)],
+    default=None,
+    from_any_region=False,
 )
 
 # By the target of an override in the sender's region: the result of its health check.
@@ -56,14 +61,21 @@ OVERRIDDEN_HEALTH: ReportField[Mapping[str, str]] = declare_field(
         Entries(OVERRIDES_MAX),
     ],
     default={},
+    from_any_region=True,
 )
 
 # The regions whose server tables the sender wants, because somebody is viewing them.
 WANTED_TABLES: ReportField[tuple[str, ...]] = declare_field(
-    "wanted_tables", Annotated[tuple[Name, ...], Entries(REGIONS_MAX)], default=()
+    "wanted_tables",
+    Annotated[tuple[Name, ...], Entries(REGIONS_MAX)],
+    default=(),
+    from_any_region=True,
 )
 
 # A packed table. `unpack` in server_table.py validates its rows in a thread, when they are needed.
 SERVER_TABLE: ReportField[str | None] = declare_field(
-    "server_table", Annotated[str, Strict(), MaxLen(PACKED_MAX_BYTES)], default=None
+    "server_table",
+    Annotated[str, Strict(), MaxLen(PACKED_MAX_BYTES)],
+    default=None,
+    from_any_region=True,
 )

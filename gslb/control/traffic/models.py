@@ -135,4 +135,6 @@ def _as_arrays(value: object) -> object:
     return [_as_arrays(item) for item in value] if isinstance(value, tuple) else value
 
 
-TRAFFIC: ReportField[TrafficReport | None] = declare_field("traffic", TrafficReport, default=None)
+TRAFFIC: ReportField[TrafficReport | None] = declare_field(
+    "traffic", TrafficReport, default=None, from_any_region=True
+)

@@ -18,14 +18,18 @@ from gslb.store.store import REPORT_MAX_BYTES
 Packed = Annotated[str, Strict(), MaxLen(REPORT_MAX_BYTES)]
 
 # The two parts of PackedRecords (edge/dns/updates/reports.py).
-UPDATES: ReportField[str] = declare_field("updates", Packed, default="")
-UPDATE_RECEIPTS: ReportField[str] = declare_field("update_receipts", Packed, default="")
+UPDATES: ReportField[str] = declare_field("updates", Packed, default="", from_any_region=False)
+UPDATE_RECEIPTS: ReportField[str] = declare_field(
+    "update_receipts", Packed, default="", from_any_region=False
+)
 
 # The result of ZoneSerials.report (edge/dns/transfers/serials.py).
-SERIALS: ReportField[str | None] = declare_field("serials", Packed, default=None)
+SERIALS: ReportField[str | None] = declare_field(
+    "serials", Packed, default=None, from_any_region=False
+)
 
 TRANSFERS: ReportField[TransferReport | None] = declare_field(
-    "transfers", TransferReport, default=None
+    "transfers", TransferReport, default=None, from_any_region=False
 )
 
 

@@ -65,7 +65,7 @@ class ServiceReport:
 
 
 SERVICE_CHECKS: ReportField[ServiceReport | None] = declare_field(
-    "service_checks", ServiceReport, default=None
+    "service_checks", ServiceReport, default=None, from_any_region=True
 )
 
 

@@ -93,6 +93,6 @@ def test_an_invalid_optional_field_gets_its_default_and_unknown_fields_are_ignor
 
 def test_two_features_can_not_declare_the_same_field(monkeypatch):
     monkeypatch.setattr(report_fields, "DECLARED_FIELDS", {})
-    assert declare_field("queues", Count, default=0).read({"queues": 3}) == 3
+    assert declare_field("queues", Count, default=0, from_any_region=True).read({"queues": 3}) == 3
     with pytest.raises(ValueError, match="declared twice"):
-        declare_field("queues", Name, default="")
+        declare_field("queues", Name, default="", from_any_region=True)

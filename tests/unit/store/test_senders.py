@@ -2,6 +2,8 @@
 
 import pytest
 
+import gslb.node.components  # noqa: F401 - declares the report fields of all features
+from gslb.common.report_fields import DECLARED_FIELDS
 from gslb.control.monitors.models import NAME_SERVERS
 from gslb.control.status.models import SERVER_TABLE, WANTED_TABLES
 from gslb.health.region_reports import FAILURES
@@ -141,3 +143,20 @@ def test_what_a_region_sees_of_the_name_servers_is_heard_everywhere():
     assert NAME_SERVERS.name in Senders(keys=KEYS).authorized(
         "region", "eu/a", {NAME_SERVERS.name: []}
     )
+
+
+def test_a_region_cannot_send_privileged_fields_to_other_regions():
+    payload = dict.fromkeys(DECLARED_FIELDS, "x")
+    accepted = Senders(keys=KEYS, home="us").authorized("region", "eu/a", payload).keys()
+    assert payload.keys() - accepted >= {
+        "clients",
+        "drained",
+        "queries_per_s",
+        "rollback",
+        "scaling",
+        "serials",
+        "silences",
+        "transfers",
+        "update_receipts",
+        "updates",
+    }
