@@ -11,7 +11,7 @@ unexport PYTHONDONTWRITEBYTECODE  # without cached bytecode the tests need a fif
 
 # Both environment targets write to .venv.
 .NOTPARALLEL:
-.PHONY: help .venv demo check test test-all lint format lint-ci docs guards image screenshots bench judge sessions clients drill-report simulate soak attack combinations differential failover-load apps fuzz fuzz-codec lock newest clean fresh oldest
+.PHONY: help .venv demo check test test-all lint format reference lint-ci docs guards image screenshots bench judge sessions clients drill-report simulate soak attack combinations differential failover-load apps fuzz fuzz-codec lock newest clean fresh oldest
 
 help:  ## list the targets
 	@grep -hE '^[a-z.-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## */\t/' | expand -t 10

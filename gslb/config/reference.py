@@ -109,11 +109,9 @@ def _mapping(key: str, field: FieldInfo) -> tuple[type[Any], str] | None:
 def _inline_keys(field: FieldInfo) -> dict[str, FieldInfo]:
     """Return the keys of a mapping that is small enough to be listed in its parent's table."""
     keys = fields_of(field.annotation)
-    return (
-        keys
-        if len(keys) <= INLINE_KEYS_MAX and not any(_mapping(*item) for item in keys.items())
-        else {}
-    )
+    if len(keys) > INLINE_KEYS_MAX or any(_mapping(*item) for item in keys.items()):
+        return {}
+    return keys
 
 
 def _section(model: type[Any], headings: dict[type[Any], str]) -> Iterator[str]:

@@ -63,11 +63,11 @@ class Peer:
         address: Its address, as text.
         trusted: Whether its forwarding fields are accepted.
         scheme: The scheme of the connection.
-        keeps_session: See RegionHop; for the client of a request that another node forwards.
+        keeps_session: Whether a forwarded request's sticky session stays in its first region.
         real_ip_header: The field in which a trusted proxy names the client. The client may have
             written other fields with addresses itself.
         via: Whether servers get a Via field.
-        from_edge: See RegionHop, like `keeps_session`.
+        from_edge: Whether the front door of an edge has forwarded the request.
     """
 
     address: bytes
@@ -81,7 +81,7 @@ class Peer:
 
 # ---------------------------------------------------------------- requests
 def is_plain(head: RequestHead) -> bool:
-    """Whether the head can be forwarded unchanged, plus `plain_suffix`. Most heads can."""
+    """Return whether the head can be forwarded unchanged, plus `plain_suffix`. Most heads can."""
     if head.absolute or head.minor != 1 or head.close or head.options:
         return False
     for name, value, _, _ in head.specials:
@@ -125,24 +125,30 @@ def request_head(
         scheme: The result of `client_scheme`, if it is already known.
     """
     dropped = [field for field in head.specials if _is_dropped(field.name, head, peer)]
+
+    # The forwarding fields of a trusted proxy are extended. Repeated fields form one list.
     trusted_fields: dict[bytes, bytes] = {}
     if peer.trusted:
         for name, value, _, _ in dropped:
-            if name in _REPLACED:
-                trusted_fields[name] = (
-                    trusted_fields[name] + b", " + value if name in trusted_fields else value
-                )
+            if name in trusted_fields:
+                trusted_fields[name] += b", " + value
+            elif name in _REPLACED:
+                trusted_fields[name] = value
+
     lines = [head.method + b" " + head.target + b" HTTP/1.1\r\n"]
     host = head.host or default_host
     if head.absolute or not head.host:
         lines.append(b"Host: " + host + b"\r\n")
     lines += _kept_lines(data, data.index(b"\r\n") + 2, head.end - 2, dropped, head.options)
+
+    # Add the hop-by-hop fields for the connection to the server.
     if head.trailers:
         lines.append(b"TE: trailers\r\nConnection: TE\r\n")
     if upgrade:
         lines.append(b"Connection: Upgrade\r\nUpgrade: " + upgrade + b"\r\n")
     if head.length == CHUNKED:
         lines.append(b"Transfer-Encoding: chunked\r\n")
+
     scheme = scheme or client_scheme(head.specials, peer)
     lines.append(_forwarding_lines(peer, host, trusted_fields, client or peer.address, scheme))
     lines.append(b"X-Request-Id: " + request_id + b"\r\n\r\n")
@@ -164,7 +170,7 @@ def client_scheme(specials: Sequence[Field], peer: Peer, named: bytes = b"") -> 
 
 
 def uses_tls(scheme: bytes) -> bool:
-    """Whether a client with this scheme uses TLS."""
+    """Return whether a client with this scheme uses TLS."""
     return scheme.lower() in _TLS
 
 
@@ -178,7 +184,7 @@ def trusted_request_id(head: RequestHead, peer: Peer) -> bytes | None:
 
 
 def _is_dropped(name: bytes, head: RequestHead, peer: Peer) -> bool:
-    """Whether the line of a special field is removed; some are added again with a new value."""
+    """Return whether a special field is removed. Some are added again with a new value."""
     if name in _HOP_BY_HOP or name in _REPLACED or name == b"transfer-encoding" or b"_" in name:
         return True
     if name == b"host":
@@ -198,10 +204,13 @@ def _forwarding_lines(
     These are Forwarded (RFC 7239) and the older X- fields. All of them say the same, because
     applications differ in which one they read.
     """
-    named = trusted_fields.get(b"x-forwarded-host", b"").partition(b",")[0]
-    host = named if HOST(named) else host
+    original_host = trusted_fields.get(b"x-forwarded-host", b"").partition(b",")[0]
+    if HOST(original_host):
+        host = original_host
     quoted_host = b'"' + host + b'"' if b":" in host else host
     element = b"for=%b;host=%b;proto=%b" % (_node(peer.address), quoted_host, scheme)
+
+    # Take the earlier hops from the field that the trusted proxy maintains, and derive the other.
     chain = b""  # the earlier hops in X-Forwarded-For
     elements = b""  # the same in Forwarded
     if peer.real_ip_header == "forwarded":
@@ -214,6 +223,7 @@ def _forwarding_lines(
         elements = b"".join(
             b"for=%b, " % _node(hop.strip()) for hop in chain.split(b",")[-HOPS_MAX - 1 : -1]
         )
+
     return b"".join(
         (
             b"X-Forwarded-For: ",
@@ -262,6 +272,8 @@ def _kept_lines(
     pieces.append(data[start:end])
     if not options:
         return pieces
+
+    # Connection can name any field, so every line must be examined.
     lines = b"".join(pieces).split(b"\r\n")[:-1]
     return [line + b"\r\n" for line in lines if line.partition(b":")[0].lower() not in options]
 
@@ -290,15 +302,18 @@ def with_content_length(message: bytes) -> bytes:
             break
         payloads.append(view[start : start + size])
         offset = start + size + 2
+
+    # The loop has reached its limit, or trailers follow the last chunk.
     if size or start + 2 != len(message):
         return message
+
     length_line = b"\nContent-Length: %d\r\n" % sum(map(len, payloads))
     head = _CODING_LINE.sub(length_line, message[:end], count=1)
     return b"".join((head, b"\r\n", *payloads))
 
 
 def is_form(head: bytes) -> bool:
-    """Whether the body is an HTML form, which clients send without waiting for the server."""
+    """Return whether the body is an HTML form, which clients send without waiting for a reply."""
     return _FORM_LINE(head) is not None
 
 
@@ -351,12 +366,14 @@ def response_head(
         or (field.name == b"content-length" and (no_length or length == CHUNKED))
         or (field.name == b"trailer" and length != CHUNKED)
     ]
+
     lines = [b"HTTP/1.1 %d %b\r\n" % (head.status, head.reason)]
     lines += _kept_lines(data, head.line_end + 2, head.end - 2, dropped, head.options)
     if length == CHUNKED or (length is None and head.length == CHUNKED and not no_length):
         lines.append(b"Transfer-Encoding: chunked\r\n")
     if not head.dated and head.status >= 200:
         lines.append(b"Date: " + date + b"\r\n")
+
     options = [b"close"] if close else []
     if head.status == 426:
         # RFC 9110 §15.5.22: it must name the protocols that the server requires.

@@ -185,7 +185,7 @@ def attacked(cluster: Target, name: str, rate: int, usual: Measured) -> tuple[bo
 
 
 def main() -> int:
-    """See the module."""
+    """Run the attacks, and return the exit status."""
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )

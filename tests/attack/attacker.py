@@ -128,7 +128,7 @@ def serve(attack: Attack, port: int, region: int, rate: int) -> None:
 
 
 def main() -> None:
-    """See the module."""
+    """Run the attack that the command line names."""
     attack, rate, ports = ATTACKS[sys.argv[1]], int(sys.argv[2]), json.loads(sys.argv[3])
     port = ports[attack.port]
     if attack.over == "udp":

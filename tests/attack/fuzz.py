@@ -79,7 +79,7 @@ class Search:
 
 
 def main() -> int:
-    """See the module."""
+    """Fuzz the parsers, and return the exit status."""
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )

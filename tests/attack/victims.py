@@ -99,7 +99,7 @@ class Client:
 
 
 def main() -> None:
-    """See the module."""
+    """Run the legitimate clients."""
     ports = json.loads(sys.argv[1])
     clients = {
         "DNS": Client(query, ports["5300"]),

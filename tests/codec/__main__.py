@@ -92,7 +92,7 @@ def find_planted() -> int:
 
 
 def main() -> int:
-    """See the module."""
+    """Fuzz the codec, and return the exit status."""
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )

@@ -33,7 +33,7 @@ def _codec(window_bytes: int, *, is_server: bool) -> Http2Codec:
 
 
 class Conversation:
-    """See the module."""
+    """One generated exchange of frames with the codec."""
 
     def __init__(self, choose: Choices, *, is_server: bool) -> None:
         self._choose, self._is_server = choose, is_server

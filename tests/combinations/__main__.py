@@ -27,7 +27,7 @@ NAMES = re.compile(r"\S*(127\.0\.|example\.com|\beu\b|\bus\b)\S*")  # in which e
 
 
 def main() -> int:
-    """See the module."""
+    """Try the pairs of settings, and return the exit status."""
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )

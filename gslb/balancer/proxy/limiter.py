@@ -217,12 +217,12 @@ class Limiter:
         old = self._limits
         new = balancer.limits
         old_rates = self.rates
-        self.rates = {
-            name: old_rates[name]
-            if old.rates.get(name) == limit
-            else RateLimiter(limit, self._workers)
-            for name, limit in new.rates.items()
-        }
+        self.rates = {}
+        for name, limit in new.rates.items():
+            if old.rates.get(name) == limit:
+                self.rates[name] = old_rates[name]
+            else:
+                self.rates[name] = RateLimiter(limit, self._workers)
         self._spenders = {
             name: rate.spender for name, rate in self.rates.items() if rate.spender is not None
         }

@@ -16,7 +16,12 @@ from operator import sub
 from gslb.balancer.failed_requests import NEARLY_ALL, FailedRequest, common_path
 from gslb.balancer.routing.pool_services import services_of_pools
 from gslb.balancer.server_stats import PoolCounters
-from gslb.control.monitors.problems.pools import pool_problems
+from gslb.control.monitors.problems.pools import (
+    dominant_client,
+    is_failing,
+    pool_problems,
+    shared_status,
+)
 from gslb.control.monitors.problems.server_faults import (
     ServerFault,
     failing_servers,
@@ -57,14 +62,7 @@ COMPARE_S = 10.0
 # need a window of a minute, others half of that.
 THIRDS = (2, 1)
 KINDS_MAX = 10_000  # kinds of failed requests that are stored at a time
-# A service is reported as failing from this share and this number of failed requests in a minute.
-FAILING_SHARE = 0.005
-FAILING_MIN = 5
 COUNTRIES_MAX = 3
-# A fault is shared if at least the share MOST_SERVERS of the servers fail, and none fails more than
-# UNEVEN times as often as their average.
-MOST_SERVERS = 0.75
-UNEVEN = 2.0
 
 # The result of `Traffic.recent`.
 RecentTraffic = tuple[TrafficSample, TrafficSample, Mapping[str, PoolCounters]]
@@ -192,7 +190,7 @@ class TrafficMonitor(Component):
             previous = old.pools.get(name, PoolSample())
             count = current.requests - previous.requests
             failed = current.failed - previous.failed
-            if failed >= FAILING_MIN and failed > FAILING_SHARE * count:
+            if is_failing(failed, count):
                 failing[name] = count / window_s, failed / count
         self._failing_since = {
             name: self._failing_since.get(name, int(self._context.unix_s())) for name in failing
@@ -272,8 +270,7 @@ class TrafficMonitor(Component):
         parts = []
         if target := service + common_path(paths):
             parts.append(f"for {target}")
-        client, count = clients.most_common(1)[0] if clients else ("", 0)
-        if client and count >= max(FAILING_MIN, NEARLY_ALL * clients.total()):
+        if client := dominant_client(clients):
             parts.append(f"from one client, {client}")
         return " ".join(parts)
 
@@ -290,15 +287,8 @@ class TrafficMonitor(Component):
                 statuses[request.kind] += count
         balancer = self._plans.plan.balancer
         size = len(balancer.pools[pool].servers) if balancer is not None else 0
-        total = servers.total()
-        status, count = statuses.most_common(1)[0] if statuses else ("", 0)
-        if (
-            total < FAILING_MIN * size
-            or len(servers) < max(2, MOST_SERVERS * size)
-            or count < NEARLY_ALL * total
-        ):
-            return ""
-        if max(servers.values()) > UNEVEN * total / len(servers):
+        status = shared_status(servers, statuses, size)
+        if not status:
             return ""
         return f"all servers answer {status}: look at what they share, such as a database"
 

@@ -61,7 +61,8 @@ class GeoDatabaseCopy(Generic[D]):
             self.source = None
             self.problem = ""
             return
-        self._opened = self._seen = file_stamp(path)
+        self._seen = file_stamp(path)
+        self._opened = self._seen
         try:
             self._use(self._copied(path, check))
             self.problem = ""

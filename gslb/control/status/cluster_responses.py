@@ -114,9 +114,9 @@ class TrafficAnomaly:
     service: str
     region: str
     metric: Annotated[str, doc("`requests_per_s`, `failed_share`, `p95_s` or `client_share`")]
-    now: float
-    hour_ago: float | None
-    week_ago: float | None
+    now: Annotated[float, doc("the current value of the metric")]
+    hour_ago: Annotated[float | None, doc("its value an hour ago")]
+    week_ago: Annotated[float | None, doc("its value a week ago")]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

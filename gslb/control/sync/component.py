@@ -26,9 +26,8 @@ from gslb.store.senders import Senders
 from gslb.store.signatures import Signer
 from gslb.store.store import REPORT_MAX_BYTES, Report
 
-STANDALONE_INTERVAL_S = (
-    1.0  # the interval without Redis, where only the node itself reads its reports
-)
+# The interval without Redis, where only the node itself reads its reports.
+STANDALONE_INTERVAL_S = 1.0
 CLOCK_MAX_S = 10.0  # a clock that differs more from those of the other nodes is wrong
 # The rest is for the envelope, the signatures and the proof that a report is new.
 PAYLOAD_MAX_BYTES = REPORT_MAX_BYTES - 4096

@@ -160,7 +160,8 @@ def _resolve_records(
         preferred: The record set of each group that all clients get.
         notes: Collects what can't be translated exactly.
     """
-    name, kind = chosen.name, chosen.type
+    name = chosen.name
+    kind = chosen.type
     for _ in range(DEPTH_MAX):
         if len(groups[chosen.name, kind]) > 1:
             problem = f"its {kind} records have a routing policy, but gslb steers only addresses"

@@ -2,13 +2,23 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Iterator
 
+from gslb.balancer.failed_requests import NEARLY_ALL
 from gslb.config.schema.alerts import RulesSection
 from gslb.control.monitors.problems.servers import BAD_MIN
 from gslb.control.traffic.models import RequestStatistics, TrafficSummary
 from gslb.control.traffic.summary import PERCENTILES
 from gslb.model.problems import Problem
+
+# A service is reported as failing from this share and this number of failed requests in a minute.
+FAILING_SHARE = 0.005
+FAILING_MIN = 5
+# A fault is shared if at least the share MOST_SERVERS of the servers fail, and none fails more than
+# UNEVEN times as often as their average.
+MOST_SERVERS = 0.75
+UNEVEN = 2.0
 
 
 def pool_problems(
@@ -82,3 +92,31 @@ def is_significant(bad_requests: float, rate: float, rate_min: float) -> bool:
             pools also gets them for fewer bad requests.
     """
     return rate >= rate_min and round(bad_requests, 1) >= BAD_MIN * min(1.0, rate_min)
+
+
+def is_failing(failed: int, requests: int) -> bool:
+    """Return whether enough of a minute's requests failed to report their service as failing."""
+    return failed >= FAILING_MIN and failed > FAILING_SHARE * requests
+
+
+def dominant_client(failures: Counter[str]) -> str:
+    """Return the client that has sent nearly all failed requests, or "" if there is none."""
+    client, count = failures.most_common(1)[0] if failures else ("", 0)
+    return client if count >= max(FAILING_MIN, NEARLY_ALL * failures.total()) else ""
+
+
+def shared_status(by_server: Counter[str], by_status: Counter[str], pool_size: int) -> str:
+    """Return the status with which the servers of a pool fail alike, or "" if they don't.
+
+    Args:
+        by_server: The number of failed requests of each server.
+        by_status: The same requests, by the status of their response.
+        pool_size: The number of servers in the pool.
+    """
+    total = by_server.total()
+    if total < FAILING_MIN * pool_size or len(by_server) < max(2, MOST_SERVERS * pool_size):
+        return ""
+    if max(by_server.values()) > UNEVEN * total / len(by_server):
+        return ""
+    status, count = by_status.most_common(1)[0]
+    return status if count >= NEARLY_ALL * total else ""

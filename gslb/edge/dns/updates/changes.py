@@ -5,7 +5,7 @@ Records from the configuration can't be changed: an update that would delete one
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
 from gslb.common.patterns import wildcard_matcher
@@ -50,9 +50,10 @@ class UpdateReader:
         self._keys = {
             (name, key.name): key for name, zone in plan.zones.items() for key in zone.updates
         }
-        self._zones = (
-            Zones(plan.zones.values(), plan.services.values()) if self._keys else Zones((), ())
-        )
+        if self._keys:
+            self._zones = Zones(plan.zones.values(), plan.services.values())
+        else:
+            self._zones = Zones((), ())
 
     def read(
         self, message: UpdateMessage, zone: str, key_name: str, updates: Mapping[str, ZoneUpdates]
@@ -73,6 +74,7 @@ class UpdateReader:
             raise WireError(
                 f"there is no key {key_name} in the `updates` of {zone} any more", REFUSED
             )
+
         # Only the names in the message matter. Loading all would cost time for each record.
         served = updates.get(zone, NO_UPDATES)
         owners = {record.owner for record in (*message.prerequisites, *message.changes)}
@@ -93,41 +95,96 @@ def find_changes(
     for record in (*message.prerequisites, *message.changes):
         if zones.find(record.owner) is not zone:
             raise WireError(f"{decode_name(record.owner)} is not in the zone", NOTZONE)
+
     _check_prerequisites(zone, message.prerequisites)
-    # The TTL of each dynamic value, by owner and type. None means that the value is deleted.
-    dynamic: dict[bytes, dict[int, dict[bytes, int | None]]] = {}
-    for owner, sets in zone.updates.names.items():
-        dynamic[owner] = {
-            kind: dict.fromkeys(rdatas, ttl_s) for kind, (ttl_s, rdatas) in sets.items()
-        }
-    changed: dict[tuple[bytes, int, bytes], int | None] = {}  # the last change of a value counts
+
+    pending = _PendingUpdate(zone)
     for record in message.changes:
         _check_form(record)
-        values_by_type = dynamic.setdefault(record.owner, {})
-        for kind in _types(zone, record, values_by_type.keys()):
+        for kind in pending.affected_types(record):
             _check_permission(key, record.owner, kind)
-            values = values_by_type.setdefault(kind, {})
             if record.cls == CLASS_IN:
-                _check_addition(zone, record)
-                if record.rdata not in zone.configured(record.owner, kind):
-                    values[record.rdata] = record.ttl_s
-                    changed[record.owner, kind, record.rdata] = record.ttl_s
-                continue
-            configured = zone.configured(record.owner, kind)
-            if record.rdata in configured or (configured and not record.rdata):
-                raise WireError(
-                    f"{decode_name(record.owner)} has this record in the configuration", REFUSED
-                )
-            deleted = [record.rdata] if record.rdata else list(values)
-            for rdata in deleted:
-                if values.get(rdata) is not None:
-                    values[rdata] = None
-                    changed[record.owner, kind, rdata] = None
-    grown_sets = {(owner, kind) for (owner, kind, _), ttl_s in changed.items() if ttl_s is not None}
-    for owner, kind in grown_sets:
-        remaining = (rdata for rdata, ttl_s in dynamic[owner][kind].items() if ttl_s is not None)
-        _check_size(owner, kind, {*zone.configured(owner, kind), *remaining})
-    return [Change(*value, ttl_s) for value, ttl_s in changed.items()]
+                pending.add(record)
+            else:
+                pending.delete(record.owner, kind, record.rdata)
+
+    # Sizes are checked last, because a later deletion may make room for an earlier addition.
+    pending.check_sizes()
+    return pending.changes()
+
+
+class _PendingUpdate:
+    """A copy of a zone's dynamic records, to which an update is applied (RFC 2136 §3.4.2).
+
+    The zone itself doesn't change, so an update that fails halfway has no effect.
+    """
+
+    def __init__(self, zone: CompiledZone) -> None:
+        self._zone = zone
+
+        # The TTL of each dynamic value, by owner and type. None means that the value is deleted.
+        self._dynamic: dict[bytes, dict[int, dict[bytes, int | None]]] = {}
+        for owner, rrsets in zone.updates.names.items():
+            self._dynamic[owner] = {
+                kind: dict.fromkeys(rdatas, ttl_s) for kind, (ttl_s, rdatas) in rrsets.items()
+            }
+
+        # The same for the values that the update changes. The last change of a value counts.
+        self._changed: dict[tuple[bytes, int, bytes], int | None] = {}
+
+    def affected_types(self, record: UpdateRecord) -> list[int]:
+        """Return the types that a change affects: all of a name's types, if it deletes the name."""
+        if record.type != ANY:
+            return [record.type]
+        types = {*self._dynamic.get(record.owner, ()), *self._zone.types(record.owner)}
+        return sorted(types - {SOA, NS})
+
+    def add(self, record: UpdateRecord) -> None:
+        """Add a record, unless the configuration already has it.
+
+        Raises:
+            WireError: The record would never be answered, or exceeds a limit.
+        """
+        _check_addition(self._zone, record)
+        if record.rdata not in self._zone.configured(record.owner, record.type):
+            self._set(record.owner, record.type, record.rdata, record.ttl_s)
+
+    def delete(self, owner: bytes, kind: int, rdata: bytes) -> None:
+        """Delete one value, or the whole record set if `rdata` is empty.
+
+        Raises:
+            WireError: This would delete a record of the configuration.
+        """
+        configured = self._zone.configured(owner, kind)
+        if rdata in configured or (configured and not rdata):
+            raise WireError(f"{decode_name(owner)} has this record in the configuration", REFUSED)
+
+        values = self._values(owner, kind)
+        deleted = [rdata] if rdata else list(values)
+        for value in deleted:
+            if values.get(value) is not None:
+                self._set(owner, kind, value, None)
+
+    def check_sizes(self) -> None:
+        """Raise WireError if a record set that has grown no longer fits into an answer."""
+        grown = {
+            (owner, kind) for (owner, kind, _), ttl_s in self._changed.items() if ttl_s is not None
+        }
+        for owner, kind in grown:
+            values = self._values(owner, kind)
+            remaining = (rdata for rdata, ttl_s in values.items() if ttl_s is not None)
+            _check_size(owner, kind, {*self._zone.configured(owner, kind), *remaining})
+
+    def changes(self) -> list[Change]:
+        """Return the final state of each value that was added or deleted."""
+        return [Change(*value, ttl_s) for value, ttl_s in self._changed.items()]
+
+    def _values(self, owner: bytes, kind: int) -> dict[bytes, int | None]:
+        return self._dynamic.setdefault(owner, {}).setdefault(kind, {})
+
+    def _set(self, owner: bytes, kind: int, rdata: bytes, ttl_s: int | None) -> None:
+        self._values(owner, kind)[rdata] = ttl_s
+        self._changed[owner, kind, rdata] = ttl_s
 
 
 def _check_prerequisites(zone: CompiledZone, records: tuple[UpdateRecord, ...]) -> None:
@@ -138,6 +195,8 @@ def _check_prerequisites(zone: CompiledZone, records: tuple[UpdateRecord, ...]) 
         exists = bool(kinds) if record.type == ANY else record.type in kinds
         if record.ttl_s or bool(record.rdata) != (record.cls == CLASS_IN):
             raise WireError("malformed prerequisite", FORMERR)
+
+        # The class ANY requires that a name or a record set exists, and NONE that it doesn't.
         if record.cls == CLASS_ANY and not exists:
             raise WireError(
                 "prerequisite not met: the record does not exist",
@@ -148,10 +207,13 @@ def _check_prerequisites(zone: CompiledZone, records: tuple[UpdateRecord, ...]) 
                 "prerequisite not met: the record exists",
                 YXDOMAIN if record.type == ANY else YXRRSET,
             )
+
         if record.cls == CLASS_IN:
             required.setdefault((record.owner, record.type), set()).add(record.rdata)
         elif record.cls not in {CLASS_ANY, CLASS_NONE}:
             raise WireError("invalid class in a prerequisite", FORMERR)
+
+    # Together, the records of the class IN must equal the record sets of the zone.
     for (owner, kind), rdatas in required.items():
         node = zone.get(owner)
         rrset = node.rrsets.get(kind) if node is not None else None
@@ -171,15 +233,8 @@ def _check_form(record: UpdateRecord) -> None:
         raise WireError("malformed record in the update section", FORMERR)
 
 
-def _types(zone: CompiledZone, record: UpdateRecord, dynamic_types: Iterable[int]) -> Iterator[int]:
-    """Yields the types that a change affects: all of a name's types, if it deletes the name."""
-    if record.type != ANY:
-        yield record.type
-        return
-    yield from sorted({*dynamic_types, *zone.types(record.owner)} - {SOA, NS})
-
-
 def _check_permission(key: UpdateKey, owner: bytes, kind: int) -> None:
+    """Raise WireError if the key may not change this name and type (RFC 2136 §3.3)."""
     name = name_text(owner)
     if kind not in key.types or not any(wildcard_matcher(pattern)(name) for pattern in key.names):
         types = " and ".join(map(type_name, sorted(key.types)))
