@@ -36,13 +36,13 @@ log = logging.getLogger("gslb.admin.http")
 
 
 def default_capacity() -> int:
-    """Returns how many connections may wait, given the process's file descriptor limit."""
+    """Return how many connections may wait, given the process's file descriptor limit."""
     descriptors, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     return min(CAPACITY_MAX, descriptors // DESCRIPTOR_SHARE)
 
 
 def refuse(sock: socket.socket, response: bytes) -> None:
-    """Sends `response` if that is possible without waiting, and closes the socket."""
+    """Send `response` if that is possible without waiting, and close the socket."""
     with sock, contextlib.suppress(OSError):
         with contextlib.suppress(BlockingIOError):
             sock.recv(DISCARDED_BYTES)  # unread data would turn the close into a reset
@@ -63,7 +63,7 @@ class AcceptQueue:
         self._throttle = LogThrottle()
 
     def add(self, sock: socket.socket, source: str) -> None:
-        """Queues a socket, or refuses it with 503 if its client exceeds its share of the queue."""
+        """Queue a socket, or refuse it with 503 if its client exceeds its share of the queue."""
         client = client_of(parse_address(source) or NOBODY)
         if exceeds_share(len(self._by_client.get(client, ())), self._free):
             refuse(sock, OVERLOADED)
@@ -74,7 +74,7 @@ class AcceptQueue:
         self._schedule()
 
     def close(self) -> None:
-        """Closes the sockets that are still queued."""
+        """Close the sockets that are still queued."""
         while self._by_client:
             sock, _ = self._pop()
             sock.close()
@@ -92,7 +92,7 @@ class AcceptQueue:
             self._schedule()
 
     def _pop(self) -> tuple[socket.socket, str]:
-        """Removes the oldest socket of the first client, and moves that client to the back."""
+        """Remove the oldest socket of the first client, and move that client to the back."""
         client = next(iter(self._by_client))
         waiting = self._by_client.pop(client)
         oldest = waiting.popleft()

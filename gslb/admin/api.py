@@ -88,19 +88,19 @@ class NodeView(Protocol):
     name: str
 
     def metrics(self) -> bytes:
-        """Returns the metrics in the Prometheus text format."""
+        """Return the metrics in the Prometheus text format."""
 
     def status(self) -> JsonObject:
-        """Returns the complete state of the node: the fields of all `status_sections`."""
+        """Return the complete state of the node: the fields of all `status_sections`."""
 
     def status_sections(self) -> Sequence[type]:
-        """Returns the dataclasses that make up the status."""
+        """Return the dataclasses that make up the status."""
 
     def health(self) -> Readiness:
-        """Returns whether the node is serving."""
+        """Return whether the node is serving."""
 
     def explain(self, name: str, client: str, without: str = "") -> Explanation:
-        """Explains the answer that a client gets for the service `name`.
+        """Explain the answer that a client gets for the service `name`.
 
         If `without` names a region, that region is assumed to be down.
 
@@ -109,10 +109,10 @@ class NodeView(Protocol):
         """
 
     async def answers(self) -> AnswersResponse:
-        """Returns the answers for a sample of clients (control/comparison/answers.py)."""
+        """Return the answers for a sample of clients (control/comparison/answers.py)."""
 
     async def reload(self, *, accept: bool, skip_canary: bool, author: str) -> ReloadResult:
-        """Reloads the configuration.
+        """Reload the configuration.
 
         Args:
             accept: Apply it regardless of how much it changes for clients.
@@ -124,19 +124,19 @@ class NodeView(Protocol):
         """
 
     async def roll_back(self, author: str) -> ReloadResult:
-        """Restores the previous configuration. Raises ConfigError if there is none."""
+        """Restore the previous configuration. Raises ConfigError if there is none."""
 
     def restart(self, author: str) -> RestartAccepted:
-        """Starts a restart in place. Raises GslbError if the node can't do that."""
+        """Start a restart in place. Raises GslbError if the node can't do that."""
 
     async def preview_reload(self, *, accept: bool) -> ReloadPreview:
-        """Previews `reload`."""
+        """Preview `reload`."""
 
     async def preview_rollback(self) -> ReloadPreview:
-        """Previews `roll_back`."""
+        """Preview `roll_back`."""
 
     async def preview_restart(self) -> ReloadPreview:
-        """Previews `restart`."""
+        """Preview `restart`."""
 
 
 class AdminApi:
@@ -176,7 +176,7 @@ class AdminApi:
     # ------------------------------------------------------------ permissions
     @web.middleware
     async def guard(self, request: web.Request, handler: Handler) -> web.StreamResponse:
-        """Checks the permission, reads the body, and turns errors into JSON."""
+        """Check the permission, read the body, and turn errors into JSON."""
         try:
             refusal = self._refusal(request)
             if refusal is None and request.body_exists:
@@ -204,7 +204,7 @@ class AdminApi:
             return _error(400, str(error))
 
     async def _serve(self, request: web.Request, handler: Handler) -> web.StreamResponse:
-        """Handles a complete and authorized request, within the limits of its identity."""
+        """Handle a complete and authorized request, within the limits of its identity."""
         identity = request[IDENTITY]
         route = _route(request)
         if route in UNLIMITED:
@@ -223,7 +223,7 @@ class AdminApi:
             self._serving[identity] -= 1
 
     def _refusal(self, request: web.Request) -> web.Response | None:
-        """Stores the request's identity, and returns an error response unless it is allowed."""
+        """Store the request's identity, and return an error response unless it is allowed."""
         access = self._access()
         token, from_cookie = _token(request)
         identity = self._identify(token, request) if token else None
@@ -257,7 +257,7 @@ class AdminApi:
         return respond(ErrorResponse(message, remedy=refused.text), 401, challenge)
 
     def _identify(self, token: str, request: web.Request) -> Identity | None:
-        """Returns the owner of a token. An invalid token is counted against the client."""
+        """Return the owner of a token. An invalid token is counted against the client."""
         client = request.remote or ""
         now = time.monotonic()
         shared = self._token if self._wrong_tokens.may_try(self._token, client, now) else ""
@@ -272,7 +272,7 @@ class AdminApi:
         return SignedIn(await author(request, ""), identity.scope, identity.scope == "operate")
 
     async def _sign_in(self, request: web.Request, body: SignIn) -> Reply[SignedIn]:
-        """Stores a token in an HttpOnly cookie."""
+        """Store a token in an HttpOnly cookie."""
         scheme, _, host = request.headers.get(hdrs.ORIGIN, "").partition("://")
         if scheme == "http" and not is_loopback(host_name(host)):
             raise ChangeRefused("signing in requires HTTPS: see docs/admin.md", 403)
@@ -280,7 +280,7 @@ class AdminApi:
         return Reply(user, headers=_cookie_header(body.token, SIGNED_IN_S))
 
     async def _verify_token(self, request: web.Request, body: SignIn) -> SignedIn:
-        """Returns the owner of the token in the body. Raises ChangeRefused if it is invalid."""
+        """Return the owner of the token in the body. Raises ChangeRefused if it is invalid."""
         identity = self._identify(body.token, request)
         if identity is None:
             raise ChangeRefused("invalid token", 401)
@@ -295,7 +295,7 @@ class AdminApi:
 
     # ------------------------------------------------------------ handlers
     def add_routes(self, router: web.UrlDispatcher, api: Operations) -> None:
-        """Adds the dashboard, and the endpoints for the whole node."""
+        """Add the dashboard, and the endpoints for the whole node."""
         router.add_get("/", partial(self._index, api))
         static_files.add_routes(router)
         node = self._node
@@ -338,7 +338,7 @@ class AdminApi:
         )
 
     async def _index(self, api: Operations, request: web.Request) -> web.Response:
-        """Serves the dashboard to browsers, and the list of routes to other clients."""
+        """Serve the dashboard to browsers, and the list of routes to other clients."""
         if static_files.is_wanted(request):
             return static_files.serve(static_files.INDEX)
         routes = sorted(f"{operation.method} {operation.path}" for operation in api.registered)
@@ -361,7 +361,7 @@ class AdminApi:
         return await asyncio.shield(self._sample)
 
     async def _reload(self, query: ReloadQuery) -> ReloadResult:
-        """Responds after a reload that read the configuration after this request arrived."""
+        """Respond after a reload that read the configuration after this request arrived."""
         if self._reloading >= RELOADS_MAX:
             raise web.HTTPServiceUnavailable(
                 reason=f"{RELOADS_MAX} requests wait for a reload", headers={hdrs.RETRY_AFTER: "1"}
@@ -380,16 +380,16 @@ class AdminApi:
         return await self._node.preview_reload(accept=query.accept == "yes")
 
     async def _roll_back(self, query: NodeCommandQuery) -> ReloadResult:
-        """Responds once the node uses the previous configuration."""
+        """Respond once the node uses the previous configuration."""
         return await self._node.roll_back(query.author[:AUTHOR_MAX])
 
     async def _restart(self, query: NodeCommandQuery) -> Reply[RestartAccepted]:
-        """Responds before the restart, which then increases `incarnation` in `/status`."""
+        """Respond before the restart, which then increases `incarnation` in `/status`."""
         return Reply(self._node.restart(query.author[:AUTHOR_MAX]), 202)
 
 
 async def _read_body(request: web.Request) -> None:
-    """Reads the body, which the request then caches.
+    """Read the body, which the request then caches.
 
     Raises:
         HTTPException: If the body is compressed, too large, too slow or malformed.
@@ -408,13 +408,13 @@ async def _read_body(request: web.Request) -> None:
 
 
 def _route(request: web.Request) -> str:
-    """Returns the path of the matching route without `/v1`; "" if no route matches."""
+    """Return the path of the matching route without `/v1`; "" if no route matches."""
     resource = request.match_info.route.resource
     return resource.canonical.removeprefix(V1) if resource is not None else ""
 
 
 def _token(request: web.Request) -> tuple[str, bool]:
-    """Returns a request's token ("" if there is none), and whether it came from the cookie."""
+    """Return a request's token ("" if there is none), and whether it came from the cookie."""
     scheme, _, token = request.headers.get(hdrs.AUTHORIZATION, "").partition(" ")
     if scheme.lower() == "bearer" and token:
         return token.strip(), False
@@ -423,7 +423,7 @@ def _token(request: web.Request) -> tuple[str, bool]:
 
 
 def _cookie_header(token: str, max_age_s: int) -> dict[istr, str]:
-    """Returns the header that sets the session cookie.
+    """Return the header that sets the session cookie.
 
     Its `__Host-` prefix makes browsers require Secure and Path=/, so no other host can set it.
     """
@@ -459,7 +459,7 @@ def make_app(
     socket_path: str = "",
     trusted: bool = False,
 ) -> web.Application:
-    """Creates the application for one listening socket of a node.
+    """Create the application for one listening socket of a node.
 
     Args:
         node: The node.

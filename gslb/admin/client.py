@@ -40,7 +40,7 @@ UNAUTHORIZED_HELP = (
 
 
 def operator() -> str:
-    """Returns the user who runs this command. With sudo, that is the invoking user, not root."""
+    """Return the user who runs this command. With sudo, that is the invoking user, not root."""
     return os.environ.get("SUDO_USER") or unix_socket.user_name(os.getuid())
 
 
@@ -74,7 +74,7 @@ class InvalidResponse(GslbError):
 
 
 def admin_urls(config: Config) -> dict[str, str]:
-    """Returns the admin URL of every configured node, by name.
+    """Return the admin URL of every configured node, by name.
 
     Nodes on different hosts may share an address, such as 127.0.0.1:9471. It is listed only once,
     and reaches whichever of them runs on this host.
@@ -85,7 +85,7 @@ def admin_urls(config: Config) -> dict[str, str]:
 
 
 def named(node: str, *, as_json: bool) -> dict[str, str]:
-    """Returns `{name: url}` for the node whose admin URL is `node`.
+    """Return `{name: url}` for the node whose admin URL is `node`.
 
     If the node doesn't report its name, the key is the URL, and the next request will show the
     error. With `as_json`, the key is always "node", because scripts rely on it.
@@ -98,20 +98,20 @@ def named(node: str, *, as_json: bool) -> dict[str, str]:
 
 
 def region_urls(config: Config) -> dict[str, str]:
-    """Returns the admin URL of every region node, by name."""
+    """Return the admin URL of every region node, by name."""
     return _label_urls(
         "region", {name: balancer.admin for name, balancer in config.balancers.items()}, config
     )
 
 
 def admin_url(config: Config, address: str) -> str:
-    """Returns the admin URL for a listen address. A node accepts plain HTTP from its own host."""
+    """Return the admin URL for a listen address. A node accepts plain HTTP from its own host."""
     is_local = is_loopback(address) or address.startswith(("0.0.0.0:", "[::]:"))
     return f"http://{address}" if config.admin.tls is None or is_local else f"https://{address}"
 
 
 def _label_urls(kind: str, addresses: Mapping[str, str], config: Config) -> dict[str, str]:
-    """Returns URLs by node name. Nodes that share an address get a single entry."""
+    """Return URLs by node name. Nodes that share an address get a single entry."""
     counts = Counter(addresses.values())
     urls = {}
     for name, address in addresses.items():
@@ -121,7 +121,7 @@ def _label_urls(kind: str, addresses: Mapping[str, str], config: Config) -> dict
 
 
 def request(node: str, path: str, response_type: type[T], **options: Any) -> T:
-    """Sends a request to a node, and returns its validated response.
+    """Send a request to a node, and return its validated response.
 
     The other arguments and the errors are as for `request_json` and `parse`.
     """
@@ -129,7 +129,7 @@ def request(node: str, path: str, response_type: type[T], **options: Any) -> T:
 
 
 def parse(response_type: type[T], document: JsonObject, node: str) -> T:
-    """Validates the response of a node, or one section of its `/status`.
+    """Validate the response of a node, or one section of its `/status`.
 
     Raises:
         InvalidResponse: If it doesn't have this type.
@@ -146,7 +146,7 @@ def parse(response_type: type[T], document: JsonObject, node: str) -> T:
 
 
 def request_json(node: str, path: str, **options: Any) -> JsonObject:
-    """Sends a request to a node, and returns the JSON object in its response.
+    """Send a request to a node, and return the JSON object in its response.
 
     Args:
         node: The node's admin URL.
@@ -172,7 +172,7 @@ def _request(
     timeout_s: float = TIMEOUT_S,
     **query: str,
 ) -> JsonObject:
-    """Sends one request. The result and the errors are as for `request_json`.
+    """Send one request. The result and the errors are as for `request_json`.
 
     Args:
         node: The node's admin URL.
@@ -240,7 +240,7 @@ def _request(
 
 
 def _connect_unix(connection: HTTPConnection, *, secure: bool) -> socket.socket | None:
-    """Connects to the Unix socket of the node at the other end of `connection`.
+    """Connect to the Unix socket of the node at the other end of `connection`.
 
     Args:
         connection: A plain TCP connection to the admin address.
@@ -272,7 +272,7 @@ def _parse_json(data: bytes, url: str) -> JsonObject:
 
 
 def _printable(value: Any) -> Any:
-    """Escapes control characters in a JSON value, so that a node can't control the terminal."""
+    """Escape control characters in a JSON value, so that a node can't control the terminal."""
     if isinstance(value, str):
         return logs.escape_control(value)
     if isinstance(value, dict):

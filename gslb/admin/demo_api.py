@@ -49,12 +49,12 @@ class DemoState:
 
 
 def is_demo() -> bool:
-    """Returns whether `gslb demo` started this node."""
+    """Return whether `gslb demo` started this node."""
     return bool(os.environ.get(DEMO_SOCKET))
 
 
 def add_routes(api: Operations) -> None:
-    """Adds the endpoints if this node belongs to a demo."""
+    """Add the endpoints if this node belongs to a demo."""
     if is_demo():
         api.get("/demo", "The regions of the demo, and the measured failover times", _state)
         api.change(
@@ -80,7 +80,7 @@ async def _start(region: str) -> DemoState:
 
 
 async def _send(action: str, region: str | None) -> DemoState:
-    """Sends a request to the demo. Raises ChangeRefused if it fails or is rejected."""
+    """Send a request to the demo. Raises ChangeRefused if it fails or is rejected."""
     try:
         async with asyncio.timeout(TIMEOUT_S):
             reader, writer = await asyncio.open_unix_connection(os.environ[DEMO_SOCKET])

@@ -34,7 +34,7 @@ JSON = "application/json"
 def respond(
     value: object, status: int = 200, headers: Mapping[istr, str] | None = None
 ) -> web.Response:
-    """Returns a JSON response. `value` may contain dataclasses."""
+    """Return a JSON response. `value` may contain dataclasses."""
     text = json_documents.dumps(value) + "\n"
     return web.json_response(text=text, status=status, headers=headers)
 
@@ -49,13 +49,13 @@ class Reply(Generic[T]):
 
 
 def is_dry_run(request: web.Request) -> bool:
-    """Returns whether a change is only previewed. `read_query` rejects invalid values."""
+    """Return whether a change is only previewed. `read_query` rejects invalid values."""
     return request.query.getall("dry_run", []) == ["yes"]
 
 
 # ---------------------------------------------------------------- authors
 async def author(request: web.Request, claimed: str) -> str:
-    """Returns the author of a change.
+    """Return the author of a change.
 
     The authenticated user is the owner of the token or, on the Unix socket, the user of the client
     process. If the client claims another name, as with sudo, the result is `ada for bob`. Without
@@ -68,7 +68,7 @@ async def author(request: web.Request, claimed: str) -> str:
 
 
 async def _socket_user(request: web.Request) -> str:
-    """Returns the user at the other end of the Unix socket; "" for TCP."""
+    """Return the user at the other end of the Unix socket; "" for TCP."""
     peer = request.transport.get_extra_info("socket") if request.transport is not None else None
     if peer is None or peer.family != socket.AF_UNIX:
         return ""
@@ -77,7 +77,7 @@ async def _socket_user(request: web.Request) -> str:
 
 
 async def _with_author(model: M, request: web.Request) -> M:
-    """Replaces the claimed author with the verified one, if the model has that field."""
+    """Replace the claimed author with the verified one, if the model has that field."""
     claimed = getattr(model, "author", None)
     if claimed is None:
         return model
@@ -172,19 +172,19 @@ class Operations:
         media: str = JSON,
         sections: Sequence[type] = (),
     ) -> None:
-        """Adds a read-only operation under `/v1`. See Operation for the arguments."""
+        """Add a read-only operation under `/v1`. See Operation for the arguments."""
         self._add(Operation("GET", V1 + path, summary, handler, media=media, sections=sections))
 
     def change(
         self, method: str, path: str, summary: str, handler: Function, preview: Function
     ) -> None:
-        """Adds a change under `/v1`. `preview` handles its dry runs."""
+        """Add a change under `/v1`. `preview` handles its dry runs."""
         self._add(Operation(method, V1 + path, summary, handler, preview))
 
     def get_unversioned(
         self, path: str, summary: str, handler: Function, *, media: str = JSON
     ) -> None:
-        """Adds a read-only operation whose path never changes, for health checks and monitoring."""
+        """Add a read-only operation whose path never changes, for health checks and monitoring."""
         self._add(Operation("GET", path, summary, handler, media=media))
 
     def _add(self, operation: Operation) -> None:

@@ -32,7 +32,7 @@ class _SchemaGenerator(GenerateJsonSchema):
 
 
 def document(operations: Iterable[Operation]) -> JsonObject:
-    """Returns the OpenAPI document for these operations."""
+    """Return the OpenAPI document for these operations."""
     operations = sorted(operations, key=lambda operation: (operation.path, operation.method))
     typed = [
         (key, mode, TypeAdapter(payload_type))
@@ -61,7 +61,7 @@ def document(operations: Iterable[Operation]) -> JsonObject:
 
 
 def _typed_payloads(operations: Iterable[Operation]) -> Iterator[tuple[Key, JsonSchemaMode, Any]]:
-    """Yields the key, schema mode and type of each request body and typed response."""
+    """Yield the key, schema mode and type of each request body and typed response."""
     for operation in operations:
         yield (operation, "error"), "serialization", ErrorResponse
         if operation.body is not None:
@@ -74,14 +74,14 @@ def _typed_payloads(operations: Iterable[Operation]) -> Iterator[tuple[Key, Json
 
 
 def _is_typed(response_type: object) -> bool:
-    """Returns whether a handler's return type is a dataclass, or a union of them."""
+    """Return whether a handler's return type is a dataclass, or a union of them."""
     if isinstance(response_type, UnionType):
         return all(map(is_dataclass, get_args(response_type)))
     return is_dataclass(response_type)
 
 
 def _operation(operation: Operation, schemas: Mapping[Key, JsonObject]) -> JsonObject:
-    """Returns the Operation Object for one method on one path."""
+    """Return the Operation Object for one method on one path."""
     if operation.preview:
         description = "The result of the change, or its preview with `dry_run=yes`"
     else:
@@ -111,7 +111,7 @@ def _operation(operation: Operation, schemas: Mapping[Key, JsonObject]) -> JsonO
 
 
 def _response_schema(operation: Operation, schemas: Mapping[Key, JsonObject]) -> JsonObject:
-    """Returns the schema of a successful response, including that of a dry run."""
+    """Return the schema of a successful response, including that of a dry run."""
     if operation.media != JSON:
         return {"type": "string"}
     if operation.sections:
@@ -124,7 +124,7 @@ def _response_schema(operation: Operation, schemas: Mapping[Key, JsonObject]) ->
 
 
 def _parameters(operation: Operation) -> Iterator[JsonObject]:
-    """Yields a Parameter Object for each path parameter and each query parameter."""
+    """Yield a Parameter Object for each path parameter and each query parameter."""
     for name in re.findall(r"{(\w+)}", operation.path):
         yield {
             "name": name,

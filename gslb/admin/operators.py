@@ -61,12 +61,12 @@ SHARED = Identity("", "operate")  # with the shared token
 
 
 def fingerprint(token: str) -> str:
-    """Returns the hash of a token that gslb.yaml stores. Tokens are random, so it can be fast."""
+    """Return the hash of a token that gslb.yaml stores. Tokens are random, so it can be fast."""
     return "sha256:" + sha256(token.encode("utf-8", "surrogatepass")).hexdigest()
 
 
 def identify(token: str, operators: Mapping[str, Operator], shared: str) -> Identity | None:
-    """Returns the owner of a token; None if it is invalid.
+    """Return the owner of a token; None if it is invalid.
 
     The token is compared with every operator's, each in constant time, to prevent timing attacks.
 
@@ -97,19 +97,19 @@ class WrongTokens:
         self._counts = Counter[bytes]()
 
     def add(self, address: str, now: float) -> None:
-        """Counts an invalid token. `now` is in seconds on the monotonic clock."""
+        """Count an invalid token. `now` is in seconds on the monotonic clock."""
         if now - self._since >= WRONG_S:
             self._since = now
             self._counts.clear()
         self._counts[self._client(address)] += 1
 
     def may_try(self, shared: str, address: str, now: float) -> bool:
-        """Returns whether this client's token may be compared with the shared token."""
+        """Return whether this client's token may be compared with the shared token."""
         safe = len(shared) >= GUESSABLE_MAX or now - self._since >= WRONG_S
         return safe or self._counts[self._client(address)] < WRONG_MAX
 
     def _client(self, address: str) -> bytes:
-        """Returns the key of a client's counter. When the table is full, new clients share one."""
+        """Return the key of a client's counter. When the table is full, new clients share one."""
         client = client_of(parse_address(address) or NOBODY)
         return client if client in self._counts or len(self._counts) < CLIENTS_MAX else b""
 
@@ -155,7 +155,7 @@ class AccessRequest:
         return "Origin" in self.headers or self.headers.get("Sec-Fetch-Site", "none") != "none"
 
     def is_open(self, *, metrics: bool) -> bool:
-        """Returns whether anyone may send it. `metrics` says whether the metrics are public."""
+        """Return whether anyone may send it. `metrics` says whether the metrics are public."""
         is_dashboard = self.path.startswith(DASHBOARD_PREFIX) or (
             self.path == "/" and "text/html" in self.headers.get("Accept", "")
         )
@@ -180,7 +180,7 @@ def denial(
     socket: bool,
     permission: str,
 ) -> Denial | None:
-    """Returns why a request is refused; None if it is allowed.
+    """Return why a request is refused; None if it is allowed.
 
     Args:
         request: The request.
@@ -208,7 +208,7 @@ def denial(
 
 
 def _authenticated_denial(request: AccessRequest, identity: Identity) -> Denial | None:
-    """Returns why a request with a valid token is refused; None if it is allowed."""
+    """Return why a request with a valid token is refused; None if it is allowed."""
     if not request.changes:
         return None
     if identity.scope != "operate":

@@ -26,7 +26,7 @@ Name: TypeAlias = Annotated[str, MinLen(1), MaxLen(NAME_MAX_CHARACTERS)]
 
 
 def read(model: type[M], body: bytes) -> M:
-    """Parses and validates a JSON body.
+    """Parse and validate a JSON body.
 
     Raises:
         ChangeRefused: With status 400 and the first invalid field.
@@ -39,7 +39,7 @@ def read(model: type[M], body: bytes) -> M:
 
 
 def read_query(model: type[M], query: MultiMapping[str]) -> M:
-    """Validates a query string.
+    """Validate a query string.
 
     Unknown and repeated parameters are errors too: `?dryrun=yes` must not apply a change.
 
@@ -57,7 +57,7 @@ def read_query(model: type[M], query: MultiMapping[str]) -> M:
 
 
 def first_problem(error: ValidationError, model: type[StrictModel]) -> tuple[str, str]:
-    """Returns the field ("" for the whole body) and the message of the first validation error."""
+    """Return the field ("" for the whole body) and the message of the first validation error."""
     first = error.errors(include_url=False)[0]
     field = str(first["loc"][0]) if first["loc"] else ""
     context = first.get("ctx", {})

@@ -56,7 +56,7 @@ HTTPS_ONLY = (
 
 
 def _is_server_error(record: logging.LogRecord) -> bool:
-    """Filters out malformed requests: anyone can send them, and aiohttp logs their tracebacks."""
+    """Filter out malformed requests: anyone can send them, and aiohttp logs their tracebacks."""
     return not (
         record.exc_info
         and isinstance(record.exc_info[1], HttpProcessingError | web.RequestPayloadError)
@@ -103,7 +103,7 @@ class AdminServer:
         self._connections: dict[web.RequestHandler, _Connection] = {}
 
     async def start(self) -> None:
-        """Starts serving in the background, until `close` is called."""
+        """Start serving in the background, until `close` is called."""
         await self._runner.setup()
         if self._sock.family != socket.AF_UNIX:  # accepted sockets inherit it
             self._sock.setsockopt(
@@ -123,7 +123,7 @@ class AdminServer:
 
     # ------------------------------------------------------------ new connections
     def _on_accepted(self, sock: socket.socket, source: str) -> None:
-        """Serves an accepted socket. With TLS, waits for its first byte."""
+        """Serve an accepted socket. With TLS, wait for its first byte."""
         context = self._tls()
         if context is None:
             self._start_handshake(sock, source, None)
@@ -138,7 +138,7 @@ class AdminServer:
     def _on_first_byte(
         self, waiter: _FirstByte, source: str, context: ssl.SSLContext, byte: bytes
     ) -> None:
-        """Chooses between TLS and plain HTTP. `byte` is empty if the client sent nothing."""
+        """Choose between TLS and plain HTTP. `byte` is empty if the client sent nothing."""
         self._opening.remove(waiter)
         sock = waiter.sock
         if byte == HANDSHAKE:
@@ -159,14 +159,14 @@ class AdminServer:
         ).begin(sock, source)
 
     def _create_protocol(self, _scheme: bytes, source: str) -> asyncio.Protocol:
-        """Creates the protocol for a new connection."""
+        """Create the protocol for a new connection."""
         assert self._runner.server is not None
         client = client_of(parse_address(source) or NOBODY)
         connection = _Connection(self._runner.server(), client, self._add, self._remove)
         return cast("asyncio.Protocol", connection)  # transports take a BufferedProtocol as well
 
     def _add(self, new: _Connection) -> None:
-        """Adds a connection, and evicts excess idle ones. Active requests have their own limits."""
+        """Add a connection, and evict excess idle ones. Active requests have their own limits."""
         idle = [
             Evictable(connection, connection.client, connection.idle_since)
             for connection in self._connections.values()
@@ -183,7 +183,7 @@ class AdminServer:
 
     @web.middleware
     async def _track(self, request: web.Request, handler: Handler) -> web.StreamResponse:
-        """Records which connections have a request in progress."""
+        """Record which connections have a request in progress."""
         connection = self._connections.get(request.protocol)
         if connection is None:  # it was closed in the meantime
             return await handler(request)
@@ -197,7 +197,7 @@ class AdminServer:
             connection.idle_since = asyncio.get_running_loop().time()
 
     async def _close_if_costly(self, request: web.Request, response: web.StreamResponse) -> None:
-        """Closes the connection after this response if an unread body or a pipeline follows.
+        """Close the connection after this response if an unread body or a pipeline follows.
 
         aiohttp would otherwise go on parsing it. Neither browsers nor HTTP libraries pipeline, and
         a client that does must retry the remaining requests (RFC 9112 §9.3.2).
@@ -332,6 +332,6 @@ class _FirstByte:
         self._loop.remove_reader(self.sock)
 
     def abort(self) -> None:
-        """Closes the connection without calling back. ClientConnections uses this to evict it."""
+        """Close the connection without calling back. ClientConnections uses this to evict it."""
         self._stop()
         self.sock.close()

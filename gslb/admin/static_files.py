@@ -34,7 +34,7 @@ def _files() -> dict[str, bytes]:
 
 
 def serve(name: str) -> web.Response:
-    """Returns the response for a static file. Raises HTTPNotFound if it doesn't exist."""
+    """Return the response for a static file. Raises HTTPNotFound if it doesn't exist."""
     content = _files().get(name)
     if content is None:
         raise web.HTTPNotFound
@@ -52,7 +52,7 @@ def serve(name: str) -> web.Response:
 
 
 def add_routes(router: web.UrlDispatcher) -> None:
-    """Adds the route for the dashboard's files."""
+    """Add the route for the dashboard's files."""
 
     async def show(request: web.Request) -> web.Response:
         return serve(request.match_info["name"])
@@ -61,5 +61,5 @@ def add_routes(router: web.UrlDispatcher) -> None:
 
 
 def is_wanted(request: web.Request) -> bool:
-    """Returns whether the client accepts HTML, as a browser does."""
+    """Return whether the client accepts HTML, as a browser does."""
     return "text/html" in request.headers.get(hdrs.ACCEPT, "")

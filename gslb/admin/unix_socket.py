@@ -32,12 +32,12 @@ class NotTheNode(GslbError):
 
 # ---------------------------------------------------------------- the node
 def describe(path: str) -> AdminSocket:
-    """Describes the socket for `/version`."""
+    """Describe the socket for `/version`."""
     return AdminSocket(path, _mark(path))
 
 
 def permission(path: str) -> str:
-    """Returns a message that says who may use the socket, and how to get access."""
+    """Return a message that says who may use the socket, and how to get access."""
     status = Path(path).stat()
     users = dict.fromkeys(("root", user_name(status.st_uid)))
     if not Path(path).parent.stat().st_mode & stat.S_IXGRP:  # as the state directory
@@ -51,7 +51,7 @@ def permission(path: str) -> str:
 
 
 def user_name(uid: int) -> str:
-    """Returns the name of a user, or its uid if it has no name."""
+    """Return the name of a user, or its uid if it has no name."""
     try:
         return pwd.getpwuid(uid).pw_name
     except KeyError:
@@ -59,7 +59,7 @@ def user_name(uid: int) -> str:
 
 
 def peer_uid(sock: Any) -> int:
-    """Returns the uid of the process at the other end of a Unix socket."""
+    """Return the uid of the process at the other end of a Unix socket."""
     _, uid, _ = struct.unpack("3i", sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
     return int(uid)
 
@@ -71,7 +71,7 @@ def _mark(path: str) -> str:
 
 # ---------------------------------------------------------------- the client
 def local_path(socket_info: object) -> Path | None:
-    """Returns the path of a node's socket; None unless it exists on this host.
+    """Return the path of a node's socket; None unless it exists on this host.
 
     Args:
         socket_info: The JSON of an AdminSocket, as received from `/version`. It is untrusted.
@@ -87,7 +87,7 @@ def local_path(socket_info: object) -> Path | None:
 
 
 def connect(socket_info: object, timeout_s: float) -> socket.socket | None:
-    """Connects to a node's socket.
+    """Connect to a node's socket.
 
     Args:
         socket_info: The JSON of an AdminSocket, as received from `/version`. It is untrusted.
@@ -130,7 +130,7 @@ def connect(socket_info: object, timeout_s: float) -> socket.socket | None:
 
 
 def _is_in_root_directory(path: Path) -> bool:
-    """Returns whether `path` is in a directory `gslb…` that only root can have created.
+    """Return whether `path` is in a directory `gslb…` that only root can have created.
 
     An example is /run/gslb-edge-edge-1.
     """

@@ -87,7 +87,7 @@ class PoolState:
         breakers: Mapping[str, BreakerState] | None = None,
         now: float = 0.0,
     ) -> None:
-        """Apply a new Plan or Status. Does nothing if neither changes this pool.
+        """Apply a new Plan or Status. Do nothing if neither changes this pool.
 
         Args:
             pool: The pool in the new Plan.

@@ -59,7 +59,7 @@ def emit(
     level: int = logging.WARNING,
     **details: object,
 ) -> None:
-    """Writes an event to `log`, and adds it to the events of the current node.
+    """Write an event to `log`, and add it to the events of the current node.
 
     The arguments are the attributes of Event. `text` defaults to a sentence such as "region
     eu-west is down".

@@ -9,7 +9,7 @@ import signal
 
 
 async def kill_process(process: asyncio.subprocess.Process) -> None:
-    """Kills a command unless it has ended, waits for its end, and closes its pipes."""
+    """Kill a command unless it has ended, wait for its end, and close its pipes."""
     if process.returncode is None:
         with contextlib.suppress(ProcessLookupError):
             process.kill()
@@ -17,7 +17,7 @@ async def kill_process(process: asyncio.subprocess.Process) -> None:
 
 
 async def kill_process_group(process: asyncio.subprocess.Process) -> None:
-    """Kills a command with its child processes, waits for its end, and closes its pipes.
+    """Kill a command with its child processes, wait for its end, and close its pipes.
 
     The command must have been started with `start_new_session`. The id of its process group isn't
     reused while the group has members.

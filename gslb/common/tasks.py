@@ -65,7 +65,7 @@ class FailureLog:
         self._throttle = LogThrottle(keys_max=FAILED_MAX + 1)
 
     def add(self, task: str, error: BaseException) -> None:
-        """Counts a failure, and logs it with its traceback at most once a minute."""
+        """Count a failure, and log it with its traceback at most once a minute."""
         while isinstance(error, BaseExceptionGroup):  # raised by a TaskGroup
             error = error.exceptions[0]
         now = time.time()
@@ -83,7 +83,7 @@ class FailureLog:
             log.error("%s failed", task, extra={"failures": count}, exc_info=error)
 
     def recent(self) -> tuple[TaskFailures, ...]:
-        """Returns the tasks that failed within RECENT_S."""
+        """Return the tasks that failed within RECENT_S."""
         self._expire(time.time())
         return tuple(self._by_task.values())
 
@@ -129,7 +129,7 @@ class NodeLocal(Generic[T]):
         self._create = create
 
     def get(self) -> T:
-        """Returns the value of the current node in the running event loop."""
+        """Return the value of the current node in the running event loop."""
         values = current_tasks.get().local_values.setdefault(asyncio.get_running_loop(), {})
         if self not in values:
             values[self] = self._create()
@@ -137,7 +137,7 @@ class NodeLocal(Generic[T]):
 
 
 def record_failure(task: str, error: BaseException) -> None:
-    """Adds a failure to the log of the current node."""
+    """Add a failure to the log of the current node."""
     current_tasks.get().failures.add(task, error)
 
 
@@ -165,12 +165,12 @@ class Contained:
 
 
 def keep_running(name: str, work: Callable[[], Coroutine[Any, Any, None]]) -> asyncio.Task[None]:
-    """Runs `work()` until it returns or is cancelled, and restarts it after a pause if it fails."""
+    """Run `work()` until it returns or is cancelled, and restart it after a pause if it fails."""
     return _start(name, _restart_on_failure(name, work))
 
 
 def run_once(name: str, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-    """Runs a job that nobody awaits. If it fails, the failure is recorded, without a restart."""
+    """Run a job that nobody awaits. If it fails, the failure is recorded, without a restart."""
 
     def on_done(task: asyncio.Task[None]) -> None:
         if not task.cancelled() and (error := task.exception()) is not None:
@@ -209,7 +209,7 @@ async def _restart_on_failure(name: str, work: Callable[[], Coroutine[Any, Any, 
 
 
 def keep_thread(name: str, work: Callable[[], None]) -> threading.Thread:
-    """Runs `work()` in a thread until it returns, and restarts it after a pause if it fails."""
+    """Run `work()` in a thread until it returns, and restart it after a pause if it fails."""
 
     def restart_on_failure() -> None:
         while True:
@@ -238,7 +238,7 @@ class SerialExecutor(ThreadPoolExecutor):
 
 
 def watch(loop: asyncio.AbstractEventLoop) -> None:
-    """Records exceptions in the callbacks of `loop`, and in tasks that nobody awaits."""
+    """Record exceptions in the callbacks of `loop`, and in tasks that nobody awaits."""
 
     def on_exception(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
         error = context.get("exception")
@@ -252,7 +252,7 @@ def watch(loop: asyncio.AbstractEventLoop) -> None:
 
 
 def _origin(error: BaseException) -> str:
-    """Returns the name of the first function of gslb in the traceback."""
+    """Return the name of the first function of gslb in the traceback."""
     for frame, _ in traceback.walk_tb(error.__traceback__):
         if frame.f_globals.get("__name__", "").startswith("gslb."):
             return frame.f_code.co_qualname

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 
 def one_line(text: str) -> str:
-    """Replaces line breaks, and characters that could hide or reorder others, by spaces."""
+    """Replace line breaks, and characters that could hide or reorder others, by spaces."""
     if text.isprintable():
         return text
     return "".join(character if character.isprintable() else " " for character in text)

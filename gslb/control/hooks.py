@@ -49,7 +49,7 @@ async def call(
     *,
     parse_response: bool = True,
 ) -> JsonObject:
-    """Sends an event to a hook.
+    """Send an event to a hook.
 
     Args:
         driver: The webhook or command, and its timeout.
@@ -86,7 +86,7 @@ async def call(
 
 
 async def _post(driver: ScalingDriver, body: bytes) -> bytes:
-    """Posts `body` to the webhook, and returns the body of its response."""
+    """Post `body` to the webhook, and return the body of its response."""
     headers = {"Content-Type": "application/json", "User-Agent": "gslb"}
     if driver.token:
         headers["Authorization"] = f"Bearer {driver.token}"
@@ -121,7 +121,7 @@ async def _post(driver: ScalingDriver, body: bytes) -> bytes:
 
 
 async def _run(driver: ScalingDriver, body: bytes, folder: Path) -> bytes:
-    """Runs the command with `body` as its input, and returns its output.
+    """Run the command with `body` as its input, and return its output.
 
     The directory of this interpreter comes first in PATH. If the command fails, the exception
     contains its standard error.
@@ -162,7 +162,7 @@ async def _run(driver: ScalingDriver, body: bytes, folder: Path) -> bytes:
 
 
 async def _read(stream: asyncio.StreamReader) -> bytes:
-    """Returns the start of a stream. The rest is discarded, so that the writer never blocks."""
+    """Return the start of a stream. The rest is discarded, so that the writer never blocks."""
     content = b""
     while data := await stream.read(65_536):
         content = (content + data)[: REPLY_MAX_BYTES + 1]

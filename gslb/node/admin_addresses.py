@@ -32,7 +32,7 @@ class AdminAddresses:
         self._servers: list[AdminServer] = []
 
     async def start(self, view: NodeView, routes: Sequence[Callable[[Operations], None]]) -> None:
-        """Serves `view`, and the endpoints that `routes` add."""
+        """Serve `view`, and the endpoints that `routes` add."""
         admin_token = self._reloads.plans.config.secrets.admin_token
         for sock in self._sockets.admin:
             trusted = sock.family == socket.AF_UNIX
@@ -53,7 +53,7 @@ class AdminAddresses:
             await server.close()
 
     def _context(self) -> ssl.SSLContext | None:
-        """Returns the current TLS context for a new connection; None for plain HTTP."""
+        """Return the current TLS context for a new connection; None for plain HTTP."""
         tls = self._reloads.plans.config.admin.tls
         if tls is None:
             return None

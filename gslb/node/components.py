@@ -165,7 +165,7 @@ class Components:
         ]
 
     def _for_role(self) -> Sequence[Component]:
-        """Returns the components that only edges have, or only region nodes."""
+        """Return the components that only edges have, or only region nodes."""
         if self._registry is None or self._scaler is None:
             return [
                 self.plans.recent,
@@ -175,7 +175,7 @@ class Components:
         return [ServerDiscovery(self._context, self.plans), self._registry, self._scaler]
 
     def _build_node(self) -> None:
-        """Builds what watches the processes and the host of this node."""
+        """Build what watches the processes and the host of this node."""
         context = self._context
         self.workers = WorkerMonitor(context)
         self._publisher.on(FailedTasks, self.workers.take_failures)
@@ -189,7 +189,7 @@ class Components:
             self.prober = Prober()
 
     def _build_monitors(self, restarts: int) -> None:
-        """Builds what collects the evidence for the Status."""
+        """Build what collects the evidence for the Status."""
         context = self._context
         publisher = self._publisher
         plans = self.plans
@@ -214,7 +214,7 @@ class Components:
             self.store.sync.hurry()
 
     def _build_operations(self) -> None:
-        """Builds what applies changes: overrides, reloads, certificates, zones and servers."""
+        """Build what applies changes: overrides, reloads, certificates, zones and servers."""
         context = self._context
         publisher = self._publisher
         plans = self.plans
@@ -249,7 +249,7 @@ class Components:
             self._scaler = Autoscaler(context, self._registry, views, sync.endpoints)
 
     def _build_cluster_views(self) -> None:
-        """Builds what shows the cluster to operators: problems, alerts, status and history."""
+        """Build what shows the cluster to operators: problems, alerts, status and history."""
         context = self._context
         publisher = self._publisher
         plans = self.plans

@@ -58,7 +58,7 @@ class Control:
         self._stopping = asyncio.Event()
 
     async def start(self) -> None:
-        """Starts all components and the admin API. Workers serve once they have a Status."""
+        """Start all components and the admin API. Workers serve once they have a Status."""
         components = self.components
         for component in components.all:
             with Contained(f"the start of {type(component).__name__}"):
@@ -84,7 +84,7 @@ class Control:
             self.hang_up()
 
     def stop(self, *, handover: bool = False) -> None:
-        """Begins to stop control, after the workers have stopped.
+        """Begin to stop control, after the workers have stopped.
 
         Args:
             handover: A new control process takes over, and the old workers still serve.
@@ -95,7 +95,7 @@ class Control:
         self._stopping.set()
 
     async def stopped(self) -> None:
-        """Waits for `stop`, and then closes all components."""
+        """Wait for `stop`, and then close all components."""
         await self._stopping.wait()
         for task in self._tasks:
             task.cancel()
@@ -107,7 +107,7 @@ class Control:
         self.publisher.close()
 
     def hang_up(self) -> None:
-        """Handles SIGHUP: reloads in the background. The log shows if the reload was refused."""
+        """Handle SIGHUP: reloads in the background. The log shows if the reload was refused."""
 
         async def reload() -> None:
             with contextlib.suppress(ConfigError):
@@ -116,7 +116,7 @@ class Control:
         run_once("a reload", reload())
 
     def on_supervisor_packet(self, packet: bytes, sockets: Sequence[socket.socket]) -> None:
-        """Handles a packet from the supervisor: an event, or a slot with a link to its process."""
+        """Handle a packet from the supervisor: an event, or a slot with a link to its process."""
         if sockets:
             self._connect(int(packet), *sockets)
             return
@@ -133,7 +133,7 @@ class Control:
             self.publisher.join(slot, sock)
 
     def _apply_plan(self) -> None:
-        """Gives a new Plan to every component, and then to the workers."""
+        """Give a new Plan to every component, and then to the workers."""
         plans = self.components.plans
         self.components.overrides.overrides.rename(plans.plan.former, self.context.now_ms())
         for component in self.components.all:
@@ -161,7 +161,7 @@ async def _main(context: NodeContext, channel: socket.socket, restarts: int) -> 
 
 
 def run_control(context: NodeContext, channel: socket.socket, restarts: int) -> int:
-    """Runs in the forked control process, and returns its exit code."""
+    """Run in the forked control process, and return its exit code."""
     gc.freeze()  # the imported modules stay; scanning them would pause the event loop for 100 ms
     gc.set_threshold(*GC_THRESHOLDS)
     with asyncio.Runner(loop_factory=EventLoop) as runner:

@@ -47,7 +47,7 @@ class StatusEvaluator:
         self._supervisor_stall = StallTimer(time.monotonic())
 
     async def run(self) -> None:
-        """Publishes the first Status, and then evaluates at every tick."""
+        """Publish the first Status, and then evaluate at every tick."""
         if self._context.role == "edge":
             await self._wait_for_first_round()
         self.update_status(force=True)
@@ -76,14 +76,14 @@ class StatusEvaluator:
             await asyncio.sleep(FIRST_ROUND_POLL_S)
 
     def evaluate(self) -> None:
-        """Brings weights and Status up to date. Does nothing before the first Status."""
+        """Bring weights and Status up to date. Do nothing before the first Status."""
         if not self._publisher.number:
             return
         if not self.apply_weights():  # a new Plan leads to an evaluation of its own
             self.update_status()
 
     def apply_weights(self) -> bool:
-        """Applies the weights from overrides and agents. Returns whether that made a new Plan."""
+        """Apply the weights from overrides and agents. Return whether that made a new Plan."""
         components = self._components
         weights = dict(components.agents.shares(time.monotonic()))
         for key, factor in components.overrides.weights().items():
@@ -95,7 +95,7 @@ class StatusEvaluator:
         return True
 
     def update_status(self, *, force: bool = False) -> None:
-        """Makes a Status from all evidence, and publishes it if it has changed, or with `force`."""
+        """Make a Status from all evidence, and publish it if it has changed, or with `force`."""
         old = self._publisher.status
         new, drain_reason = self._build_status(time.monotonic())
         if new == old and not force:
@@ -113,7 +113,7 @@ class StatusEvaluator:
         self._publish(new)
 
     def _build_status(self, now: float) -> tuple[Status, str]:
-        """Returns the new Status with the old generation, and why this node drains, or ""."""
+        """Return the new Status with the old generation, and why this node drains, or ""."""
         components = self._components
         overrides = components.overrides
         plan = components.plans.plan
@@ -155,7 +155,7 @@ class StatusEvaluator:
     def _evaluate_regions(
         self, now: float
     ) -> tuple[Mapping[str, RegionStatus], Mapping[str, RegionStatus]]:
-        """Returns `Status.regions` and `Status.services`, by health and overrides."""
+        """Return `Status.regions` and `Status.services`, by health and overrides."""
         components = self._components
         overrides = components.overrides
         is_edge = self._context.role == "edge"
@@ -193,7 +193,7 @@ class StatusEvaluator:
 
     # ------------------------------------------------------------ ahead of a new Plan
     def announce_new_servers(self) -> None:
-        """Publishes the states of new servers. A server without a state would count as up."""
+        """Publish the states of new servers. A server without a state would count as up."""
         if not self._publisher.number:
             return
         old = self._publisher.status
@@ -202,7 +202,7 @@ class StatusEvaluator:
             self._publish(replace(old, servers={**states, **old.servers}))
 
     def announce_new_addresses(self) -> None:
-        """Publishes the addresses of new host names. Otherwise some answers would have none."""
+        """Publish the addresses of new host names. Otherwise some answers would have none."""
         if not self._publisher.number:
             return
         old = self._publisher.status
@@ -220,7 +220,7 @@ class StatusEvaluator:
 
     # ------------------------------------------------------------ across restarts
     def restore_last_good(self) -> None:
-        """Loads the last good states of regions and services, for a start without any evidence."""
+        """Load the last good states of regions and services, for a start without any evidence."""
         self._context.directory.restore("last-good", self._restore_last_good)
 
     def _restore_last_good(self, document: JsonObject) -> None:

@@ -60,7 +60,7 @@ def run_node(
     redis: Sequence[str] = (),
     zone: str | None = None,
 ) -> int:
-    """Runs a node until a signal stops it, and returns its exit code.
+    """Run a node until a signal stops it, and return its exit code.
 
     Args:
         role: The kind of node.
@@ -139,7 +139,7 @@ def _run_control(context: NodeContext, channel: socket.socket, restarts: int) ->
 
 
 def _run_worker(context: NodeContext, index: int, channel: socket.socket) -> int:
-    """Runs a worker or the prober, whichever has this index among the rows after control's."""
+    """Run a worker or the prober, whichever has this index among the rows after control's."""
     row = context.scoreboard.rows[index + 1]
     if row.serves == PROBER:
         from gslb.control.monitors.prober_process import run_prober  # noqa: PLC0415 - see above
@@ -152,7 +152,7 @@ def _run_worker(context: NodeContext, index: int, channel: socket.socket) -> int
 
 # ---------------------------------------------------------------- configuration and sockets
 def _check_geo_files(context: NodeContext) -> None:
-    """Raises ConfigError if a GeoIP file can't be read, and this node has no copy of it."""
+    """Raise ConfigError if a GeoIP file can't be read, and this node has no copy of it."""
     geo = context.config.geo
     if all(path is None or os.access(path, os.R_OK) for path in (geo.database, geo.asn_database)):
         return
@@ -163,7 +163,7 @@ def _check_geo_files(context: NodeContext) -> None:
 
 
 def _compile(context: NodeContext) -> None:
-    """Compiles the configuration, as control will. Raises ConfigError."""
+    """Compile the configuration, as control will. Raises ConfigError."""
     compile_plan(
         context.config,
         generation=1,
@@ -174,7 +174,7 @@ def _compile(context: NodeContext) -> None:
 
 
 def open_node(options: NodeOptions, start: StartConfig, inherited: Inherited) -> NodeContext:
-    """Configures the log, opens every socket that was not handed over, and returns the context.
+    """Configure the log, open every socket that was not handed over, and return the context.
 
     Raises:
         NodeError: A socket can't be opened, or the number of workers is invalid.
@@ -226,7 +226,7 @@ def open_node(options: NodeOptions, start: StartConfig, inherited: Inherited) ->
 
 
 def _tls_terminators(listeners: Sequence[Listener]) -> dict[str, TlsTerminator]:
-    """Creates the TLS state of the listeners, before any fork: see http/tls/contexts.py."""
+    """Create the TLS state of the listeners, before any fork: see http/tls/contexts.py."""
     addresses = [listener.address for listener in listeners if listener.tls is not None]
     if not addresses:
         return {}

@@ -46,12 +46,12 @@ class NodeClock:
 
     # ------------------------------------------------------------ over a restart
     def mark(self) -> JsonObject:
-        """Returns a field with the current clocks, to be saved in a file that contains times."""
+        """Return a field with the current clocks, to be saved in a file that contains times."""
         mark = ClockMark(self.now_ms(), time.time(), time.monotonic(), boot_id())
         return {"clock": json_fields(mark)}
 
     def resume(self, saved: Mapping[str, object]) -> tuple[int, int]:
-        """Returns the time of this clock, and the time that a file's writer would show now.
+        """Return the time of this clock, and the time that a file's writer would show now.
 
         The result depends on the host's time of day only if the host has rebooted since. Older
         versions saved no mark, but Unix times.
@@ -70,7 +70,7 @@ class NodeClock:
 
 
 def boot_id() -> str:
-    """Returns the id of the host's current boot, at which its monotonic clock began."""
+    """Return the id of the host's current boot, at which its monotonic clock began."""
     try:
         return BOOT_ID.read_text().strip()
     except OSError:

@@ -23,7 +23,7 @@ class CoalescedCall:
         self._timer: asyncio.TimerHandle | None = None
 
     def request(self) -> None:
-        """Calls the function now, or at the end of the current pause."""
+        """Call the function now, or at the end of the current pause."""
         if self._timer is not None:
             return
         pause_s = self._pause_ends_at - time.monotonic()
@@ -33,7 +33,7 @@ class CoalescedCall:
             self._call()
 
     def cancel(self) -> None:
-        """Cancels a call that waits for the end of the pause."""
+        """Cancel a call that waits for the end of the pause."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None

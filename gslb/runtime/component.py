@@ -40,28 +40,28 @@ class Component:
     """
 
     async def prepare(self) -> None:
-        """Fetches what the first Plan needs, within a time limit."""
+        """Fetch what the first Plan needs, within a time limit."""
 
     def configure(self, plan: Plan) -> None:
-        """Applies a new Plan. The first call comes before `run`."""
+        """Apply a new Plan. The first call comes before `run`."""
 
     async def run(self) -> None:
-        """Works in the background until it is cancelled. If it fails, it is restarted."""
+        """Work in the background until it is cancelled. If it fails, it is restarted."""
 
     async def stop(self) -> None:
-        """Releases resources, after `run` was cancelled."""
+        """Release resources, after `run` was cancelled."""
 
     # ------------------------------------------------------------ among nodes
     def report(self) -> Mapping[str, object]:
-        """Returns this component's fields of the node's report, as JSON."""
+        """Return this component's fields of the node's report, as JSON."""
         return {}
 
     def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
-        """Receives all reports of one kind from the store; `now` on the monotonic clock."""
+        """Receive all reports of one kind from the store; `now` on the monotonic clock."""
 
     # ------------------------------------------------------------ for operators
     def find_problems(self, snapshot: NodeSnapshot) -> Iterable[Problem]:
-        """Returns what is wrong now, as far as this component can tell.
+        """Return what is wrong now, as far as this component can tell.
 
         It is called at least once a second, so it must be cheap and do no I/O. ProblemList merges
         the results of all nodes, and AlertManager turns them into alerts.
@@ -69,7 +69,7 @@ class Component:
         return ()
 
     def describe(self) -> object:
-        """Returns this component's fields of `/status` as a dataclass, or None if it has none.
+        """Return this component's fields of `/status` as a dataclass, or None if it has none.
 
         Every field needs a default, because not all nodes have all components. The return
         annotation describes the fields in the OpenAPI document.
@@ -77,7 +77,7 @@ class Component:
         return None
 
     def gauge(self, put: Callable[..., None]) -> None:
-        """Sets this component's metrics, by calling `put(metric, value, **labels)`."""
+        """Set this component's metrics, by calling `put(metric, value, **labels)`."""
 
     def add_routes(self, api: Operations) -> None:
-        """Adds this component's endpoints to the admin API."""
+        """Add this component's endpoints to the admin API."""

@@ -60,7 +60,7 @@ class Sockets:
     admin_path: str = ""
 
     def of_worker(self, kind: str, index: int) -> list[socket.socket]:
-        """Returns the sockets of `kind` that worker `index` (0-based) serves."""
+        """Return the sockets of `kind` that worker `index` (0-based) serves."""
         groups: list[list[socket.socket]] = getattr(self, kind)
         return groups[index] if index < len(groups) else []
 
@@ -69,12 +69,12 @@ class Sockets:
         return [sock for kind in kinds for sock in self.of_worker(kind, index)]
 
     def every(self) -> Iterator[socket.socket]:
-        """Yields all sockets, worker by worker. A Unix socket appears once for each worker."""
+        """Yield all sockets, worker by worker. A Unix socket appears once for each worker."""
         for group in (*self.dns_udp, *self.dns_tcp, *self.http, self.admin):
             yield from group
 
     def close_others(self, index: int | None) -> None:
-        """Closes the sockets that this process doesn't serve.
+        """Close the sockets that this process doesn't serve.
 
         A socket listens until its last copy is closed, and new clients must be refused as soon as
         the node stops.
@@ -88,7 +88,7 @@ class Sockets:
                 sock.close()
 
     def discard_waiting(self, index: int) -> None:
-        """Discards the packets and closes the connections that wait for worker `index`."""
+        """Discard the packets and close the connections that wait for worker `index`."""
         for sock in self._all_of_worker(index):
             if sock.family == socket.AF_UNIX:  # all workers share it
                 continue
@@ -100,7 +100,7 @@ class Sockets:
                         sock.accept()[0].close()
 
     def close(self) -> None:
-        """Closes all sockets. Only the supervisor does this, when the node stops."""
+        """Close all sockets. Only the supervisor does this, when the node stops."""
         for sock in self.every():
             if sock.family == socket.AF_UNIX and sock.fileno() >= 0:
                 path = self.admin_path if sock in self.admin else sock.getsockname()
@@ -119,7 +119,7 @@ class CommandLineSettings:
     operator: str = ""  # in addition to those in the configuration: see OPERATOR
 
     def apply_to(self, config: Config) -> Config:
-        """Returns a copy of `config` with these settings."""
+        """Return a copy of `config` with these settings."""
         changes: dict[str, object] = {}
         if self.redis:
             changes["redis"] = list(self.redis)
@@ -170,7 +170,7 @@ class NodeOptions:
 
     @contextlib.contextmanager
     def activate(self) -> Iterator[None]:
-        """Makes this the current node, which gets log lines, events, new tasks and their failures.
+        """Make this the current node, which gets log lines, events, new tasks and their failures.
 
         Tasks, callbacks and forked processes that are started inside the block inherit the current
         node. So several nodes can share a process and an event loop.
@@ -188,7 +188,7 @@ class NodeOptions:
     def read(
         self, kept: PackedTexts | None = None, *, geo_files: bool = False
     ) -> tuple[Config, ConfigTexts]:
-        """Loads the configuration, and returns it with the texts of its files.
+        """Load the configuration, and return it with the texts of its files.
 
         Args:
             kept: A saved copy to load in place of the files on disk.
@@ -251,11 +251,11 @@ class NodeContext(NodeOptions):
     clock: NodeClock = field(default_factory=NodeClock)
 
     def now_ms(self) -> int:
-        """Returns the time by which this node measures expiry: see NodeClock."""
+        """Return the time by which this node measures expiry: see NodeClock."""
         return self.clock.now_ms()
 
     def unix_s(self, at_ms: int | None = None) -> float:
-        """Converts a time of `clock` (by default, now) to Unix time, in any process of the node.
+        """Convert a time of `clock` (by default, now) to Unix time, in any process of the node.
 
         It uses this host's clock, unless most other nodes show that it is wrong: see ReportSync.
         """
@@ -264,7 +264,7 @@ class NodeContext(NodeOptions):
         return (at_ms - self.scoreboard.rows[0].header[CLOCK_WRONG_MS]) / 1000
 
     def sent_ms(self, report: Report) -> int:
-        """Returns the sender's `clock` at the time of a report. Older versions used Unix time."""
+        """Return the sender's `clock` at the time of a report. Older versions used Unix time."""
         return sender_time_ms(report) or int(self.unix_s() * 1000)
 
     @property

@@ -54,23 +54,23 @@ class Inherited:
         )
 
     def take(self, kind: int, host: str, port: int) -> socket.socket | None:
-        """Takes the next socket of this address, in the order of the workers, if there is one."""
+        """Take the next socket of this address, in the order of the workers, if there is one."""
         if not self.has(kind, host, port):
             return None
         return self.sockets[kind, host_port(host, port)].popleft()
 
     def take_unix(self, path: str) -> socket.socket | None:
-        """Takes the Unix socket that listens at `path`; None if there is none."""
+        """Take the Unix socket that listens at `path`; None if there is none."""
         waiting = self.sockets.get((socket.SOCK_STREAM, UNIX + path))
         return waiting.popleft() if waiting else None
 
     def take_named(self, name: str) -> socket.socket | None:
-        """Takes the Unix socket with this file name, in any directory, if there is one."""
+        """Take the Unix socket with this file name, in any directory, if there is one."""
         paths = [path.removeprefix(UNIX) for _, path in self.sockets if path.endswith(f"/{name}")]
         return self.take_unix(paths[0]) if paths else None
 
     def lock_of(self, directory: Path) -> int | None:
-        """Takes the descriptor that locks `directory`, if it was handed over."""
+        """Take the descriptor that locks `directory`, if it was handed over."""
         if self.lock is None or self.lock[0] != str(directory):
             return None
         descriptor = self.lock[1]
@@ -78,7 +78,7 @@ class Inherited:
         return descriptor
 
     def drop(self) -> None:
-        """Closes what was not taken: the sockets of removed addresses or workers."""
+        """Close what was not taken: the sockets of removed addresses or workers."""
         for waiting in self.sockets.values():
             for sock in waiting:
                 sock.close()
@@ -111,7 +111,7 @@ def pack(context: NodeContext, old_workers: tuple[int, ...], *, dry_run: bool) -
 
 
 def unpack(environment: MutableMapping[str, str]) -> Inherited:
-    """Opens what the variable names, and removes it, so that no child process reads it.
+    """Open what the variable names, and remove it, so that no child process reads it.
 
     Raises:
         NodeError: The variable is invalid.

@@ -13,7 +13,7 @@ CGROUPS = Path("/sys/fs/cgroup")
 
 
 def memory_supplies() -> Iterator[Supply]:
-    """Yields the host's memory, and that of the control group if it has a limit."""
+    """Yield the host's memory, and that of the control group if it has a limit."""
     with contextlib.suppress(OSError, ValueError, LookupError):
         lines = dict(line.split(":", 1) for line in (PROC / "meminfo").read_text().splitlines())
         left, total = (int(lines[key].split()[0]) * 1024 for key in ("MemAvailable", "MemTotal"))

@@ -38,7 +38,7 @@ class Packet:
 
 
 def pack(message: object, *, in_file: bool = False) -> Packet:
-    """Encodes a message; with `in_file`, in a memory file even if it is small.
+    """Encode a message; with `in_file`, in a memory file even if it is small.
 
     Pickle is safe here: both ends were forked from one process and run the same code as the same
     user, and no other process has the socket.
@@ -68,7 +68,7 @@ class Link:
         on_message: Callable[[Message], None],
         on_lost: Callable[[], None],
     ) -> None:
-        """Takes over `sock`, inside a running event loop."""
+        """Take over `sock`, inside a running event loop."""
         sock.setblocking(False)
         self._sock: socket.socket | None = sock
         self._on_message = on_message
@@ -80,7 +80,7 @@ class Link:
         self._loop.add_reader(sock.fileno(), self._read)
 
     def send(self, message: Message | Packet) -> bool:
-        """Sends or queues a message; False if the link is closed or full, or memory is short."""
+        """Send or queue a message; False if the link is closed or full, or memory is short."""
         if self._sock is None or self._waiting_bytes > WAITING_MAX_BYTES:
             return False
         try:
@@ -108,7 +108,7 @@ class Link:
         return True
 
     def _write(self, sock: socket.socket, packet: Packet) -> bool:
-        """Hands one packet to the kernel; False if there is no room."""
+        """Hand one packet to the kernel; False if there is no room."""
         try:
             if packet.file is None:
                 sock.send(packet.content)
@@ -158,7 +158,7 @@ class Link:
         return self._sock is None
 
     def close(self) -> None:
-        """Closes the socket; what waits is dropped."""
+        """Close the socket; what waits is dropped."""
         sock = self._sock
         self._sock = None
         if sock is not None:
@@ -171,7 +171,7 @@ class Link:
 def watch_channel(
     channel: socket.socket, on_packet: Callable[[bytes, list[socket.socket]], None]
 ) -> None:
-    """Calls `on_packet` with each packet from the supervisor, and the sockets in it.
+    """Call `on_packet` with each packet from the supervisor, and the sockets in it.
 
     A packet is a worker's slot with a link, `dns` with sockets to serve, or an event.
     """

@@ -28,7 +28,7 @@ _ATTRIBUTE = struct.Struct("=HH")  # length, type
 
 
 def local_addresses(version: int) -> list[str]:
-    """Returns the addresses of IP `version` 4 or 6, except link-local ones. Raises OSError."""
+    """Return the addresses of IP `version` 4 or 6, except link-local ones. Raises OSError."""
     family, host_bits = (socket.AF_INET, 32) if version == 4 else (socket.AF_INET6, 128)
     addresses = []
     for kind, body in _dump(_ROUTE.pack(family, 0, 0, 0, _RT_TABLE_LOCAL, 0, 0, 0, 0)):

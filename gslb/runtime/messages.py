@@ -264,7 +264,7 @@ class FailedTasks(Message):
 
 
 def diff(old: Status, new: Status, number: int) -> StatusChange:
-    """Returns the difference from `old` to `new`, as change `number`."""
+    """Return the difference from `old` to `new`, as change `number`."""
 
     def changed(before: Any, after: Any) -> Any:
         if not isinstance(after, Mapping):
@@ -278,7 +278,7 @@ def diff(old: Status, new: Status, number: int) -> StatusChange:
 
 
 def apply(status: Status, change: StatusChange) -> Status:
-    """Returns `status` with `change` applied."""
+    """Return `status` with `change` applied."""
 
     def merged(before: Any, changes: Any) -> Any:
         if not isinstance(changes, Mapping):

@@ -35,7 +35,7 @@ class OldWorkerTable:
     """The table of one node; control, the supervisor and all workers have it."""
 
     def __init__(self, descriptor: int | None = None) -> None:
-        """Creates a table, or maps the predecessor's.
+        """Create a table, or map the predecessor's.
 
         Raises:
             OSError, ValueError: `descriptor` is not a table.
@@ -56,7 +56,7 @@ class OldWorkerTable:
         return [row for row in self._rows if row[PID]]
 
     def add(self, pid: int, ends_at: float) -> bool:
-        """Adds a worker that may serve until `ends_at` (monotonic seconds); False if it is full."""
+        """Add a worker that may serve until `ends_at` (monotonic seconds); False if it is full."""
         row = self.row(0)
         if row is None:
             return False
@@ -66,7 +66,7 @@ class OldWorkerTable:
         return True
 
     def describe(self, now: float) -> list[OldWorker]:
-        """Returns the workers for `/status`. `now` is on the monotonic clock."""
+        """Return the workers for `/status`. `now` is on the monotonic clock."""
         return [
             OldWorker(
                 pid=row[PID],

@@ -31,7 +31,7 @@ def usage(pid: int) -> dict[str, float]:
 
 
 async def watch_descriptors() -> None:
-    """Records a failure while this process has no free file descriptor.
+    """Record a failure while this process has no free file descriptor.
 
     In that state, the event loop silently resets new clients.
     """

@@ -70,28 +70,28 @@ class Publisher:
         return sorted(self._peers)
 
     def send_to(self, slot: int, message: Message) -> bool:
-        """Sends a message to one worker; False if it has no link, or lacks the newest Status."""
+        """Send a message to one worker; False if it has no link, or lacks the newest Status."""
         peer = self._peers.get(slot)
         return peer is not None and peer.number == self.number and peer.link.send(message)
 
     def on(self, kind: type[M], receive: Callable[[int, M], None]) -> None:
-        """Calls `receive` with the slot and the message whenever a worker sends this kind."""
+        """Call `receive` with the slot and the message whenever a worker sends this kind."""
         self._receivers[kind] = receive
 
     def on_lost(self, lost: Callable[[int], None]) -> None:
-        """Calls `lost` with the slot whenever the link to a worker ends."""
+        """Call `lost` with the slot whenever the link to a worker ends."""
         self._on_lost.append(lost)
 
     def greet_with(self, messages: Callable[[], Iterable[Message]]) -> None:
-        """Sends each new worker the result of `messages()`, before its first Plan."""
+        """Send each new worker the result of `messages()`, before its first Plan."""
         self._greeters.append(messages)
 
     def greeting(self) -> list[Message]:
-        """Returns what a new worker gets before its first Plan."""
+        """Return what a new worker gets before its first Plan."""
         return [message for messages in self._greeters for message in messages()]
 
     def join(self, slot: int, sock: socket.socket) -> None:
-        """Takes the link to worker `slot` that the supervisor made, in place of an older one."""
+        """Take the link to worker `slot` that the supervisor made, in place of an older one."""
         old = self._peers.pop(slot, None)
         if old is not None:
             old.link.close()
@@ -109,7 +109,7 @@ class Publisher:
             lost(slot)
 
     def _greet(self, slot: int, has: frozenset[int]) -> None:
-        """Sends a new or lagging worker everything except the memory files that it has."""
+        """Send a new or lagging worker everything except the memory files that it has."""
         for message in self.greeting():
             self._peers[slot].link.send(message)
         present = {
@@ -131,16 +131,16 @@ class Publisher:
 
     # ------------------------------------------------------------ to all workers
     def keys(self, keys: TlsSecrets) -> None:
-        """Sends new certificates. Call it before `renew` with a Plan that needs them."""
+        """Send new certificates. Call it before `renew` with a Plan that needs them."""
         self.renew(NewKeys(keys))
 
     def renew(self, message: NewKeys | NewPlan | NewTables) -> None:
-        """Sends new keys, a new Plan or new tables."""
+        """Send new keys, a new Plan or new tables."""
         self._new[type(message)] = message
         self.settle()
 
     def publish(self, status: Status) -> None:
-        """Sends a new Status. After the first one, the workers begin to serve."""
+        """Send a new Status. After the first one, the workers begin to serve."""
         self.number += 1
         change = diff(self.status, status, self.number)
         self.status = status
@@ -152,7 +152,7 @@ class Publisher:
         self.settle()
 
     def settle(self) -> None:
-        """Sends each worker what it lacks, as far as its link accepts it. Runs at every tick."""
+        """Send each worker what it lacks, as far as its link accepts it. Runs at every tick."""
         if not self._open:
             return
         try:
@@ -177,15 +177,15 @@ class Publisher:
                 peer.bulk[kind] = newest
 
     def keep_in(self, supervisor: socket.socket) -> None:
-        """Gives the newest files to the supervisor, too, over this non-blocking socket."""
+        """Give the newest files to the supervisor, too, over this non-blocking socket."""
         self._supervisor = supervisor
 
     def keep(self, name: str, value: object) -> None:
-        """Keeps a value for the next control process, which finds it in `context.published`."""
+        """Keep a value for the next control process, which finds it in `context.published`."""
         self._unkept[name] = value
 
     def _send_unkept(self) -> None:
-        """Sends the supervisor what it has not got yet."""
+        """Send the supervisor what it has not got yet."""
         if self._supervisor is None:
             return
         with contextlib.suppress(BlockingIOError):  # the next tick tries again

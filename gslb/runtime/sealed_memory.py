@@ -23,7 +23,7 @@ class SealedMemory:
     """An open memory file; it is closed when this object is no longer used."""
 
     def __init__(self, descriptor: int) -> None:
-        """Takes over `descriptor`."""
+        """Take over `descriptor`."""
         self.descriptor = descriptor
 
     def __del__(self) -> None:
@@ -31,7 +31,7 @@ class SealedMemory:
 
     @classmethod
     def of(cls, parts: Sequence[bytes | memoryview]) -> SealedMemory:
-        """Creates a file with these parts. Raises OSError without memory or descriptors."""
+        """Create a file with these parts. Raises OSError without memory or descriptors."""
         memory = cls(linux.memfd_create("gslb"))
         lengths = [memoryview(part).nbytes for part in parts]
         with os.fdopen(memory.descriptor, "wb", closefd=False) as file:
@@ -48,7 +48,7 @@ class SealedMemory:
         return os.fstat(self.descriptor).st_ino
 
     def parts(self) -> list[memoryview]:
-        """Returns read-only views of the parts.
+        """Return read-only views of the parts.
 
         They outlive this object, and share one mapping, which ends with the last of them.
         """

@@ -81,22 +81,22 @@ class Row:
         return f"gslb-{self.title}"
 
     def beat(self) -> None:
-        """Counts a heartbeat; the supervisor replaces a process whose heartbeats stop."""
+        """Count a heartbeat; the supervisor replaces a process whose heartbeats stop."""
         self.header[BEATS] += 1
 
     def enter(self) -> None:
-        """Makes the current process the writer of this row."""
+        """Make the current process the writer of this row."""
         self.header[PID] = os.getpid()
         self.header[READY] = 0
 
     def wake(self) -> None:
-        """Makes `event` readable in the process of this row."""
+        """Make `event` readable in the process of this row."""
         with contextlib.suppress(BlockingIOError):  # it is readable already
             os.eventfd_write(self.event, 1)
 
 
 def behind(control: Row, worker: Row) -> tuple[int, int] | None:
-    """Returns a header cell in which a worker lags behind control, with its value; or None."""
+    """Return a header cell in which a worker lags behind control, with its value; or None."""
     if not control.header[READY]:  # it has published nothing yet
         return None
     cells = [READY]

@@ -36,7 +36,7 @@ log = logging.getLogger("gslb.parent")
 def receive(
     channel: socket.socket, size: int, descriptors_max: int, flags: int = 0
 ) -> tuple[bytes, list[int]]:
-    """Receives a packet and its descriptors, which are closed on `exec`. Raises OSError.
+    """Receive a packet and its descriptors, which are closed on `exec`. Raises OSError.
 
     `socket.recv_fds` ignores its flags, so after a restart in place the new program would keep all
     descriptors that its predecessor received.
@@ -62,7 +62,7 @@ def split(listen: str) -> tuple[str, int]:
 
 
 def expand_wildcards(listen: Sequence[str]) -> list[tuple[str, int]]:
-    """Returns `listen` with `0.0.0.0` and `::` replaced by this machine's current addresses.
+    """Return `listen` with `0.0.0.0` and `::` replaced by this machine's current addresses.
 
     Raises:
         NodeError: An address is invalid, or those of the machine can't be listed.
@@ -90,7 +90,7 @@ def open_socket(
     early: bool = False,
     listen: bool = True,
 ) -> socket.socket:
-    """Opens and binds one non-blocking socket.
+    """Open and bind one non-blocking socket.
 
     Args:
         host: An IP address.
@@ -146,7 +146,7 @@ def _is_local(host: str) -> bool:
 def _refuse_taken(
     host: str, port: int, kind: socket.SocketKind, inherited: Inherited, *, early: bool
 ) -> None:
-    """Raises NodeError if a program other than our predecessor uses this address.
+    """Raise NodeError if a program other than our predecessor uses this address.
 
     If the predecessor has a wildcard, no other program can use this port. If it has single
     addresses, the other addresses of our wildcard are tried one by one. The test doesn't listen,
@@ -175,7 +175,7 @@ def open_group(
     *,
     early: bool = True,
 ) -> list[list[socket.socket]]:
-    """Returns the sockets of each worker, one for each address.
+    """Return the sockets of each worker, one for each address.
 
     `early` is passed to `open_socket`. A dry run opens no sockets, since they would take clients
     from the running node.
@@ -213,7 +213,7 @@ def open_group(
 def open_listeners(
     listeners: Sequence[Listener], workers: int, inherited: Inherited
 ) -> list[list[socket.socket]]:
-    """Returns the sockets of each worker, in the order of `listeners`. Unix sockets are shared."""
+    """Return the sockets of each worker, in the order of `listeners`. Unix sockets are shared."""
     local = [listener for listener in listeners if listener.address.startswith(UNIX)]
     shared = {
         listener.address: _unix(listener.address.removeprefix(UNIX), listener.mode, inherited)
@@ -238,7 +238,7 @@ def _unix(path: str, mode: int, inherited: Inherited) -> socket.socket:
 
 
 def open_unix(path: str, mode: int) -> socket.socket:
-    """Opens a Unix socket with this mode, in place of one from a dead process. Raises NodeError."""
+    """Open a Unix socket with this mode, in place of one from a dead process. Raises NodeError."""
     sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
         if _left_behind(path):
@@ -277,7 +277,7 @@ def _left_behind(path: str) -> bool:
 def open_admin_socket(
     state_directory: Path, environment: Mapping[str, str], inherited: Inherited
 ) -> tuple[list[socket.socket], str]:
-    """Returns the Unix socket of the admin API and its path; [] and "" if there can't be one.
+    """Return the Unix socket of the admin API and its path; [] and "" if there can't be one.
 
     It is in `$RUNTIME_DIRECTORY`, which systemd sets, or else in the state directory, which is
     closed to other users.

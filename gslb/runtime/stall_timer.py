@@ -31,7 +31,7 @@ class StallTimer:
         self._cpu_s: float | None = None
 
     def look(self, pid: int, progress: Hashable, now: float, cpu_weight: float = 1.0) -> float:
-        """Updates and returns `spent_s`.
+        """Update and return `spent_s`.
 
         Args:
             pid: The process.
@@ -55,7 +55,7 @@ class StallTimer:
 
 
 def _cpu(pid: int) -> tuple[float, bool]:
-    """Returns the CPU time of a process, and whether a thread of it runs or waits for a CPU.
+    """Return the CPU time of a process, and whether a thread of it runs or waits for a CPU.
 
     The result is (0, False) if the process has ended.
     """

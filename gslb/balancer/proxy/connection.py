@@ -131,7 +131,7 @@ class Connection(HttpConnection):
 
     # ------------------------------------------------------------ the hot path
     def data_received(self, data: bytes, has_waited: bool = False) -> None:
-        """Forwards a plain request unchanged, in one write. All other requests are parsed.
+        """Forward a plain request unchanged, in one write. All other requests are parsed.
 
         Args:
             data: What the client has sent.
@@ -185,7 +185,7 @@ class Connection(HttpConnection):
         self.stream.dispatch(target, data, end)
 
     def response_done(self) -> None:
-        """Starts the next request after a complete response, or closes the connection."""
+        """Start the next request after a complete response, or close the connection."""
         if self.writer.closing or self.request.body_left:
             has_body = bool(self.request.body_left)
             expects_body = has_body and self.writer.minor == 1 and not self.is_invalid
@@ -198,7 +198,7 @@ class Connection(HttpConnection):
 
     # ------------------------------------------------------------ while the worker is congested
     def _defer(self, data: bytes) -> None:
-        """Queues a new request until the worker has time. Health probes have their own queue."""
+        """Queue a new request until the worker has time. Health probes have their own queue."""
         runtime = self.runtime
         is_probe = has_token(data, runtime.clients.probe_tokens)
         if not runtime.clients.admit(self, self.address, is_probe=is_probe):
@@ -227,7 +227,7 @@ class Connection(HttpConnection):
         self.data_received(data, has_waited=True)
 
     def queue_transfer(self) -> None:
-        """Lets other work run before more of the current bodies, or of the tunnel, is read."""
+        """Let other work run before more of the current bodies, or of the tunnel, is read."""
         request = self.request
         if request.is_check:
             return
@@ -237,20 +237,20 @@ class Connection(HttpConnection):
             request.upstream.end_turn()
 
     def _shed(self, reason: str, data: bytes) -> None:
-        """Answers an unparsed request with one of `own_responses.ERRORS`, and closes."""
+        """Answer an unparsed request with one of `own_responses.ERRORS`, and close."""
         status, detail = ERRORS[reason]
         self.refuse(HttpError(detail, blame="us", status=status, reason=reason), data)
 
     # ------------------------------------------------------------ requests that are not plain
     def _set_host(self, host: bytes) -> None:
-        """Builds the suffix for a Host that differs from that of the last request."""
+        """Build the suffix for a Host that differs from that of the last request."""
         self._host = host
         self._fields = b""
         self.request.host = host.decode("ascii").lower()
         self._suffix = plain_suffix(self.peer, host.lower(), self.runtime.id_prefix)
 
     def _plain_body(self, data: bytes, end: int, length: int) -> None:
-        """Handles a plain head that has a body, or more data after it."""
+        """Handle a plain head that has a body, or more data after it."""
         request = self.request
         body = data[end : end + length]
         request.body_left = length - len(body)
@@ -264,7 +264,7 @@ class Connection(HttpConnection):
             self._buffer_rest(data[end + length :])
 
     def _data_slow(self, data: bytes) -> None:
-        """Handles data outside the phase IDLE. A body waits until its server is connected."""
+        """Handle data outside the phase IDLE. A body waits until its server is connected."""
         request = self.request
         if (
             self.phase == BUSY
@@ -285,7 +285,7 @@ class Connection(HttpConnection):
         self.stream.refuse(error, data)
 
     def _accept(self, data: bytes, head: RequestHead) -> None:
-        """Starts the body of a valid head, builds the head to forward, and dispatches it."""
+        """Start the body of a valid head, build the head to forward, and dispatch it."""
         runtime = self.runtime
         request = self.request
         writer = self.writer
@@ -319,12 +319,12 @@ class Connection(HttpConnection):
             self.stream.dispatch(head.target, data, head.end, head.specials)
 
     def _count_for_client(self) -> bool:
-        """Counts a proxy's connection for the request's client. False if that one has too many."""
+        """Count a proxy's connection for the request's client. False if that one has too many."""
         address = self.client_address()
         return address == self.peer.address or self.runtime.clients.attribute(self, address)
 
     def _split_body(self, data: bytes) -> tuple[Sequence[bytes | memoryview], bytes]:
-        """Splits `data` into the pieces of the current body, as they are forwarded, and the rest.
+        """Split `data` into the pieces of the current body, as they are forwarded, and the rest.
 
         Raises:
             HttpError: If the chunk framing is invalid.
@@ -360,7 +360,7 @@ class Connection(HttpConnection):
         return self.request.body_left == CHUNKED or self.runtime.is_congested
 
     def _keep_rest(self, rest: bytes) -> None:
-        """Keeps what follows the current request, or the part of its body for the next turn."""
+        """Keep what follows the current request, or the part of its body for the next turn."""
         if self.request.body_left:
             self._buffer = rest
             self.socket.end_turn(self._next_part)
@@ -375,11 +375,11 @@ class Connection(HttpConnection):
 
     # ------------------------------------------------------------ for the Stream (StreamConnection)
     def addresses(self) -> ConnectionAddresses:
-        """Returns the addresses of this connection, for a PROXY header."""
+        """Return the addresses of this connection, for a PROXY header."""
         return self.socket.addresses(self.peer.address.decode(), has_port=not self._source)
 
     def mark_forwarder(self) -> None:
-        """Notes that the peer has sent a request with the signature of our cluster."""
+        """Note that the peer has sent a request with the signature of our cluster."""
         if not self._is_forwarder:
             self._is_forwarder = True
             self.runtime.clients.add_forwarder(self.address)
@@ -388,7 +388,7 @@ class Connection(HttpConnection):
         self.socket.pause(reason)
 
     def resume_body(self, reason: int) -> None:
-        """Resumes reading the body, starting with what came before the pause."""
+        """Resume reading the body, starting with what came before the pause."""
         if reason == SLOW_SERVER:
             self.socket.resume(reason)
             return
@@ -407,7 +407,7 @@ class Connection(HttpConnection):
     def switch_protocol(
         self, upstream: Upstream, early: bytes, session: bytes, *, websocket: bool
     ) -> None:
-        """Turns the connection into a tunnel.
+        """Turn the connection into a tunnel.
 
         Args:
             upstream: The connection to the server.
@@ -430,14 +430,14 @@ class Connection(HttpConnection):
         self.socket.resume(PIPELINED | SLOW_SERVER | NOT_CONNECTED | CLIENT_LEFT)
 
     def tunnel_ended(self, upstream: Upstream) -> None:
-        """Cleans up after both ends of the tunnel have closed."""
+        """Clean up after both ends of the tunnel have closed."""
         upstream.uncount()
         self.request.upstream = None
         self.connection_lost(None)
 
     # ------------------------------------------------------------ for the guard (GuardedConnection)
     def client_address(self) -> bytes:
-        """Returns the address of the request's client, also behind a proxy or another node."""
+        """Return the address of the request's client, also behind a proxy or another node."""
         return (self.stream.extras or NO_EXTRAS).client or self.peer.address
 
     def client_key(self) -> bytes:
@@ -456,7 +456,7 @@ class Connection(HttpConnection):
         return super().waits_since
 
     def transit_bytes(self) -> int:
-        """Returns the bytes that wait in memory for a slow client or a slow server."""
+        """Return the bytes that wait in memory for a slow client or a slow server."""
         size_bytes = _buffered_bytes(self.transport)
         upstream = self.request.upstream
         if upstream is not None:
@@ -464,11 +464,11 @@ class Connection(HttpConnection):
         return size_bytes
 
     def upload_bytes(self) -> int:
-        """Returns the memory that the buffered body of the current request takes."""
+        """Return the memory that the buffered body of the current request takes."""
         return self.stream.upload_bytes
 
     def observe_progress(self, now: float) -> float | None:
-        """Measures the client's progress.
+        """Measure the client's progress.
 
         Returns:
             The time at which the client counts as stalled unless it transfers more data, or None
@@ -508,7 +508,7 @@ class Connection(HttpConnection):
         return self._progress
 
     def _extend_for_slow_reader(self) -> bool:
-        """Moves the deadline if the client is still reading the response. Returns whether it did.
+        """Move the deadline if the client is still reading the response. Return whether it did.
 
         The kernel asks for more data only when a third of its buffer is free, which takes minutes
         at 64 kbit/s.
@@ -531,7 +531,7 @@ class Connection(HttpConnection):
 
     # ------------------------------------------------------------ slow and departed clients
     def pause_writing(self) -> None:
-        """Stops reading the server's response, because the client reads slowly."""
+        """Stop reading the server's response, because the client reads slowly."""
         self.write_paused = True
         self.request.paced = self.request.number
         if self.request.upstream is not None:
@@ -547,7 +547,7 @@ class Connection(HttpConnection):
             self.response_done()
 
     def eof_received(self) -> bool:
-        """Handles the client's half-close. With TLS, asyncio closes the connection."""
+        """Handle the client's half-close. With TLS, asyncio closes the connection."""
         if self.phase == DEFERRED and self._scheme != b"https":
             # The EOF is read again when the request has started.
             self.socket.pause(PIPELINED)
@@ -558,7 +558,7 @@ class Connection(HttpConnection):
         return True
 
     def leave(self) -> None:
-        """Ends the request after LEAVE_S, because its client has left or has half-closed.
+        """End the request after LEAVE_S, because its client has left or has half-closed.
 
         The two look the same. nginx ends the request at once. The delay lets servers get the
         requests of clients that send and close ("fire and forget").
@@ -568,7 +568,7 @@ class Connection(HttpConnection):
         self._close_after_response()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """Cancels the current request, and breaks the reference cycles."""
+        """Cancel the current request, and break the reference cycles."""
         super().connection_lost(exc)
         self.request.cancel()
         self.stream.close()
@@ -576,12 +576,12 @@ class Connection(HttpConnection):
 
     # ------------------------------------------------------------ timeouts, draining and closing
     def _close_after_response(self) -> None:
-        """Makes the current or the next response the last one, with `Connection: close`."""
+        """Make the current or the next response the last one, with `Connection: close`."""
         self.writer.closing = True
         self.request.inspects_response = True
 
     def expire(self) -> None:
-        """Handles a deadline that has passed. The proxy's sweep calls it."""
+        """Handle a deadline that has passed. The proxy's sweep calls it."""
         phase = self.phase
         request = self.request
         runtime = self.runtime
@@ -615,7 +615,7 @@ class Connection(HttpConnection):
         self.runtime.limit_log.reached(limit, client=self.client_address().decode(), **details)
 
     def drain(self, idle_deadline: float) -> None:
-        """Makes the next response the last one. An idle connection is closed at `idle_deadline`.
+        """Make the next response the last one. An idle connection is closed at `idle_deadline`.
 
         If a response has already started, its head can't announce this any more, so the sweep
         calls this method again later.
@@ -634,7 +634,7 @@ class Connection(HttpConnection):
             self.deadline = min(self.deadline, idle_deadline + FIRST_REQUEST_S)
 
     def abort(self, *, truncated: bool = False) -> None:
-        """Closes the connection now. With `truncated`, the client can tell that the body is cut."""
+        """Close the connection now. With `truncated`, the client can tell that the body is cut."""
         truncated = truncated or (self.phase == BUSY and self.request.phase == STREAMING)
         self.phase = CLOSED
         # Without chunks, a normal close would look like the end of the body.
@@ -645,7 +645,7 @@ class Connection(HttpConnection):
 
 
 def _buffered_bytes(transport: asyncio.Transport) -> int:
-    """Returns the bytes that a transport has in memory. Only an HTTP/2 stream reads ahead."""
+    """Return the bytes that a transport has in memory. Only an HTTP/2 stream reads ahead."""
     size_bytes = transport.get_write_buffer_size()
     read_buffer_size = getattr(transport, "get_read_buffer_size", None)
     return size_bytes if read_buffer_size is None else size_bytes + int(read_buffer_size())

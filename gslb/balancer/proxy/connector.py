@@ -78,7 +78,7 @@ class Connector:
 
     # ------------------------------------------------------------ TLS
     def configure(self, balancer: Balancer) -> None:
-        """Applies the TLS settings of a new Plan. Unchanged contexts keep their TLS sessions."""
+        """Apply the TLS settings of a new Plan. Unchanged contexts keep their TLS sessions."""
         self._contexts = self._renewed(self._contexts, balancer.server_tls, HTTP)
         self._http2_contexts = self._renewed(self._http2_contexts, balancer.http2_tls, HTTP2)
 
@@ -89,7 +89,7 @@ class Connector:
         return {tls: created.get(tls) or current[tls] for tls in wanted}
 
     def certify(self, keys: TlsSecrets) -> None:
-        """Uses these certificates and authorities for new connections."""
+        """Use these certificates and authorities for new connections."""
         self._keys = keys
         self._contexts = client_contexts(self._contexts, self._contexts, keys, log.error)
         self._http2_contexts = client_contexts(
@@ -97,7 +97,7 @@ class Connector:
         )
 
     def context(self, tls: ServerTls) -> ssl.SSLContext | None:
-        """Returns the TLS context for these settings."""
+        """Return the TLS context for these settings."""
         return self._contexts.get(tls)
 
     # ------------------------------------------------------------ connections
@@ -107,7 +107,7 @@ class Connector:
         request: ConnectingRequest | None,
         opened: Callable[[], None] = lambda: None,
     ) -> None:
-        """Opens a connection in the background.
+        """Open a connection in the background.
 
         Args:
             connections: The server's connections.
@@ -168,7 +168,7 @@ class Connector:
                 request.connected(upstream)
 
     def _failure(self, error: OSError, dial: _Dial) -> HttpError:
-        """Translates a failed connect for its request, and reports what needs an operator."""
+        """Translate a failed connect for its request, and report what needs an operator."""
         connections = dial.connections
         limit_log = self._runtime.limit_log
         server = host_port(connections.host, connections.port)
@@ -202,7 +202,7 @@ class Connector:
         log.warning("server %s: no TLS connection", server, extra={"reason": reason})
 
     def _prepare(self, dial: _Dial) -> tuple[Upstream, Callable[[], Awaitable[None]]]:
-        """Returns a new Upstream, and the function that connects it.
+        """Return a new Upstream, and the function that connects it.
 
         That function raises ssl.SSLError if TLS fails, and OSError if the network does.
         """
@@ -240,7 +240,7 @@ class Connector:
         header: bytes = b"",
         is_surplus: Callable[[], bool] = lambda: False,
     ) -> None:
-        """Connects `protocol` to the server. See _ServerHandshake for the last two arguments."""
+        """Connect `protocol` to the server. See _ServerHandshake for the last two arguments."""
         loop = self._runtime.loop
         handshake = None
         if connections.tls is not None:
@@ -276,7 +276,7 @@ class Connector:
             raise error
 
     async def _connect_to_any_address(self, connections: ServerConnections) -> socket.socket:
-        """Connects to the server's addresses in turn, from a random one. Raises OSError."""
+        """Connect to the server's addresses in turn, from a random one. Raises OSError."""
         first = int(self._runtime.random() * len(connections.addresses))
         last_error = OSError()
         for address in (*connections.addresses[first:], *connections.addresses[:first]):
@@ -297,7 +297,7 @@ class Connector:
         raise last_error
 
     def keep_warm(self, pools: Iterable[ProxyPool], now: float) -> None:
-        """Opens missing spare connections (`connections.warm`) to usable servers."""
+        """Open missing spare connections (`connections.warm`) to usable servers."""
         for pool in pools:
             if not pool.state.pool.connections.warm:
                 continue
@@ -310,7 +310,7 @@ class Connector:
                         self.connect(connections, None)
 
     def test_suspects(self, pools: Iterable[ProxyPool], now: float) -> None:
-        """Tests servers that could not be reached, so that no client has to wait for the test."""
+        """Test servers that could not be reached, so that no client has to wait for the test."""
         for pool in pools:
             for server_id in pool.state.suspects_to_test(now):
                 self.connect(
@@ -367,7 +367,7 @@ class _Dial:
         return self.is_abandoned and bool(self.connections.idle)
 
     def cancel(self) -> None:
-        """Ends an attempt that has not begun."""
+        """End an attempt that has not begun."""
         self.connections.open -= 1
         self.leave_waiting()
 
@@ -381,7 +381,7 @@ class _Dial:
             self.connections.handshakes.append((self._began, self._runtime.clock()))
 
     def waited_s(self) -> float:
-        """Returns how long the attempt has waited for the server."""
+        """Return how long the attempt has waited for the server."""
         if self.connections.tls is not None:
             scheduler = self._runtime.scheduler
             self._own_s = max(
@@ -400,7 +400,7 @@ class _Dial:
         return min(self.waited_s(), since_progress_s)
 
     async def wait_for(self, opening: Awaitable[None]) -> None:
-        """Raises what `opening` raises, or TimeoutError."""
+        """Raise what `opening` raises, or TimeoutError."""
         self._began = self._runtime.clock()
         self._check_after(
             min(self.connections.patience_s, self._runtime.balancer.timeouts.connect_failover_s)
@@ -527,7 +527,7 @@ class PrivateConnections:
         self._by_pool: dict[str, tuple[str, Upstream]] = {}  # with the id of its server
 
     def add(self, pool: ProxyPool, server: Server, upstream: Upstream) -> None:
-        """Makes a connection private while it serves a request."""
+        """Make a connection private while it serves a request."""
         upstream.keep_until = PRIVATE
         previous = self._by_pool.get(pool.name)
         if previous is not None and previous[1] is not upstream:
@@ -539,14 +539,14 @@ class PrivateConnections:
         return any(name in self._by_pool for name in pools)
 
     def server(self, pool: ProxyPool) -> Server | None:
-        """Returns the usable server that knows the client. It may be at `max_connections`."""
+        """Return the usable server that knows the client. It may be at `max_connections`."""
         server_id, upstream = self._by_pool.get(pool.name, ("", None))
         if upstream is None or not is_open(upstream):
             return None
         return pool.state.own_server(server_id)
 
     def server_for(self, pool: ProxyPool, picked: Server | None) -> Server | None:
-        """Returns the server that knows the client, or else the one that was `picked`."""
+        """Return the server that knows the client, or else the one that was `picked`."""
         server = self.server(pool)
         if server is not None and picked is not None and pool.recorder is not None:
             # The breaker of `picked` may be half-open, with this request as its probe.
@@ -554,7 +554,7 @@ class PrivateConnections:
         return server or picked
 
     def take(self, pool: ProxyPool, server: Server) -> Upstream | None:
-        """Takes the idle connection to this server for the client's next request."""
+        """Take the idle connection to this server for the client's next request."""
         server_id, upstream = self._by_pool.get(pool.name, ("", None))
         if upstream is None or server_id != server.id or not is_open(upstream):
             return None
@@ -569,7 +569,7 @@ class PrivateConnections:
 def refuse_admin(
     host: str, connected: asyncio.BaseTransport | socket.socket, admins: Sequence[HostPort]
 ) -> None:
-    """Keeps clients from a node's admin API, which trusts connections from this host.
+    """Keep clients from a node's admin API, which trusts connections from this host.
 
     Args:
         host: The server's name, for the log.
@@ -611,12 +611,12 @@ def is_open(upstream: Upstream) -> bool:
 
 
 def _drop(upstream: Upstream) -> None:
-    """Gives up a connection that could not be opened."""
+    """Give up a connection that could not be opened."""
     if upstream.established:
         upstream.abort()
     upstream.uncount()  # after a cancelled connect, uvloop doesn't call `connection_lost`
 
 
 def _unreachable(reason: str, blame: str) -> HttpError:
-    """Returns the error of a try that has sent nothing, so that another server may be tried."""
+    """Return the error of a try that has sent nothing, so that another server may be tried."""
     return HttpError(reason, blame=blame, status=502, reason=reason)

@@ -63,7 +63,7 @@ class RateLimiter:
         )
 
     def refusal(self, key: bytes, wait_s: float, now: float) -> Refusal:
-        """Builds the response for a request over the limit.
+        """Build the response for a request over the limit.
 
         It has Retry-After (RFC 9110 §10.2.3), and the RateLimit fields of
         draft-ietf-httpapi-ratelimit-headers-09.
@@ -135,7 +135,7 @@ class RouteLimits:
     def admit(
         self, request: Request, trusted: bool, now: float
     ) -> tuple[ConcurrencyLimiter, ...] | Refusal:
-        """Checks a request against all limits.
+        """Check a request against all limits.
 
         Args:
             request: The request as the client sent it.
@@ -213,7 +213,7 @@ class Limiter:
 
     # ------------------------------------------------------------ plans
     def configure(self, balancer: Balancer, counters: Counters) -> None:
-        """Takes a new Plan. Limits that have not changed keep their state."""
+        """Take a new Plan. Limits that have not changed keep their state."""
         old = self._limits
         new = balancer.limits
         old_rates = self.rates
@@ -273,12 +273,12 @@ class Limiter:
         self._lag_cell = index("gslb_http_loop_lag_microseconds")
 
     def route_limits(self, route: Route, pool_limits: Sequence[str]) -> RouteLimits:
-        """Returns the global limits, those of the route, and those of its only pool."""
+        """Return the global limits, those of the route, and those of its only pool."""
         names = tuple(dict.fromkeys((*self._limits.for_all, *route.limits, *pool_limits)))
         return RouteLimits(route, names, self)
 
     def pool_limits(self, route: Route, pool_limits: Sequence[str]) -> RouteLimits:
-        """Returns the limits of one of the route's pools, without those of `route_limits`."""
+        """Return the limits of one of the route's pools, without those of `route_limits`."""
         passed = {*self._limits.for_all, *route.limits}
         names = tuple(dict.fromkeys(name for name in pool_limits if name not in passed))
         return RouteLimits(route, names, self, check_overload=False)
@@ -292,13 +292,13 @@ class Limiter:
 
     # ------------------------------------------------------------ quotas
     def flush_soon(self) -> None:
-        """Requests quotas after FLUSH_S, together for all limits that are low on tokens."""
+        """Request quotas after FLUSH_S, together for all limits that are low on tokens."""
         if not self._flushing:
             self._flushing = True
             self._call_later(FLUSH_S, self._flush)
 
     def _flush(self) -> None:
-        """Sends the quota requests to control. If that fails, this worker counts by itself."""
+        """Send the quota requests to control. If that fails, this worker counts by itself."""
         self._flushing = False
         requests: list[QuotaRequest] = []
         for spender in self._spenders.values():
@@ -314,7 +314,7 @@ class Limiter:
             self.flush_soon()
 
     def take_grants(self, number: int, grants: Sequence[QuotaGrant]) -> None:
-        """Takes control's answer to the quota requests that were sent as `number`."""
+        """Take control's answer to the quota requests that were sent as `number`."""
         now = self._clock()
         if self._unanswered.pop(number, None) is not None and number == PING:
             for spender in self._spenders.values():
@@ -329,7 +329,7 @@ class Limiter:
             spender.use_local()
 
     def _check_control(self, now: float) -> None:
-        """Detects that control has stopped answering, and by PING that it answers again."""
+        """Detect that control has stopped answering, and by PING that it answers again."""
         if not self._spenders:
             return
         if any(now - since > CONTROL_TIMEOUT_S for since in self._unanswered.values()):
@@ -340,7 +340,7 @@ class Limiter:
 
     # ------------------------------------------------------------ time
     def tick(self, now: float, late_s: float) -> None:
-        """Updates the adaptive limits and the metrics. `late_s` is how long work waits for CPU."""
+        """Update the adaptive limits and the metrics. `late_s` is how long work waits for CPU."""
         self.shedder.measure(late_s)
         cells = self._cells
         for name, limiter in self.concurrency.items():

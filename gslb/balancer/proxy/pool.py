@@ -111,7 +111,7 @@ class ProxyPool:
         counters: Counters,
         plan: Plan,
     ) -> None:
-        """Applies a new Plan. `connections` has those to each of the pool's servers, by its id."""
+        """Apply a new Plan. `connections` has those to each of the pool's servers, by its id."""
         cells = {
             server.id: counters.own("gslb_server_slots_in_use", pool=pool.name, server=server.id)
             for server in pool.servers
@@ -164,7 +164,7 @@ class ProxyPool:
         return free
 
     def bind_pick(self) -> None:
-        """Sets `pick` and `ended`, which saves tests for every request. Nothing else may set them.
+        """Set `pick` and `ended`, which saves tests for every request. Nothing else may set them.
 
         Probes of half-open servers come first, then the requests in the queue, then the algorithm.
         """
@@ -180,7 +180,7 @@ class ProxyPool:
             self.ended = queue.ended
 
     def enqueue(self, request: QueuedRequest) -> tuple[float, str]:
-        """Queues a request.
+        """Queue a request.
 
         Returns:
             How many seconds it may wait, and "". If it can't wait, 0.0 and a reason from
@@ -196,7 +196,7 @@ class ProxyPool:
         return rule.timeout_s, ""
 
     def record_outcomes(self, reporter: OutcomeReporter) -> None:
-        """Records the results of requests if the pool of the new Plan uses them."""
+        """Record the results of requests if the pool of the new Plan uses them."""
         if not self.state.pool.guarded and self.state.observe is None:
             self.recorder = None
         elif self.recorder is None:
@@ -204,7 +204,7 @@ class ProxyPool:
         self.bind_pick()
 
     def _update_stickiness(self, pool: Pool, plan: Plan) -> None:
-        """Applies the pool's rule for sticky sessions. They are kept if it has not changed."""
+        """Apply the pool's rule for sticky sessions. They are kept if it has not changed."""
         rule = pool.sticky
         balancer = plan.balancer
         if rule is None or balancer is None:
@@ -235,7 +235,7 @@ class ProxyPool:
 
     # ------------------------------------------------------------ load reports
     def take_report(self, server: Server, value: bytes) -> None:
-        """Parses and counts the load report that a server has sent in a response."""
+        """Parse and count the load report that a server has sent in a response."""
         load, is_invalid = parse_report(value)
         self.cells[self.reported["invalid" if is_invalid else "ok"]] += 1
         if load is not None:
@@ -245,7 +245,7 @@ class ProxyPool:
                 self.report(server.id, load, now)
 
     def publish_loads(self, now: float) -> None:
-        """Writes each server's running requests, and its load report if that is recent."""
+        """Write each server's running requests, and its load report if that is recent."""
         running = self.state.running
         loads = {
             server_id: (load.cpu, load.memory)
@@ -264,7 +264,7 @@ class ProxyPool:
 
     # ------------------------------------------------------------ counters
     def _count_into(self, counters: Counters) -> None:
-        """Finds the cells of the pool's metrics, which change with the Plan."""
+        """Find the cells of the pool's metrics, which change with the Plan."""
         name = self.name
         index = counters.index
         self.cells = counters.cells
@@ -286,14 +286,14 @@ class ProxyPool:
         self.servers = ServerCells(name, counters.slots)
 
     def leave(self) -> None:
-        """Stops counting by server, because the new Plan doesn't have this pool.
+        """Stop counting by server, because the new Plan doesn't have this pool.
 
         The cells may be given to other servers while the pool's last requests are still running.
         """
         self.servers = ServerCells("", {})
 
     def answered(self, digit: int, seconds: float, host: str, server_id: str = "") -> None:
-        """Counts a response. This is on the hot path.
+        """Count a response. This is on the hot path.
 
         Args:
             digit: The first digit of its status, as a byte.
@@ -323,7 +323,7 @@ class ProxyPool:
         cells[first + TIMES_FIRST + (bucket >> 2)] += 1
 
     def lost(self, server_id: str, fault: str = "") -> None:
-        """Counts a try that got no complete response from its server.
+        """Count a try that got no complete response from its server.
 
         Args:
             server_id: The server.
@@ -338,5 +338,5 @@ class ProxyPool:
             )
 
     def failed(self, reason: str) -> None:
-        """Counts an error under the label `reason` of `gslb_http_upstream_errors_total`."""
+        """Count an error under the label `reason` of `gslb_http_upstream_errors_total`."""
         self.cells[self.errors[reason]] += 1

@@ -32,7 +32,7 @@ _HTTP2_OPTIONAL = UpstreamProtocol.HTTP2_OPTIONAL
 
 
 def protocols_of(pool: Pool) -> tuple[UpstreamProtocol, UpstreamProtocol | None]:
-    """Returns the protocol for most requests of a pool, and the alternative for some others."""
+    """Return the protocol for most requests of a pool, and the alternative for some others."""
     if pool.http2:
         return UpstreamProtocol.HTTP2, UpstreamProtocol.HTTP2_UNSHARED
     if pool.http2_for_grpc:

@@ -149,7 +149,7 @@ class Proxy:
 
     # ------------------------------------------------------------ worlds
     def swap(self, world: World) -> None:
-        """Uses this World from now on. Servers that stay keep their connections and counters."""
+        """Use this World from now on. Servers that stay keep their connections and counters."""
         balancer = world.plan.balancer
         status = world.status
         assert balancer is not None
@@ -179,7 +179,7 @@ class Proxy:
         return not self.failover.draining and bool(self.pools[pool].state.usable)
 
     def _close_idle(self) -> None:
-        """Closes all idle connections to servers.
+        """Close all idle connections to servers.
 
         After a shift of load, the connections to other servers need their descriptors.
         """
@@ -246,7 +246,7 @@ class Proxy:
         plan: Plan,
         previous: dict[str, ProxyPool],
     ) -> ProxyPool:
-        """Returns the updated pool of this name, or a new one.
+        """Return the updated pool of this name, or a new one.
 
         Pools with the same server share its connections if their connection settings are equal.
         """
@@ -271,7 +271,7 @@ class Proxy:
     def _keep(
         self, address: _ConnectionsKey, kept: dict[_ConnectionsKey, ServerConnections]
     ) -> ServerConnections:
-        """Returns the connections to this address, reusing those of the previous Plan."""
+        """Return the connections to this address, reusing those of the previous Plan."""
         if address not in kept:
             kept[address] = self._server_connections.get(address) or ServerConnections(*address)
         return kept[address]
@@ -286,7 +286,7 @@ class Proxy:
 
     # ------------------------------------------------------------ for the worker
     def protocol(self, scheme: bytes = b"http", source: str = "") -> asyncio.Protocol:
-        """Returns the protocol for one client connection. Connection describes the arguments."""
+        """Return the protocol for one client connection. Connection describes the arguments."""
         return Connection(self._shared, scheme, source)
 
     @property
@@ -294,13 +294,13 @@ class Proxy:
         return len(self.runtime.connections)
 
     def serve_queues(self) -> None:
-        """Sends waiting requests to servers that have free slots by now."""
+        """Send waiting requests to servers that have free slots by now."""
         for pool in self.pools.values():
             if pool.queue is not None:
                 pool.queue.serve()
 
     def certify(self, keys: TlsSecrets) -> None:
-        """Uses these certificates and authorities for new connections to servers."""
+        """Use these certificates and authorities for new connections to servers."""
         self.connector.certify(keys)
 
     # ------------------------------------------------------------ time
@@ -309,7 +309,7 @@ class Proxy:
         return cast("set[Connection]", self.runtime.connections)
 
     def _choose_inspection(self) -> None:
-        """Inspects all requests in overload or a drain, and otherwise only those with rules."""
+        """Inspect all requests in overload or a drain, and otherwise only those with rules."""
         self._shedding = self._may_shed
         self._rules.inspect_all(self._shedding or self.failover.draining)
 
@@ -318,7 +318,7 @@ class Proxy:
         return self.limiter.shedder.active or self.guard.restricts_clients
 
     def _measure_load(self, late_s: float, now: float) -> None:
-        """Decides whether new requests wait in a run queue. `late_s` is how late the sweep is."""
+        """Decide whether new requests wait in a run queue. `late_s` is how late the sweep is."""
         runtime = self.runtime
         scheduler = self.runtime.scheduler
         has_backlog = scheduler.requests.delay_s + scheduler.transfers.delay_s > BACKLOG_S
@@ -330,14 +330,14 @@ class Proxy:
         self.limiter.tick(now, max(late_s, scheduler.requests.delay_s))
 
     def _queue_transfers(self) -> None:
-        """Ends a turn that is too long: the transfers that it has not read wait in a run queue."""
+        """End a turn that is too long: the transfers that it has not read wait in a run queue."""
         self.runtime.is_congested = True
         self._congested_until = max(self._congested_until, self.runtime.clock() + CONGESTED_S)
         for connection in self.connections:
             connection.queue_transfer()
 
     def _tick(self) -> None:
-        """Sets the deadlines for everything that starts before the next sweep."""
+        """Set the deadlines for everything that starts before the next sweep."""
         runtime = self.runtime
         runtime.tick()
         first_byte_s = runtime.balancer.timeouts.first_byte_s
@@ -345,7 +345,7 @@ class Proxy:
             pool.try_deadline = runtime.now + (pool.state.pool.retries.per_try_s or first_byte_s)
 
     def _sweep(self) -> None:
-        """Does the periodic work. One timer for the worker replaces one for each request."""
+        """Do the periodic work. One timer for the worker replaces one for each request."""
         runtime = self.runtime
         self._timer = runtime.loop.call_later(SWEEP_INTERVAL_S, self._sweep)
         self._tick()
@@ -382,7 +382,7 @@ class Proxy:
         runtime.publish_bytes()
 
     def _sweep_server_connections(self, now: float) -> None:
-        """Closes expired idle connections, or all idle ones if clients need their descriptors."""
+        """Close expired idle connections, or all idle ones if clients need their descriptors."""
         open_count = 0
         for connections in self._server_connections.values():
             connections.sweep(now)
@@ -391,7 +391,7 @@ class Proxy:
             self._close_idle()
 
     def _expire(self, pools: Sequence[ProxyPool], now: float) -> None:
-        """Ends connections and requests that are past their deadline, and counts active ones."""
+        """End connections and requests that are past their deadline, and count active ones."""
         requests = 0
         tunnels = 0
         leaving = 0  # idle connections of a balancer: no client waits for their end
@@ -427,7 +427,7 @@ class Proxy:
         self._end_abandoned(unread, now)
 
     def _end_abandoned(self, unread: Sequence[Connection], now: float) -> None:
-        """Ends the requests of clients that have left.
+        """End the requests of clients that have left.
 
         Args:
             unread: The connections that are paused, so that their EOF would go unnoticed.
@@ -447,7 +447,7 @@ class Proxy:
 
     # ------------------------------------------------------------ draining and closing
     def drain(self, grace_s: float, *, handover: bool = False) -> None:
-        """Closes each connection after its next response.
+        """Close each connection after its next response.
 
         Idle connections are closed after DRAIN_IDLE_S or BALANCER_IDLE_S.
 
@@ -463,7 +463,7 @@ class Proxy:
         self._close_after_response()
 
     def _close_after_response(self) -> None:
-        """Makes the next response of each connection its last one.
+        """Make the next response of each connection its last one.
 
         If only the region drains, connections with a login stay: it would be lost, or never succeed
         (see PrivateConnections). So do those that may have a sticky session, about which their next
@@ -484,7 +484,7 @@ class Proxy:
             connection.drain(now + idle_s)
 
     def _drain_sessions(self, now: float) -> None:
-        """Reports the sessions that stay, and ends the tunnels of those that leave.
+        """Report the sessions that stay, and end the tunnels of those that leave.
 
         Tunnels leave only if another region is up. Before the worker stops, all WebSockets leave.
         """

@@ -92,7 +92,7 @@ class RegionFailover:
 
     # ------------------------------------------------------------ worlds
     def swap(self, world: World, pools: Mapping[str, ProxyPool], counters: Counters) -> None:
-        """Uses this World from now on; `pools` have its other regions as servers."""
+        """Use this World from now on; `pools` have its other regions as servers."""
         balancer = world.plan.balancer
         before = self._world
         assert balancer is not None
@@ -122,12 +122,12 @@ class RegionFailover:
                 pool.state.update(pool.state.pool, states, {}, now)
 
     def locate(self, locator: Locator) -> None:
-        """Uses this Locator from now on, and discards the cached decisions."""
+        """Use this Locator from now on, and discard the cached decisions."""
         status = self._world.status if self._world is not None else Status()
         self._regions = DecisionCache(self._rule.steered, status, locator.find, _first_region)
 
     def _states(self, world: World) -> Mapping[str, State]:
-        """Returns the regions that are not up, in the form of `Status.servers`."""
+        """Return the regions that are not up, in the form of `Status.servers`."""
         return {
             f"{pool}/{name}": status.state
             for pool in self.pools
@@ -136,7 +136,7 @@ class RegionFailover:
         }
 
     def tunnel_unit(self, session: bytes) -> float:
-        """Returns the `session_unit` of a new tunnel.
+        """Return the `session_unit` of a new tunnel.
 
         It is -1.0 if no other region could take the tunnel, so that it stays.
         """
@@ -161,7 +161,7 @@ class RegionFailover:
 
     # ------------------------------------------------------------ from another region
     def forwarded_client(self, head: RequestHead, host: bytes, peer: Peer) -> Peer | None:
-        """Returns the client of a request that an edge or another region has forwarded.
+        """Return the client of a request that an edge or another region has forwarded.
 
         Returns:
             None if the request has no hop field, and `peer` itself if its signature is invalid.
@@ -201,7 +201,7 @@ class RegionFailover:
     def error(
         self, reason: str, request: UpstreamRequest, extras: RequestExtras | None
     ) -> tuple[int, str]:
-        """Returns the status and the text of an error.
+        """Return the status and the text of an error.
 
         The status 421 lets the node that has forwarded the request serve it elsewhere.
         """
@@ -220,7 +220,7 @@ class RegionFailover:
         *,
         keeps_session: bool = False,
     ) -> Forward | RegionRedirect | None:
-        """Decides where a request goes. Returns None if no other region can take it.
+        """Decide where a request goes. Return None if no other region can take it.
 
         Args:
             host: The request's host, in lower case.
@@ -262,7 +262,7 @@ class RegionFailover:
     def decide_by_session(
         self, routed: RoutedRequest, host: str, extras: RequestExtras, peer: Peer
     ) -> Forward | RegionRedirect | str:
-        """Decides where a request goes whose sticky session may live in another region.
+        """Decide where a request goes whose sticky session may live in another region.
 
         Args:
             routed: What the rules have decided.
@@ -315,7 +315,7 @@ class RegionFailover:
         return MOVES
 
     def _region_states(self, service: str, session: Session) -> dict[str, State]:
-        """Returns the states of a service's regions, with this one; {} if it has no other."""
+        """Return the states of a service's regions, with this one; {} if it has no other."""
         if self._world is None or service not in self._rule.services:
             return {}
         status = self._world.status
@@ -342,26 +342,26 @@ class RegionFailover:
         self._cells[self._results[result]] += 1
 
     def _own_host(self, host: str) -> str:
-        """Returns the host or wildcard in this region's URLs that matches `host`, or ""."""
+        """Return the host or wildcard in this region's URLs that matches `host`, or ""."""
         own_hosts = self._rule.own
         match = host if host in own_hosts else closest(host_name(host), own_hosts)
         return match if match == host or match[:1] == "*" else ""
 
     def _public_name(self, service: str, host: str) -> str:
-        """Translates `host`, from this region's URL, to the name that other regions know."""
+        """Translate `host`, from this region's URL, to the name that other regions know."""
         settings = self._rule.services[service]
         labels = below(host_name(host), self._own_host(host))
         return service.replace("*", labels, 1) if settings.is_wildcard else settings.public_name
 
     def _signed(self, request: bytes, client: region_hop.RegionHop, host: str) -> bytes:
-        """Returns the request with the signed hop field. `host` replaces its Host, unless empty."""
+        """Return the request with the signed hop field. `host` replaces its Host, unless empty."""
         runtime = self._runtime
         return region_hop.sign(
             request, runtime.balancer.region, client, self._secret, runtime.wall_s, host.encode()
         )
 
     def _client(self, request: bytes, peer: Peer) -> region_hop.RegionHop:
-        """Returns the client's address and scheme. A trusted proxy names them in its fields."""
+        """Return the client's address and scheme. A trusted proxy names them in its fields."""
         if not peer.trusted:
             return region_hop.RegionHop(peer.address, peer.scheme)
         specials = request_specials(request[: request.index(b"\r\n\r\n") + 4])
@@ -370,7 +370,7 @@ class RegionFailover:
         return region_hop.RegionHop(address, b"https" if has_tls else b"http")
 
     def _service(self, host: str) -> tuple[str, bool]:
-        """Finds the service that a Host stands for.
+        """Find the service that a Host stands for.
 
         Returns:
             The service, or "" if it has no other region; and whether Host is a name of the service.
@@ -387,7 +387,7 @@ class RegionFailover:
         return self._rule.own.get(own_host) or default, False
 
     def _steered_as(self, service: str, host: str, *, named: bool) -> str:
-        """Returns the key in `RegionFailoverRule.steered`, for the results of `_service`."""
+        """Return the key in `RegionFailoverRule.steered`, for the results of `_service`."""
         if named or not self._rule.shared:
             return service
         key = self._rule.shared_key(self._own_host(host))
@@ -396,7 +396,7 @@ class RegionFailover:
     def _find(
         self, service: str, steered_as: str, address: bytes
     ) -> tuple[ProxyPool, Server, Region] | None:
-        """Finds the region for a client, and its pool and server. None if no other one is up.
+        """Find the region for a client, and its pool and server. None if no other one is up.
 
         A retry may go to any server of the pool, so the pool has only regions that the client may
         get.
@@ -444,7 +444,7 @@ def _first_region(decision: Decision) -> Region | None:
 
 
 def _redirect(region: Region, url: str, request: bytes) -> RegionRedirect:
-    """Redirects like the front door: 302 for GET and HEAD, otherwise 307 (RFC 9110 §15.4)."""
+    """Redirect like the front door: 302 for GET and HEAD, otherwise 307 (RFC 9110 §15.4)."""
     method, target, _ = request.split(b" ", 2)
     status = HTTPStatus.FOUND if method in _SAFE else HTTPStatus.TEMPORARY_REDIRECT
     target = target if target[:1] == b"/" else b"/"

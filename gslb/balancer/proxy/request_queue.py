@@ -60,7 +60,7 @@ class RequestQueue:
         return len(self._waiting)
 
     def remove_cancelled(self) -> None:
-        """Removes the requests that no longer wait, for example because their client has left."""
+        """Remove the requests that no longer wait, for example because their client has left."""
         self._waiting = deque(
             (request, attempt, queued_us)
             for request, attempt, queued_us in self._waiting
@@ -89,24 +89,24 @@ class RequestQueue:
         return len(self._waiting) + others >= size and len(self) + others >= size
 
     def _oldest_elsewhere(self) -> int:
-        """Returns when the oldest request of the other workers came, in µs; 0 if none waits."""
+        """Return when the oldest request of the other workers came, in µs; 0 if none waits."""
         return self._inflight.least_other(self._oldest_cell) if self._oldest_cell is not None else 0
 
     def count(self, result: str) -> None:
-        """Counts a request by how its wait ended, or that the queue was full."""
+        """Count a request by how its wait ended, or that the queue was full."""
         self._cells[self._results[result]] += 1
 
     def pick(
         self, key: bytes | int | None, now: float, tried: Collection[str] = ()
     ) -> Server | None:
-        """Picks a server for a new request; None while others wait, since they come first."""
+        """Pick a server for a new request; None while others wait, since they come first."""
         oldest = self._oldest_elsewhere()
         if (oldest and oldest + ORDER_US < now * MICROSECONDS) or self._first() is not None:
             return None
         return self.pick_server(key, now, tried)
 
     def add(self, request: QueuedRequest) -> bool:
-        """Adds a request with its current `attempt`; False if the queue is full."""
+        """Add a request with its current `attempt`; False if the queue is full."""
         queue = self._state.pool.queue
         if queue is None or self._is_full(queue.size):
             self.count("full")
@@ -119,7 +119,7 @@ class RequestQueue:
         return True
 
     def ended(self, server: Server) -> None:
-        """Ends a request to `server`. The next request in a queue may get its slot."""
+        """End a request to `server`. The next request in a queue may get its slot."""
         self._state.ended(server)
         if self._waiting or self._oldest_elsewhere():
             self._serve_soon()  # not at once: the request that ended is still being finished
@@ -130,7 +130,7 @@ class RequestQueue:
             self._runtime.loop.call_soon(self.serve)
 
     def serve(self, *, in_order: bool = True) -> None:
-        """Sends waiting requests to servers with free slots, and wakes workers with older requests.
+        """Send waiting requests to servers with free slots, and wake workers with older requests.
 
         Args:
             in_order: Leave the servers to the workers whose requests are older.
@@ -161,7 +161,7 @@ class RequestQueue:
                 self._runtime.wake(worker)
 
     def _leave_servers(self) -> None:
-        """Leaves free servers to other workers, and takes those still free after HANDOVER_S."""
+        """Leave free servers to other workers, and take those still free after HANDOVER_S."""
         if not self._is_handing_over:
             self._is_handing_over = True
             self._runtime.loop.call_later(HANDOVER_S, self._take_servers)
@@ -171,7 +171,7 @@ class RequestQueue:
         self.serve(in_order=False)
 
     def _first(self) -> QueuedRequest | None:
-        """Returns the first request that still waits, and removes those before it."""
+        """Return the first request that still waits, and remove those before it."""
         while self._waiting:
             request, attempt, _ = self._waiting[0]
             if request.attempt == attempt:

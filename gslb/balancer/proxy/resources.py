@@ -63,7 +63,7 @@ class ResourceGuard:
 
     # ------------------------------------------------------------ new requests
     def refusing_limit(self, client: bytes, pool: ProxyPool | None) -> BuiltinLimit | None:
-        """Returns the limit that refuses a new request of this client, if there is one."""
+        """Return the limit that refuses a new request of this client, if there is one."""
         if client in self._large_holders and self.memory.is_scarce:
             return BuiltinLimit.BUFFER_MEMORY
         if pool is not None and (client, pool.name) in self._restricted and _are_slots_scarce(pool):
@@ -72,7 +72,7 @@ class ResourceGuard:
 
     # ------------------------------------------------------------ uploads and WebSockets
     def hold_slot(self, client: bytes, pool: ProxyPool) -> bool:
-        """Counts a WebSocket or a streamed body for its client, until `release_slot`.
+        """Count a WebSocket or a streamed body for its client, until `release_slot`.
 
         Returns:
             False if the last free slots must be left to other clients.
@@ -84,7 +84,7 @@ class ResourceGuard:
         return True
 
     def wait_for_slot(self, key: SlotKey, waiter: SlotWaiter, waiters_max: int) -> bool:
-        """Queues a request that `hold_slot` has refused. False if its client has too many."""
+        """Queue a request that `hold_slot` has refused. False if its client has too many."""
         waiters = self._waiters.setdefault(key, deque())
         while waiters and not waiters[0].is_waiting():
             waiters.popleft()
@@ -94,7 +94,7 @@ class ResourceGuard:
         return True
 
     def release_slot(self, key: SlotKey) -> None:
-        """Stops counting a request for its client. One that waits takes over the slot."""
+        """Stop counting a request for its client. One that waits takes over the slot."""
         waiters = self._waiters.get(key)
         while waiters:
             waiter = waiters.popleft()
@@ -112,7 +112,7 @@ class ResourceGuard:
 
     # ------------------------------------------------------------ running requests
     def sweep(self, connections: Iterable[GuardedConnection], now: float) -> None:
-        """Measures buffers and progress, and evicts stalled requests where a resource is scarce."""
+        """Measure buffers and progress, and evict stalled requests where a resource is scarce."""
         if now - self._checked_at < CHECK_INTERVAL_S:
             return
         self._checked_at = now
@@ -177,7 +177,7 @@ class ResourceGuard:
     def _evict_bytes(
         self, candidates: list[Evictable[GuardedConnection]], wanted_bytes: int
     ) -> int:
-        """Evicts requests until more than `wanted_bytes` are freed. Returns the freed bytes."""
+        """Evict requests until more than `wanted_bytes` are freed. Return the freed bytes."""
         if wanted_bytes < 0:
             return 0
         freed_bytes = 0
@@ -198,7 +198,7 @@ class ResourceGuard:
 def _by_limited_pool(
     candidates: Iterable[Evictable[GuardedConnection]],
 ) -> dict[ProxyPool, list[Evictable[GuardedConnection]]]:
-    """Groups by pool the requests that hold a slot of a server with `max_connections`."""
+    """Group by pool the requests that hold a slot of a server with `max_connections`."""
     by_pool: defaultdict[ProxyPool, list[Evictable[GuardedConnection]]] = defaultdict(list)
     for candidate in candidates:
         request = candidate.work.request
@@ -216,7 +216,7 @@ def _are_slots_scarce(pool: ProxyPool) -> bool:
 
 
 def _large_holders(holders: dict[GuardedConnection, int]) -> set[bytes]:
-    """Returns the clients that hold at least the average amount of memory."""
+    """Return the clients that hold at least the average amount of memory."""
     by_client: Counter[bytes] = Counter()
     for connection, size_bytes in holders.items():
         by_client[connection.client_key()] += size_bytes

@@ -35,7 +35,7 @@ class ResponseWriter:
 
     # ------------------------------------------------------------ responses of servers
     def plain(self, data: bytes, end: int) -> None:
-        """Writes a plain response unchanged. This is on the hot path.
+        """Write a plain response unchanged. This is on the hot path.
 
         Args:
             data: A head that `PLAIN_RESPONSE` matches, followed by the whole body or by nothing.
@@ -47,14 +47,14 @@ class ResponseWriter:
         self._write(data)
 
     def interim(self, data: bytes, head: ResponseHead) -> None:
-        """Forwards a 1xx response; never to an HTTP/1.0 client (RFC 9110 §15.2)."""
+        """Forward a 1xx response; never to an HTTP/1.0 client (RFC 9110 §15.2)."""
         if self.minor:
             self._write(response_head(data, head, None, False, b""))
 
     def frame(
         self, data: bytes, head: ResponseHead, length: int, coder: Coder | None, *, to_head: bool
     ) -> bytes:
-        """Chooses the framing of a final response, and returns the head for this client.
+        """Choose the framing of a final response, and return the head for this client.
 
         Args:
             data: Starts with the head from the server.
@@ -80,7 +80,7 @@ class ResponseWriter:
         return self._encoder is not None or not self.minor
 
     def body(self, pieces: Sequence[bytes | memoryview]) -> None:
-        """Forwards a part of the body without copying it."""
+        """Forward a part of the body without copying it."""
         if self._encoder is not None:
             pieces = self._encoder.encode(pieces)
         size = sum(map(len, pieces))
@@ -93,20 +93,20 @@ class ResponseWriter:
         return self._encoder is not None and self._encoder.compresses
 
     def end_body(self) -> None:
-        """Writes the last chunk, if the body gets new chunks."""
+        """Write the last chunk, if the body gets new chunks."""
         if self._encoder is not None:
             self._write(self._encoder.finish())
             self._encoder = None
 
     # ------------------------------------------------------------ gslb's own responses
     def respond(self, response: bytes) -> None:
-        """Writes a complete response, or its head."""
+        """Write a complete response, or its head."""
         self.runtime.sent += len(response)
         self.sent_bytes = len(response)
         self._write(response)
 
     def send_continue(self) -> None:
-        """Answers `Expect: 100-continue` in place of the server."""
+        """Answer `Expect: 100-continue` in place of the server."""
         self._write(b"HTTP/1.1 100 Continue\r\n\r\n")
 
     def error(
@@ -119,7 +119,7 @@ class ResponseWriter:
         to_head: bool,
         fields: bytes | None = None,
     ) -> None:
-        """Writes an error. `fields` replace the usual header fields of its status."""
+        """Write an error. `fields` replace the usual header fields of its status."""
         date = self.runtime.date
         response = error_response(
             status,
@@ -136,19 +136,19 @@ class ResponseWriter:
     def fixed(
         self, answer: FixedResponse, request: Request, scheme: bytes, request_id: bytes
     ) -> None:
-        """Writes the redirect or the fixed response of a route."""
+        """Write the redirect or the fixed response of a route."""
         fields = b"Date: %b\r\nX-Request-Id: %b\r\n" % (self.runtime.date, request_id)
         self.respond(answer.reply(request, scheme, fields + self.ending))
 
     def redirect(self, start: bytes) -> None:
-        """Writes a redirect to another region. `start` is its status line and first fields."""
+        """Write a redirect to another region. `start` is its status line and first fields."""
         self.respond(
             b"%bDate: %b\r\nContent-Length: 0\r\nCache-Control: no-store\r\n%b"
             % (start, self.runtime.date, self.ending)
         )
 
     def self_report(self, *, to_head: bool, padded: bool) -> None:
-        """Writes the region's self-report.
+        """Write the region's self-report.
 
         Args:
             to_head: The request was a HEAD.

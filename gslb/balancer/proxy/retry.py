@@ -73,7 +73,7 @@ class RequestRetries:
         return self._state.deadline
 
     def retry(self, kind: str, reason: str) -> bool:
-        """Schedules another try, if the policy allows one.
+        """Schedule another try, if the policy allows one.
 
         Args:
             kind: The kind of failure, as in `retry_policy.py`.
@@ -109,7 +109,7 @@ class RequestRetries:
         return True
 
     def after_refusal(self, connections: ServerConnections) -> None:
-        """Resends a request of any method that the server has not processed (RFC 9113 §8.7)."""
+        """Resend a request of any method that the server has not processed (RFC 9113 §8.7)."""
         request = self._request
         self._refusals += 1
         # Most often, the server only ends a connection that is old enough.
@@ -122,7 +122,7 @@ class RequestRetries:
             request.fail(reason)
 
     def leave_slow_server(self) -> None:
-        """Tries a server that isn't suspect, because the current one is slow to accept.
+        """Try a server that isn't suspect, because the current one is slow to accept.
 
         A request with a session waits instead: its server may be alive, and another one doesn't
         know who has logged in.
@@ -138,7 +138,7 @@ class RequestRetries:
         return self._state.has_other_server(self._pool.state, self._request.runtime.clock())
 
     def _try_other_server(self, reason: str, now: float) -> bool:
-        """Tries another server at once. Nothing was sent, so this takes no retry budget.
+        """Try another server at once. Nothing was sent, so this takes no retry budget.
 
         Returns:
             False if there is no other server.
@@ -153,24 +153,24 @@ class RequestRetries:
         return True
 
     def _count(self, reason: str) -> None:
-        """Counts a failed try that another one follows."""
+        """Count a failed try that another one follows."""
         pool = self._pool
         self._request.release_server(reason)
         pool.failed(ERROR_LABELS[reason])
         pool.cells[pool.retries] += 1
 
     def add_loss(self) -> None:
-        """Notes that the current server got the request and did not answer."""
+        """Note that the current server got the request and did not answer."""
         if self._request.server is not None:
             self.lost_at |= {self._request.server.id}
 
     def add(self, server: Server) -> None:
-        """Notes that the next try starts now at `server`, after a wait in the queue."""
+        """Note that the next try starts now at `server`, after a wait in the queue."""
         self._state.tried += (server.id,)
         self.tried_at = self._request.runtime.clock()
 
     def _try(self, attempt: int, server: Server) -> None:
-        """Makes the next try, unless the client is gone or the deadline has passed."""
+        """Make the next try, unless the client is gone or the deadline has passed."""
         if self._request.attempt == attempt:
             self.tried_at = self._request.runtime.clock()
             self._request.try_next(self._pool, server)
@@ -188,5 +188,5 @@ class RequestRetries:
             request.enqueue(self._pool)
 
     def end(self) -> None:
-        """Returns the share of the retry budget. There will be no other try."""
+        """Return the share of the retry budget. There will be no other try."""
         self._state.finish()

@@ -184,7 +184,7 @@ class RoutedRequest:
         self.permit: Permit | None = None
 
     def release(self, seconds: float | None, failed: str | None, now: float) -> None:
-        """Releases the request's concurrency limits, and reports its result to the route's breaker.
+        """Release the request's concurrency limits, and report its result to the route's breaker.
 
         Args:
             seconds: Its duration, if it got a complete response.
@@ -201,7 +201,7 @@ class RoutedRequest:
     def choose_coder(
         self, head: bytes, parsed: ResponseHead, length: int, *, takes_chunks: bool
     ) -> Coder | None:
-        """Returns the Coder that compresses a response, or None if it is not compressed.
+        """Return the Coder that compresses a response, or None if it is not compressed.
 
         Args:
             head: The response head.
@@ -223,7 +223,7 @@ class RoutedRequest:
         return self.compression.coder(self.coding) if self.coding and not to_head else None
 
     def coded(self, head: bytes) -> bytes:
-        """Returns the head for the client, with the fields that depend on compression."""
+        """Return the head for the client, with the fields that depend on compression."""
         if self.compressible:
             return coded_head(head, self.coding)
         if self.compression is not None and head.startswith(_NOT_MODIFIED):
@@ -264,7 +264,7 @@ class Rules:
         pools: Mapping[str, ProxyPool],
         breakers: Iterable[RouteBreaker | None],
     ) -> None:
-        """Takes the routes of a new Plan, and their breakers in the same order."""
+        """Take the routes of a new Plan, and their breakers in the same order."""
         self.pools = pools
         self._strict = balancer.strict_targets
         self._inspects_all = self._strict or self._runtime.access_log is not None
@@ -277,7 +277,7 @@ class Rules:
         self.choose = router.choose
 
     def inspect_all(self, everything: bool) -> None:
-        """Sets whether all routes are treated as if they had rules, as in overload or a drain."""
+        """Set whether all routes are treated as if they had rules, as in overload or a drain."""
         for entry in self._entries:
             entry.applies_rules = entry.has_rules or everything
             entry.only_sessions = entry.has_only_sessions and not everything
@@ -286,7 +286,7 @@ class Rules:
 
     # ------------------------------------------------------------ requests
     def find_pool(self, request: Request) -> ProxyPool | None:
-        """Returns the first pool of the request's route; None if no server gets the request."""
+        """Return the first pool of the request's route; None if no server gets the request."""
         entry = self.find(request.host, request.path.decode("latin-1"))
         if entry is not None and entry.route.conditional:
             entry = self.choose(request)
@@ -295,7 +295,7 @@ class Rules:
     def apply(
         self, entry: RouteEntry, request: Request, forwarded: bytes, *, trusted: bool, now: float
     ) -> RoutedRequest | Refusal | FixedResponse | str:
-        """Applies the rules of a route and its pool in their order, then picks a server.
+        """Apply the rules of a route and its pool in their order, then pick a server.
 
         Args:
             entry: The result of `find`.
@@ -327,7 +327,7 @@ class Rules:
     def _admit(
         self, entry: RouteEntry, request: Request, routed: RoutedRequest, trusted: bool, now: float
     ) -> Refusal | FixedResponse | str | None:
-        """Applies the route's limits, breaker and actions. Returns the refusal, if there is one."""
+        """Apply the route's limits, breaker and actions. Return the refusal, if there is one."""
         refusal = _apply_limits(entry.limits, request, routed, trusted, now)
         if refusal is not None:
             return refusal
@@ -348,7 +348,7 @@ class Rules:
     def _apply_actions(
         self, actions: RouteActions, request: Request, routed: RoutedRequest
     ) -> FixedResponse | str | None:
-        """Applies the route's actions: its own response, rewrites, and a split among pools."""
+        """Apply the route's actions: its own response, rewrites, and a split among pools."""
         if actions.answer is not None:
             return actions.answer
         if actions.request is not None:
@@ -362,12 +362,12 @@ class Rules:
         return None
 
     def _split(self, split: TrafficSplitter, request: Request) -> ProxyPool:
-        """Returns the pool that the split chooses, or the next one that has a usable server."""
+        """Return the pool that the split chooses, or the next one that has a usable server."""
         pools = [self.pools[name] for name in split.order(request)]
         return next((pool for pool in pools if pool.state.usable), pools[0])
 
     def pick_by_session(self, routed: RoutedRequest, now: float, guest: str = "") -> None:
-        """Sets `routed.server` to the server of its session. The algorithm picks for a new session.
+        """Set `routed.server` to the server of its session. The algorithm picks for a new session.
 
         The server stays None if the session may live in another region, or if the request has to
         `wait` for the lookup of its session.
@@ -410,7 +410,7 @@ class Rules:
             self._sessions.send_soon()
 
     def successor(self, routed: RoutedRequest, tried: Collection[str] = ()) -> Server | None:
-        """Returns the server that takes over the request's session; None without a session."""
+        """Return the server that takes over the request's session; None without a session."""
         pool = routed.pool
         if pool.stickiness is None:
             return None
@@ -419,7 +419,7 @@ class Rules:
     def wait(
         self, routed: RoutedRequest, request: UpstreamRequest, on_no_server: Callable[[], bool]
     ) -> None:
-        """Lets a request wait for the lookup of its session, and then sends it.
+        """Let a request wait for the lookup of its session, and then send it.
 
         Args:
             routed: What the rules have decided so far.
@@ -459,7 +459,7 @@ class Rules:
         return True
 
     def session_of(self, routed: RoutedRequest | None) -> bytes:
-        """Returns the id of the request's sticky session in this region; b"" without one."""
+        """Return the id of the request's sticky session in this region; b"" without one."""
         if routed is None:
             return b""
         return self._session_in(routed.pool, routed.received) or b""
@@ -472,7 +472,7 @@ class Rules:
     def edit_response_head(
         self, routed: RoutedRequest, head: bytes, server: Server, *, secure: bool
     ) -> bytes:
-        """Applies the route's changes to a response head, and adds the session's cookie.
+        """Apply the route's changes to a response head, and add the session's cookie.
 
         Args:
             routed: The request.
@@ -507,7 +507,7 @@ class Rules:
 def _with_session(
     head: bytes, stickiness: CookieStickiness, session: Session, now: int, *, secure: bool
 ) -> bytes:
-    """Adds our cookie for `session` to a head, unless a shared cache would give it to others."""
+    """Add our cookie for `session` to a head, unless a shared cache would give it to others."""
     return with_cookie(
         head, set_cookie(stickiness.sticky, stickiness.sealed(session), secure=secure), now
     )
@@ -516,7 +516,7 @@ def _with_session(
 def _apply_limits(
     limits: RouteLimits, request: Request, routed: RoutedRequest, trusted: bool, now: float
 ) -> Refusal | None:
-    """Returns the refusal of a limit; None if all limits admit the request."""
+    """Return the refusal of a limit; None if all limits admit the request."""
     admission = limits.admit(request, trusted, now)
     if isinstance(admission, Refusal):
         return admission

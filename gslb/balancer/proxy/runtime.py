@@ -37,7 +37,7 @@ class Runtime(HttpServer):
         turn: TurnWatch,
         clients: ClientConnections | None,
     ) -> None:
-        """Needs a running event loop. Proxy describes the arguments."""
+        """Need a running event loop. Proxy describes the arguments."""
         super().__init__(clock, wall_clock, clients)
         self.wake = wake
         self.turn = turn
@@ -80,7 +80,7 @@ class Runtime(HttpServer):
         self._sent_cell = index("gslb_http_sent_bytes_total")
 
     def client_end(self, peer: Peer, specials: Sequence[Field]) -> tuple[bytes, bytes]:
-        """Returns the canonical address and the scheme of a client behind trusted proxies."""
+        """Return the canonical address and the scheme of a client behind trusted proxies."""
         address = parse_address(peer.address.decode()) or NOBODY
         client, scheme = client_end(specials, address, self._trusted, self.balancer.real_ip_header)
         return str(client).encode(), scheme
@@ -105,7 +105,7 @@ class Runtime(HttpServer):
         self._cells[self._refused.get(status, self._refused_other)] += 1
 
     def publish_bytes(self) -> None:
-        """Adds the bytes since the last call to the shared counters."""
+        """Add the bytes since the last call to the shared counters."""
         self._cells[self._received_cell] += self.received
         self._cells[self._sent_cell] += self.sent
         self.received = 0

@@ -28,7 +28,7 @@ class ServiceCells:
         self.by_host: dict[str, tuple[int, int]] = {}
 
     def look_up(self, host: str) -> tuple[int, int]:
-        """Finds and caches the cells of a Host that is not in `by_host`."""
+        """Find and cache the cells of a Host that is not in `by_host`."""
         if len(host) > HOST_MAX:
             return self._find("")
         if len(self.by_host) >= HOSTS_MAX:
@@ -49,7 +49,7 @@ class ServiceCells:
 
 
 def _service_name(plan: Plan, host: str) -> str:
-    """Returns the service of a Host.
+    """Return the service of a Host.
 
     A region's own name counts for a service if only this service redirects clients there.
     """

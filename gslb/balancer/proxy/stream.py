@@ -133,7 +133,7 @@ class Stream:
     def dispatch(
         self, target: bytes, data: bytes, end: int, specials: Sequence[Field] = ()
     ) -> None:
-        """Finds the route, the pool and a server for `self.request`, and sends it there.
+        """Find the route, the pool and a server for `self.request`, and send it there.
 
         Args:
             target: The request target in origin-form, or `*`.
@@ -173,7 +173,7 @@ class Stream:
             request.try_server(pool, server)
 
     def response_done(self, status_line: bytes, seconds: float, server: Server | None) -> None:
-        """Finishes a request whose response is complete, after `seconds`."""
+        """Finish a request whose response is complete, after `seconds`."""
         if self._logger.target:
             self._logger.log_response(status_line, seconds, server, self.extras)
         if self.extras is not None or self.request.retries is not None:
@@ -206,21 +206,21 @@ class Stream:
         return self.extras is not None and bool(self.extras.upgrade)
 
     def _address(self, specials: Sequence[Field]) -> bytes:
-        """Returns the client's address, also behind trusted proxies."""
+        """Return the client's address, also behind trusted proxies."""
         peer = (self.extras or NO_EXTRAS).peer or self._connection.peer
         if peer.trusted and specials:
             return self._runtime.client_end(peer, specials)[0]
         return peer.address
 
     def _begin_log(self, target: bytes, specials: Sequence[Field] = ()) -> None:
-        """Marks the request for the access log. `target` may be the first line of a bad request."""
+        """Mark the request for the access log. `target` may be the first line of a bad request."""
         if self._runtime.access_log is not None:
             logger = self._logger
             logger.target = target
             logger.client = self._address(specials)
 
     def special_head(self, data: bytes, head: RequestHead, host: bytes) -> bytes:
-        """Evaluates the special fields of a head, and returns the head to forward."""
+        """Evaluate the special fields of a head, and return the head to forward."""
         extras = self._make_extras()
         peer = self._connection.peer
         self.request.host = host.decode("ascii")
@@ -279,7 +279,7 @@ class Stream:
             extras.unfinished.buffer_body(head, continues=continues)
 
     def send_body(self, pieces: Sequence[bytes | memoryview]) -> None:
-        """Buffers or forwards a part of the body. `request.body_left` is what is still to come."""
+        """Buffer or forward a part of the body. `request.body_left` is what is still to come."""
         request = self.request
         extras = self.extras or NO_EXTRAS
         unfinished = extras.unfinished
@@ -300,7 +300,7 @@ class Stream:
             extras.mirrored = extras.mirrored.add(pieces, not request.body_left, request.started)
 
     def expire(self) -> None:
-        """Handles the request's deadline."""
+        """Handle the request's deadline."""
         unfinished = (self.extras or NO_EXTRAS).unfinished
         if unfinished is not None and self.request.phase == COLLECTING:
             unfinished.expire()
@@ -325,7 +325,7 @@ class Stream:
     def _inspect(
         self, entry: RouteEntry, target: bytes, data: bytes, end: int, specials: Sequence[Field]
     ) -> bool:
-        """Validates the target and applies the rules. Returns whether the request is handled."""
+        """Validate the target and apply the rules. Return whether the request is handled."""
         self._begin_log(target, specials)
         if self._runtime.balancer.strict_targets and not is_strict_target(target):
             self.refuse(
@@ -343,7 +343,7 @@ class Stream:
         return True
 
     def _apply_rules(self, entry: RouteEntry, received: Request) -> None:
-        """Applies the rules of the route and its pool, and carries out their decision."""
+        """Apply the rules of the route and its pool, and carry out their decision."""
         request = self.request
         extras = self._make_extras()
         now = request.started
@@ -397,7 +397,7 @@ class Stream:
                 self._known_session = known_session(entry, routed, self._runtime.wall_s)
 
     def _shed_restricted(self, pool: ProxyPool | None) -> bool:
-        """Refuses a client that holds too much of a scarce resource. Returns whether it did."""
+        """Refuse a client that holds too much of a scarce resource. Return whether it did."""
         address = self._connection.client_address()
         limit = self._guard.refusing_limit(client_key(address), pool)
         if limit is None:
@@ -407,7 +407,7 @@ class Stream:
         return True
 
     def _restore_extras(self) -> None:
-        """Makes the extras that a request skipped by its KnownSession; failures need them."""
+        """Make the extras that a request skipped by its KnownSession; failures need them."""
         request = self.request
         session = self._known_session
         if self.extras is None and session is not None and session.number == request.number:
@@ -424,7 +424,7 @@ class Stream:
         )
 
     def _handle_no_server(self, routed: RoutedRequest, extras: RequestExtras) -> bool:
-        """Handles a request whose servers are full, or whose session is unknown or elsewhere.
+        """Handle a request whose servers are full, or whose session is unknown or elsewhere.
 
         Returns:
             Whether the request goes on in this region.
@@ -445,7 +445,7 @@ class Stream:
         return routed.server is not None or request.enqueue(routed.pool)
 
     def _answer_by_rule(self, answer: Refusal | FixedResponse | str, received: Request) -> None:
-        """Answers a request that the rules send to no server."""
+        """Answer a request that the rules send to no server."""
         if isinstance(answer, str):
             self.fail(answer)
         elif isinstance(answer, Refusal):
@@ -458,7 +458,7 @@ class Stream:
 
     # ------------------------------------------------------------ responses that are not plain
     def response_head(self, data: bytes, head: ResponseHead, length: int) -> None:
-        """Writes a final response head. `length` is that of the body, CHUNKED or UNTIL_CLOSE."""
+        """Write a final response head. `length` is that of the body, CHUNKED or UNTIL_CLOSE."""
         request = self.request
         writer = self._writer
         if head.status > 400:
@@ -486,7 +486,7 @@ class Stream:
         writer.respond(client_head)
 
     def protocol_switched(self, upstream: Upstream, data: bytes, head: ResponseHead) -> None:
-        """Forwards a 101 response, and turns the connection into a tunnel.
+        """Forward a 101 response, and turn the connection into a tunnel.
 
         Raises:
             HttpError: If the client did not ask for this protocol.
@@ -500,7 +500,7 @@ class Stream:
 
     # ------------------------------------------------------------ failures and region failover
     def fail(self, reason: str) -> None:
-        """Answers with one of `own_responses.ERRORS`, unless another region takes the request."""
+        """Answer with one of `own_responses.ERRORS`, unless another region takes the request."""
         self._restore_extras()
         request = self.request
         pool = request.pool
@@ -526,7 +526,7 @@ class Stream:
         self._send_error(status, reason, detail)
 
     def successor(self, tried: Collection[str]) -> Server | None:
-        """Returns the server that takes over the request's sticky session, if it has one.
+        """Return the server that takes over the request's sticky session, if it has one.
 
         Args:
             tried: The ids of the servers that can't be used.
@@ -552,7 +552,7 @@ class Stream:
         )
 
     def _try_elsewhere(self, reason: str, pool: ProxyPool | None) -> bool:
-        """Sends a failed request to another region, or from its session's region back to this one.
+        """Send a failed request to another region, or from its session's region back to this one.
 
         Returns:
             Whether the request is handled. Otherwise the client gets the error.
@@ -580,7 +580,7 @@ class Stream:
         return True
 
     def _fail_over(self, message: bytes, *, keeps_session: bool = False) -> bool:
-        """Forwards the request, or redirects the client, to another region.
+        """Forward the request, or redirect the client, to another region.
 
         Args:
             message: The request before the rules changed it.
@@ -618,13 +618,13 @@ class Stream:
 
     # ------------------------------------------------------------ gslb's own responses
     def shed(self, reason: str) -> None:
-        """Answers with one of `own_responses.ERRORS` because this worker lacks a resource."""
+        """Answer with one of `own_responses.ERRORS` because this worker lacks a resource."""
         status, detail = ERRORS[reason]
         self._runtime.count_refused(status)
         self._send_error(status, reason, detail)
 
     def refuse(self, error: HttpError, head: bytes = b"") -> None:
-        """Answers an invalid request if that is still possible, then closes the connection.
+        """Answer an invalid request if that is still possible, then close the connection.
 
         Args:
             error: What is invalid.
@@ -645,7 +645,7 @@ class Stream:
     def _send_error(
         self, status: int, reason: str, detail: str, fields: bytes | None = None
     ) -> None:
-        """Writes and logs an error. `fields` replace the usual header fields of its status."""
+        """Write and log an error. `fields` replace the usual header fields of its status."""
         pool = self.request.pool
         to_head = self.request.method == b"HEAD"
         request_id = self._begin_own_response()
@@ -654,7 +654,7 @@ class Stream:
         self._connection.response_done()
 
     def _respond(self, status: int, reason: str, write: Callable[[bytes], None]) -> None:
-        """Writes and logs a redirect or a fixed response. `write` gets the request's id."""
+        """Write and log a redirect or a fixed response. `write` gets the request's id."""
         self._runtime.count_refused(status)
         request_id = self._begin_own_response()
         write(request_id)
@@ -662,7 +662,7 @@ class Stream:
         self._connection.response_done()
 
     def _begin_own_response(self) -> bytes:
-        """Releases everything that the request holds, and returns its id."""
+        """Release everything that the request holds, and return its id."""
         request = self.request
         request_id = self._request_id
         self._release(None, None)
@@ -676,7 +676,7 @@ class Stream:
 
     # ------------------------------------------------------------ releasing
     def cancelled(self, reason: str, server: Server | None, upstream: Upstream | None) -> None:
-        """Releases a request that has ended without a complete response.
+        """Release a request that has ended without a complete response.
 
         Args:
             reason: As in `own_responses.ERRORS`; empty if no server has failed.
@@ -688,7 +688,7 @@ class Stream:
         self._release(None, FAILURES.get(self.request.blamed(reason)))
 
     def _release(self, seconds: float | None, failed: str | None) -> None:
-        """Ends retries, and releases memory and limits. See `RoutedRequest.release`."""
+        """End retries, and release memory and limits. See `RoutedRequest.release`."""
         request = self.request
         if request.retries is not None and self._logger.target:
             self._logger.tried = request.retries.tried
@@ -702,7 +702,7 @@ class Stream:
             extras.routed.release(seconds, failed, self._runtime.clock())
 
     def close(self) -> None:
-        """Logs an incomplete response after the connection has closed, and frees the Stream."""
+        """Log an incomplete response after the connection has closed, and free the Stream."""
         if self._logger.target:
             self._logger.log_closed(self._request_id)
         if self.request.private is not None:

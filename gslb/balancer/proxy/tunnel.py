@@ -82,7 +82,7 @@ class Tunnel:
         return isinstance(self.client_end.other, WebSocketEnd)
 
     def leave(self) -> None:
-        """Asks the client of a WebSocket to reconnect. Flushes and closes any other tunnel."""
+        """Ask the client of a WebSocket to reconnect. Flush and close any other tunnel."""
         self.is_leaving = True
         server_end = self.client_end.other
         if isinstance(server_end, WebSocketEnd):
@@ -91,7 +91,7 @@ class Tunnel:
             self.client_end.reader.close()
 
     def lost(self, end: TunnelEnd) -> None:
-        """Flushes and closes the other end, after `end` has closed."""
+        """Flush and close the other end, after `end` has closed."""
         end.other.reader.close()
         self._open -= 1
         if not self._open:
@@ -113,13 +113,13 @@ class TunnelDrain:
         self._last = math.inf
 
     def stop(self, grace_s: float, now: float) -> None:
-        """Schedules WebSockets to leave in the last quarter of `grace_s`, with time to answer."""
+        """Schedule WebSockets to leave in the last quarter of `grace_s`, with time to answer."""
         grace_s = min(grace_s, WEBSOCKETS_LEAVE_S)
         self._last = now + grace_s - min(ANSWER_S, grace_s / 4)
         self._first = self._last - grace_s / 4
 
     def sweep_last(self, tunnels: Iterable[Tunnel], interval_s: float, now: float) -> None:
-        """Ends the WebSockets that are due within `interval_s`.
+        """End the WebSockets that are due within `interval_s`.
 
         They are spread evenly over the time, because their clients reconnect immediately.
         """
@@ -133,7 +133,7 @@ class TunnelDrain:
                 self._end(tunnel, now)
 
     def sweep(self, tunnels: Iterable[Tunnel], session_share: float, now: float) -> None:
-        """Ends the tunnels whose session is not in `session_share`. `now` is monotonic."""
+        """End the tunnels whose session is not in `session_share`. `now` is monotonic."""
         for tunnel in tunnels:
             if (
                 tunnel.session_unit >= session_share
@@ -147,7 +147,7 @@ class TunnelDrain:
         self._leaving.append((now + ANSWER_S, tunnel))
 
     def close_late(self, now: float) -> None:
-        """Aborts the leaving tunnels that are still open after ANSWER_S."""
+        """Abort the leaving tunnels that are still open after ANSWER_S."""
         while self._leaving and self._leaving[0][0] < now:
             _, tunnel = self._leaving.popleft()
             tunnel.client.transport.abort()
@@ -166,7 +166,7 @@ class TunnelEnd(asyncio.Protocol):
         self.ended = False  # it will send no more
 
     def data_received(self, data: bytes) -> None:
-        """Forwards data from the server. ClientEnd has the other direction."""
+        """Forward data from the server. ClientEnd has the other direction."""
         client = self.tunnel.client
         client.deadline = client.runtime.tunnel_deadline
         client.runtime.sent += len(data)
@@ -177,14 +177,14 @@ class TunnelEnd(asyncio.Protocol):
         self.other.transport.write(data)
 
     def pause_writing(self) -> None:
-        """Stops reading from the other end, because this one reads slowly."""
+        """Stop reading from the other end, because this one reads slowly."""
         self.other.reader.pause(SLOW_SINK)
 
     def resume_writing(self) -> None:
         self.other.reader.resume(SLOW_SINK)
 
     def eof_received(self) -> bool:
-        """Passes a half-close on. TLS can't half-close, so there the tunnel ends."""
+        """Pass a half-close on. TLS can't half-close, so there the tunnel ends."""
         self.ended = True
         other = self.other
         if other.ended or other.transport.is_closing() or not other.transport.can_write_eof():
@@ -258,7 +258,7 @@ class WebSocketEnd(TunnelEnd):
         self._next = offset - size
 
     def leave(self) -> None:
-        """Sends the client a close frame after the current frame, and nothing more."""
+        """Send the client a close frame after the current frame, and nothing more."""
         end = LeavingEnd(self.tunnel, self.reader)
         end.ended = self.ended
         end.other = self.other
@@ -277,7 +277,7 @@ class LeavingEnd(TunnelEnd):
     __slots__ = ("_head", "_left")
 
     def start(self, left: int, head: bytes) -> None:
-        """Sends the close frame as soon as the current frame has ended.
+        """Send the close frame as soon as the current frame has ended.
 
         Args:
             left: The bytes of the current frame that are still to come.

@@ -187,7 +187,7 @@ class ServerConnections:
         self.tls_log_due = 0.0
 
     def choose(self, request: bytes, now: float) -> ServerConnections:
-        """Returns the connections for this request: these, or their alternative."""
+        """Return the connections for this request: these, or their alternative."""
         other = self.alternative
         if (
             other is not None
@@ -198,13 +198,13 @@ class ServerConnections:
         return self
 
     def retire(self) -> None:
-        """Closes idle connections now and busy ones after their response: the server is removed."""
+        """Close idle connections now and busy ones after their response: the server is removed."""
         self.retired = True
         for upstream in (*self.idle, *self.private):
             upstream.abort()
 
     def add_idle(self, upstream: Upstream, until: float) -> None:
-        """Keeps an idle connection until then, or closes it if there are enough."""
+        """Keep an idle connection until then, or close it if there are enough."""
         if self.retired or len(self.idle) >= self.idle_max or until > upstream.keep_until:
             if upstream.keep_until == PRIVATE and not self.retired:
                 self._keep_private(upstream)
@@ -218,7 +218,7 @@ class ServerConnections:
                 get_scheduler().transfers.submit(self._serve_waiting)
 
     def _serve_waiting(self) -> None:
-        """Gives an idle connection to a request that is still connecting.
+        """Give an idle connection to a request that is still connecting.
 
         So a burst of requests needs far fewer handshakes.
         """
@@ -230,13 +230,13 @@ class ServerConnections:
                     return
 
     def _keep_private(self, upstream: Upstream) -> None:
-        """Keeps a connection for its client. If there are too many, closes the one idle longest."""
+        """Keep a connection for its client. If there are too many, close the one idle longest."""
         self.private[upstream] = None
         if len(self.private) > self.rule.idle:
             next(iter(self.private)).abort()
 
     def remove(self, upstream: Upstream) -> None:
-        """Removes a connection from the idle ones."""
+        """Remove a connection from the idle ones."""
         self.private.pop(upstream, None)
         # There may be thousands. Most often it is the first or the last.
         if self.idle and self.idle[-1] is upstream:
@@ -245,7 +245,7 @@ class ServerConnections:
             self.idle.remove(upstream)
 
     def sweep(self, now: float) -> None:
-        """Closes connections that were idle for too long. Those are the first ones."""
+        """Close connections that were idle for too long. Those are the first ones."""
         while self.idle and self.idle[0].idle_until < now:
             self.idle[0].abort()
 
@@ -307,7 +307,7 @@ class Upstream(SocketReader, asyncio.Protocol):
             self.attach(self)
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """Handles a close by the server (`exc` is None), a reset, or our own `abort`."""
+        """Handle a close by the server (`exc` is None), a reset, or our own `abort`."""
         if exc is not None and self.phase in (WAITING, HEAD) and (late := self.unread()):
             self.data_received(late)
         self.reusable = False
@@ -337,19 +337,19 @@ class Upstream(SocketReader, asyncio.Protocol):
             request.upstream_lost(stale, unread=isinstance(exc, ConnectionResetError))
 
     def uncount(self) -> None:
-        """Stops counting this connection among its server's open ones. May be called again."""
+        """Stop counting this connection among its server's open ones. May be called again."""
         if self._is_counted:
             self._is_counted = False
             self.connections.open -= 1
 
     def eof_received(self) -> None:
-        """Handles the server's half-close. An idle connection must not get another request."""
+        """Handle the server's half-close. An idle connection must not get another request."""
         self.got_eof = True
         if self.phase == IDLE:
             self.abort()
 
     def abort(self) -> None:
-        """Closes the connection now, without notifying its request."""
+        """Close the connection now, without notifying its request."""
         if self.phase == IDLE:
             self.connections.remove(self)
         self.phase = CLOSED
@@ -366,12 +366,12 @@ class Upstream(SocketReader, asyncio.Protocol):
 
     # ------------------------------------------------------------ a request
     def begin(self, request: ResponseReceiver) -> None:
-        """Serves `request` from now on. The request writes itself to the connection."""
+        """Serve `request` from now on. The request writes itself to the connection."""
         self.request = request
         self.phase = WAITING
 
     def data_received(self, data: bytes) -> None:
-        """Gives a plain response to the client's writer, usually with its whole body at once."""
+        """Give a plain response to the client's writer, usually with its whole body at once."""
         request = self.request
         if (
             self.phase != WAITING
@@ -418,7 +418,7 @@ class Upstream(SocketReader, asyncio.Protocol):
 
     # ------------------------------------------------------------ responses that are not plain
     def _data_slow(self, data: bytes) -> None:
-        """Handles all data but the start of a plain response."""
+        """Handle all data but the start of a plain response."""
         request = self.request
         if self.phase == BODY and request is not None:
             self._body(request, data)
@@ -433,7 +433,7 @@ class Upstream(SocketReader, asyncio.Protocol):
             self.abort()
 
     def _head(self, request: ResponseReceiver, data: bytes, scanned: int) -> None:
-        """Parses response heads, first interim ones, until the final one is complete."""
+        """Parse response heads, first interim ones, until the final one is complete."""
         while True:
             head = parse_response(data, scanned)
             if head is None:
@@ -457,7 +457,7 @@ class Upstream(SocketReader, asyncio.Protocol):
             self.phase = HEAD
 
     def _final(self, request: ResponseReceiver, data: bytes, head: ResponseHead) -> None:
-        """Forwards a final head, unless the request is retried because of it."""
+        """Forward a final head, unless the request is retried because of it."""
         if head.status > 400 and request.retries_status(head.status):
             return
         length = head.body_length(request.method == b"HEAD")
@@ -467,7 +467,7 @@ class Upstream(SocketReader, asyncio.Protocol):
         self._start_body(request, length, data[head.end :])
 
     def _start_body(self, request: ResponseReceiver, length: int, body: bytes) -> None:
-        """Starts to forward the body, after the head was written."""
+        """Start to forward the body, after the head was written."""
         self.phase = BODY
         self.body_left = length
         if length == CHUNKED:
@@ -479,7 +479,7 @@ class Upstream(SocketReader, asyncio.Protocol):
             self._body(request, body)
 
     def _body(self, request: ResponseReceiver, data: bytes) -> None:
-        """Forwards a part of the body without copying it."""
+        """Forward a part of the body without copying it."""
         request.deadline = request.runtime.idle_deadline
         rest = b""
         received = len(data)
@@ -524,7 +524,7 @@ class Upstream(SocketReader, asyncio.Protocol):
             self._body(self.request, data)
 
     def _body_done(self, request: ResponseReceiver, extra: bool) -> None:
-        """Ends a complete response. After `extra` bytes, the connection can't be reused."""
+        """End a complete response. After `extra` bytes, the connection can't be reused."""
         request.writer.end_body()
         reusable = self.reusable and not (
             extra or request.body_left or (self.chunks and not self.chunks.is_clean)
@@ -555,7 +555,7 @@ class ReportingUpstream(Upstream):
     __slots__ = ()
 
     def data_received(self, data: bytes) -> None:
-        """Keeps a response with a load report off the hot path."""
+        """Keep a response with a load report off the hot path."""
         if (
             self.phase == WAITING
             and self.connections.reports
@@ -566,7 +566,7 @@ class ReportingUpstream(Upstream):
             super().data_received(data)
 
     def _final(self, request: ResponseReceiver, data: bytes, head: ResponseHead) -> None:
-        """Removes load reports from the head, since they are not for the client."""
+        """Remove load reports from the head, since they are not for the client."""
         if self.connections.reports and (reports := _REPORT_LINE.findall(data, 0, head.end)):
             request.take_load_report(reports[0])  # the first of several counts
             data = _REPORT_LINE.sub(b"", data[: head.end]) + data[head.end :]

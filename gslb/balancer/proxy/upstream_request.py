@@ -164,7 +164,7 @@ class UpstreamRequest:
 
     # ------------------------------------------------------------ the hot path
     def try_server(self, pool: ProxyPool, server: Server) -> None:
-        """Sends the request to `server`, on an idle connection if there is one."""
+        """Send the request to `server`, on an idle connection if there is one."""
         pool.started(server)
         self.pool = pool
         self.server = server
@@ -180,7 +180,7 @@ class UpstreamRequest:
                 connections.waiting[self] = self.attempt
 
     def send(self, upstream: Upstream) -> None:
-        """Sends the request, with the first part of its body."""
+        """Send the request, with the first part of its body."""
         self.upstream = upstream
         self.phase = WAITING
         self.deadline = self.pool.try_deadline  # type: ignore[union-attr]  # set by `try_server`
@@ -188,7 +188,7 @@ class UpstreamRequest:
         upstream.write(self.message)
 
     def response_done(self, status_line: bytes) -> None:
-        """Counts a complete response, whose connection is free again.
+        """Count a complete response, whose connection is free again.
 
         Args:
             status_line: Starts with the status line of the response.
@@ -210,7 +210,7 @@ class UpstreamRequest:
 
     # ------------------------------------------------------------ waiting for a server
     def enqueue(self, pool: ProxyPool) -> bool:
-        """Queues or fails the request because all servers are full. Returns whether it waits."""
+        """Queue or fail the request because all servers are full. Return whether it waits."""
         self.pool = pool
         self.attempt += 1
         wait_s, reason = pool.enqueue(self)
@@ -225,7 +225,7 @@ class UpstreamRequest:
         return True
 
     def leave_queue(self, server: Server) -> None:
-        """Sends a queued request to the server that has become free."""
+        """Send a queued request to the server that has become free."""
         self.attempt += 1
         if self.retries is not None:
             self.retries.add(server)
@@ -248,33 +248,33 @@ class UpstreamRequest:
         self._end_wait()
 
     def _end_wait(self) -> None:
-        """Resumes reading the body, and limits the new try to the deadline of all tries."""
+        """Resume reading the body, and limit the new try to the deadline of all tries."""
         if self.retries is not None:
             self.deadline = min(self.deadline, self.retries.deadline)
         if self.phase == WAITING and self.body_left:
             self._downstream.resume_body(NOT_CONNECTED)
 
     def connect(self, pool: ProxyPool, connections: ServerConnections) -> None:
-        """Opens a new connection. Until then the body is not read."""
+        """Open a new connection. Until then the body is not read."""
         self.pause(self.runtime.first_byte_deadline)  # the Connector has a shorter timeout
         self._connecting = connections
         pool.cells[pool.connects] += 1
         self._connector.connect(connections, self)
 
     def pause(self, deadline: float) -> None:
-        """Waits for a connection or for the next try. Until then the body is not read."""
+        """Wait for a connection or for the next try. Until then the body is not read."""
         self.phase = CONNECTING
         self.deadline = deadline
         self.attempt += 1
         self.pause_until_connected()
 
     def pause_until_connected(self) -> None:
-        """Stops reading the request's body."""
+        """Stop reading the request's body."""
         if self.body_left:
             self._downstream.pause_body(NOT_CONNECTED)
 
     def connect_is_slow(self) -> None:
-        """Marks a server that is slow to accept as suspect, and tries another one if allowed."""
+        """Mark a server that is slow to accept as suspect, and try another one if allowed."""
         if self.pool and self.server:
             self.pool.state.suspect(self.server.id, self.runtime.clock())
             self.make_retries().leave_slow_server()
@@ -284,7 +284,7 @@ class UpstreamRequest:
         return self.make_retries().has_untried_server() or self._stream.can_leave_region()
 
     def use_idle_connection(self, connections: ServerConnections) -> None:
-        """Takes a connection that has become idle before the request's own one is open."""
+        """Take a connection that has become idle before the request's own one is open."""
         if self.method in IDEMPOTENT or has_safe_idle(connections, self.runtime.clock()):
             self.attempt += 1
             self.connected(connections.idle.pop())
@@ -296,7 +296,7 @@ class UpstreamRequest:
         self._end_wait()
 
     def addresses(self) -> ConnectionAddresses:
-        """Returns the addresses of the client's connection, for a PROXY header."""
+        """Return the addresses of the client's connection, for a PROXY header."""
         return self._downstream.addresses()
 
     @property
@@ -306,7 +306,7 @@ class UpstreamRequest:
 
     # ------------------------------------------------------------ bodies and parsed responses
     def send_body(self, pieces: Sequence[bytes | memoryview]) -> None:
-        """Forwards a part of the request's body. `body_left` is what is still to come."""
+        """Forward a part of the request's body. `body_left` is what is still to come."""
         self.message = b""
         self._body_at = self.runtime.now
         self.paced = self.number
@@ -318,7 +318,7 @@ class UpstreamRequest:
             self.upstream.transport.writelines(pieces)
 
     def pause_body(self) -> None:
-        """Stops reading the body, because the server reads slowly."""
+        """Stop reading the body, because the server reads slowly."""
         # Once the body is complete, the client's next request must not wait for this server.
         if self.body_left:
             self._downstream.pause_body(SLOW_SERVER)
@@ -328,14 +328,14 @@ class UpstreamRequest:
         self.deadline = self.runtime.idle_deadline
 
     def response_started(self) -> None:
-        """Notes that a final head was written to the client. There are no retries after that."""
+        """Note that a final head was written to the client. There are no retries after that."""
         self.phase = STREAMING
         self.message = b""
         if self.retries is not None:
             self.retries.end()
 
     def error_received(self, data: bytes, head: ResponseHead) -> None:
-        """Evaluates a status above 400: the server has failed, or may begin a connection login."""
+        """Evaluate a status above 400: the server has failed, or may begin a connection login."""
         if head.status >= 500:
             self.count_failure(str(head.status))
         elif (
@@ -346,18 +346,18 @@ class UpstreamRequest:
             self.private = PrivateConnections()
 
     def take_load_report(self, value: bytes) -> None:
-        """Passes the load report in a response to the pool."""
+        """Pass the load report in a response to the pool."""
         if self.pool is not None and self.server is not None:
             self.pool.take_report(self.server, value)
 
     def count_unserved(self, reason: str) -> None:
-        """Counts our own error response. `reason` is one of `own_responses.ERRORS`."""
+        """Count our own error response. `reason` is one of `own_responses.ERRORS`."""
         if self.pool is not None:
             self.pool.answered(_SERVER_ERROR, self.runtime.clock() - self.started, self.host)
             self.count_failure(reason)
 
     def count_failure(self, kind: str) -> None:
-        """Counts a failure for control, with details of the request. See `FailedRequest.kind`."""
+        """Count a failure for control, with details of the request. See `FailedRequest.kind`."""
         if self.pool is None or self.is_check:
             return
         server_id = self.server.id if self.server is not None else ""
@@ -365,7 +365,7 @@ class UpstreamRequest:
         self.runtime.failures.add(self.pool.name, server_id, kind, self.host, self.message, peer)
 
     def protocol_switched(self, upstream: Upstream, data: bytes, head: ResponseHead) -> None:
-        """Forwards and counts a 101 response. Raises HttpError if the client did not ask for it."""
+        """Forward and count a 101 response. Raises HttpError if the client did not ask for it."""
         self._stream.protocol_switched(upstream, data, head)
         self.response_started()
         pool = self.pool
@@ -393,7 +393,7 @@ class UpstreamRequest:
         return self.retries.tried_at if self.retries is not None else self.started
 
     def upstream_lost(self, stale: bool, unread: bool) -> None:
-        """Handles a connection that the server has closed before a complete response head.
+        """Handle a connection that the server has closed before a complete response head.
 
         Args:
             stale: The connection was idle until this request. A `repeatable` request is then sent
@@ -418,12 +418,12 @@ class UpstreamRequest:
             self._retry_or_fail("connect" if retries.unread else "reset", "upstream_closed")
 
     def upstream_refused(self, connections: ServerConnections) -> None:
-        """Handles an HTTP/2 stream that the server has refused without processing it."""
+        """Handle an HTTP/2 stream that the server has refused without processing it."""
         self.upstream = None
         self.make_retries().after_refusal(connections)
 
     def connect_failed(self, error: HttpError) -> None:
-        """Retries or fails a request that got no connection, so that nothing was sent."""
+        """Retry or fail a request that got no connection, so that nothing was sent."""
         if self._fall_back_to_http1():
             return
         if error.blame == "server" and self.pool and self.server:
@@ -431,7 +431,7 @@ class UpstreamRequest:
         self._retry_or_fail("connect", error.reason)
 
     def _fall_back_to_http1(self) -> bool:
-        """Reconnects if the server has just turned out to lack HTTP/2. Returns whether it did."""
+        """Reconnect if the server has just turned out to lack HTTP/2. Return whether it did."""
         pool = self.pool
         server = self.server
         if (
@@ -447,13 +447,13 @@ class UpstreamRequest:
         return True
 
     def upstream_failed(self, error: HttpError) -> None:
-        """Fails the request, because the server's response is invalid."""
+        """Fail the request, because the server's response is invalid."""
         self.upstream = None
         self.release_server(error.reason, str(error))
         self.fail(error.reason)
 
     def retries_status(self, status: int) -> bool:
-        """Retries the request if its pool does so for this status.
+        """Retry the request if its pool does so for this status.
 
         Returns:
             Whether the response is to be discarded.
@@ -471,7 +471,7 @@ class UpstreamRequest:
         return True
 
     def response_truncated(self, fault: str) -> None:
-        """Aborts a response whose body is invalid or was cut off by the server.
+        """Abort a response whose body is invalid or was cut off by the server.
 
         The client must notice that the body is incomplete (RFC 9112 §8).
 
@@ -488,7 +488,7 @@ class UpstreamRequest:
         self._downstream.abort(truncated=True)
 
     def make_retries(self) -> RequestRetries:
-        """Returns the state of the request's retries, which is created at the first failure."""
+        """Return the state of the request's retries, which is created at the first failure."""
         if self.retries is None:
             assert self.pool is not None
             assert self.server is not None
@@ -496,7 +496,7 @@ class UpstreamRequest:
         return self.retries
 
     def mark_paced(self) -> None:
-        """Notes that the client may be why the request is slow or fails. See `blamed`."""
+        """Note that the client may be why the request is slow or fails. See `blamed`."""
         self.paced = self.number
 
     def _retry_or_fail(self, kind: str, reason: str) -> None:
@@ -510,7 +510,7 @@ class UpstreamRequest:
         return self.runtime.now - (self.started if self.message else self._body_at)
 
     def time_out_client(self, limit: BuiltinLimit | None) -> None:
-        """Fails a request whose body is late, without blaming its server.
+        """Fail a request whose body is late, without blaming its server.
 
         Args:
             limit: The timeout that has expired; None if it was the server's own.
@@ -521,7 +521,7 @@ class UpstreamRequest:
         self.fail("request_timeout")
 
     def expire(self) -> None:
-        """Handles a deadline that has passed. The proxy's sweep calls it."""
+        """Handle a deadline that has passed. The proxy's sweep calls it."""
         if self.phase == STREAMING:
             self._downstream.report_timeout(BuiltinLimit.IDLE_TIMEOUT)
             if self.upstream is not None and self.upstream.body_left < 0:
@@ -544,7 +544,7 @@ class UpstreamRequest:
             self._retry_or_fail("timeout", "first_byte_timeout")
 
     def expire_total(self) -> None:
-        """Ends a request that has exceeded `timeouts.total`. The proxy's sweep calls it."""
+        """End a request that has exceeded `timeouts.total`. The proxy's sweep calls it."""
         # Blame the side that took most of the time: the client's body, or the server's response.
         is_client_late = (
             self.phase == WAITING
@@ -562,7 +562,7 @@ class UpstreamRequest:
             self.fail("total_timeout")
 
     def cancel(self, reason: str = "") -> None:
-        """Cancels the request in any phase; `reason` as for `release_server`."""
+        """Cancel the request in any phase; `reason` as for `release_server`."""
         self.attempt += 1
         server = self.server
         upstream = self.upstream
@@ -576,7 +576,7 @@ class UpstreamRequest:
             self.upstream = None
 
     def blamed(self, reason: str) -> str:
-        """Returns `reason` if the server is to blame for it, and "" if the client may be."""
+        """Return `reason` if the server is to blame for it, and "" if the client may be."""
         late_s = max(self._body_at - self.started, self.collected_s)
         return blamed(
             reason,
@@ -587,7 +587,7 @@ class UpstreamRequest:
         )
 
     def release_server(self, reason: str = "", fault: str = "") -> None:
-        """Stops counting the request for its server.
+        """Stop counting the request for its server.
 
         Args:
             reason: One of `own_responses.ERRORS` if the try has failed.
@@ -606,7 +606,7 @@ class UpstreamRequest:
             self.server = None
 
     def end_retries(self) -> None:
-        """Returns the request's share of the retry budget. There will be no other try."""
+        """Return the request's share of the retry budget. There will be no other try."""
         if self.retries is not None:
             self.retries.end()
             self.retries = None

@@ -28,7 +28,7 @@ class _Paths:
     __slots__ = ("_any_path", "_exact", "_lengths", "_patterns", "_prefixes", "_set")
 
     def __init__(self, routes: Iterable[tuple[int, Route]]) -> None:
-        """Raises ValueError for patterns that RE2 does not support."""
+        """Raise ValueError for patterns that RE2 does not support."""
         self._exact: Indexes = {}
         self._prefixes: Indexes = {}
         patterns: Indexes = {}

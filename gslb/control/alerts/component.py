@@ -83,7 +83,7 @@ class AlertManager(Component):
         context.directory.restore("alerts", self._restore)
 
     def _restore(self, saved: JsonObject) -> None:
-        """Passes each part of the state file to its owner, which validates it."""
+        """Pass each part of the state file to its owner, which validates it."""
         self._alerts.restore(saved.get("alerts"), time.monotonic())
         self._silences.restore(saved.get("silences", ()), *self._context.clock.resume(saved))
         self._deduplicator.restore(saved.get("sent"))
@@ -102,7 +102,7 @@ class AlertManager(Component):
             task.cancel()
 
     def tick(self, now: float) -> None:
-        """Updates the alerts, logs their changes, and queues the notifications that are due."""
+        """Update the alerts, log their changes, and queue the notifications that are due."""
         self._update_receivers()
         rules = alert_rules(self._plans.config)
         unix_s = self._context.unix_s()
@@ -147,7 +147,7 @@ class AlertManager(Component):
             self._save()
 
     def end_times(self) -> Mapping[Key, float]:
-        """Returns when the problems of the ending alerts ended, in Unix time."""
+        """Return when the problems of the ending alerts ended, in Unix time."""
         return self._alerts.end_times(time.monotonic(), self._context.unix_s())
 
     def _notify(
@@ -157,7 +157,7 @@ class AlertManager(Component):
         now: float,
         unix_s: float,
     ) -> None:
-        """Queues for each receiver the notifications that are due, and that no other node sends."""
+        """Queue for each receiver the notifications that are due, and that no other node sends."""
         now_ms = self._context.now_ms()
         ended = [event for event in self._ended.values() if event.rule in rules]
         silenced = {
@@ -179,7 +179,7 @@ class AlertManager(Component):
                 receiver.enqueue(self._notification(due))
 
     def _update_receivers(self) -> None:
-        """Starts and stops receivers as configured. Unchanged ones keep their queue."""
+        """Start and stop receivers as configured. Unchanged ones keep their queue."""
         configured = self._plans.config.alerts.receivers
         for name, receiver in list(self._receivers.items()):
             if configured.get(name) != receiver.settings:
@@ -204,7 +204,7 @@ class AlertManager(Component):
 
     # ------------------------------------------------------------ reports between nodes
     def _on_sent(self, receiver: str, notification: Notification) -> None:
-        """Records that a receiver has accepted a notification."""
+        """Record that a receiver has accepted a notification."""
         self._deduplicator.mark_sent(receiver, notification.alerts, self._context.unix_s())
         self._save()
 
@@ -235,7 +235,7 @@ class AlertManager(Component):
 
     # ------------------------------------------------------------ silence
     def silence(self, body: SilenceRequest) -> SilenceResponse:
-        """Starts a silence, or ends those of exactly this rule. Raises ChangeRefused."""
+        """Start a silence, or end those of exactly this rule. Raises ChangeRefused."""
         response = self._set_silence(self._silences, body)
         change = f"silenced for {body.for_s:g} s" if body.for_s else "no longer silenced"
         text = f"alerts {body.rule} are {change} by {body.author}"
@@ -245,11 +245,11 @@ class AlertManager(Component):
         return response
 
     def _preview_silence(self, body: SilenceRequest) -> SilenceResponse:
-        """Returns what `silence` would return, without changing anything."""
+        """Return what `silence` would return, without changing anything."""
         return self._set_silence(deepcopy(self._silences), body)
 
     def _set_silence(self, silences: Silences, request: SilenceRequest) -> SilenceResponse:
-        """Applies a request to `silences`.
+        """Apply a request to `silences`.
 
         Raises:
             ChangeRefused: The pattern is invalid or matches no rule, or there are too many

@@ -75,7 +75,7 @@ class AlertDeduplicator:
         *,
         is_edge: bool,
     ) -> None:
-        """Records a new report of another node; `rows` are the notifications that it lists."""
+        """Record a new report of another node; `rows` are the notifications that it lists."""
         peer = not is_edge, node
         if peer not in self._peers and len(self._peers) >= PEERS_MAX:
             del self._peers[min(self._peers, key=lambda key: self._peers[key])]
@@ -94,11 +94,11 @@ class AlertDeduplicator:
 
     # ------------------------------------------------------------ sending
     def _rank(self, now: float, fresh_s: float = FRESH_S) -> int:
-        """Returns the number of nodes that come before this one."""
+        """Return the number of nodes that come before this one."""
         return sum(peer < self._own_key and now - at <= fresh_s for peer, at in self._peers.items())
 
     def _wait_s(self, event: AlertEvent, now: float) -> float:
-        """Returns how long this node waits for the nodes before it to send an alert."""
+        """Return how long this node waits for the nodes before it to send an alert."""
         if event.rule == "store_unreachable":
             return self._rank(now, PEER_RETENTION_S) * WITHOUT_STORE_STEP_S
         return self._rank(now) * STEP_S
@@ -111,7 +111,7 @@ class AlertDeduplicator:
         now: float,
         unix_s: float,
     ) -> list[AlertEvent]:
-        """Returns the events that this node must send to a receiver now.
+        """Return the events that this node must send to a receiver now.
 
         Args:
             receiver: The name of the receiver.
@@ -142,7 +142,7 @@ class AlertDeduplicator:
         return due
 
     def mark_sent(self, receiver: str, alerts: Iterable[AlertEvent], unix_s: float) -> None:
-        """Records that a receiver has accepted the `alerts` of a notification."""
+        """Record that a receiver has accepted the `alerts` of a notification."""
         for alert in alerts:
             key = f"{receiver} {alert.fingerprint}"
             state = _notified_state(alert)
@@ -153,7 +153,7 @@ class AlertDeduplicator:
             self._tried.pop(f"{key} {state}", None)
 
     def awaits_resolution(self, event: AlertEvent) -> bool:
-        """Returns whether a receiver still considers this alert to be firing."""
+        """Return whether a receiver still considers this alert to be firing."""
         return any(
             key.endswith(f" {event.fingerprint}") and sent.state != RESOLVED
             for key, sent in self._sent.items()
@@ -161,7 +161,7 @@ class AlertDeduplicator:
 
     # ------------------------------------------------------------ reports and persistence
     def report(self, now: float, unix_s: float) -> list[SentNotification]:
-        """Drops expired entries, and returns the notifications that this node has sent.
+        """Drop expired entries, and return the notifications that this node has sent.
 
         The first node reports those of all nodes, for nodes that start later.
         """
@@ -180,11 +180,11 @@ class AlertDeduplicator:
         return rows[-NOTIFICATIONS_MAX:]
 
     def dump(self) -> list[SentNotification]:
-        """Returns all known notifications, for `restore` after a restart."""
+        """Return all known notifications, for `restore` after a restart."""
         return [SentNotification(key, sent.state, sent.at_s) for key, sent in self._sent.items()]
 
     def restore(self, rows: object) -> None:
-        """Restores the rows of `dump`. Invalid rows are skipped."""
+        """Restore the rows of `dump`. Invalid rows are skipped."""
         for row in _SAVED_NOTIFICATIONS.parse(rows):
             self._record(row.key, _Sent(row.state, row.at_s, own=True))
 
@@ -196,7 +196,7 @@ def _notified_state(event: AlertEvent) -> NotifiedState:
 def _needs_notification(
     event: AlertEvent, last: _Sent | None, repeat_s: float, unix_s: float
 ) -> bool:
-    """Returns whether a receiver must be sent `event`, given the `last` notification it got."""
+    """Return whether a receiver must be sent `event`, given the `last` notification it got."""
     if last is None or last.state == RESOLVED:
         return not event.ended_unix_s  # don't announce a problem that has already ended
     if event.status == "resolved" or LEVELS.index(event.level) < LEVELS.index(last.state):

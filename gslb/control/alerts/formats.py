@@ -21,7 +21,7 @@ _ENTITIES = str.maketrans({"&": "&amp;", "<": "&lt;", ">": "&gt;"})
 
 
 def link(dashboard_url: str, alert: AlertEvent) -> str:
-    """Returns a link to the start of the alert's problem on the dashboard.
+    """Return a link to the start of the alert's problem on the dashboard.
 
     Args:
         dashboard_url: `admin.url`. If it is "", so is the result.
@@ -32,7 +32,7 @@ def link(dashboard_url: str, alert: AlertEvent) -> str:
 
 
 def slack(notification: Notification) -> JsonObject:
-    """Returns the body for an incoming webhook: a line for each alert, as many as fit.
+    """Return the body for an incoming webhook: a line for each alert, as many as fit.
 
     Slack's control sequences, such as <!channel>, need a "<", which is escaped. Links are shown,
     but Slack doesn't open them.
@@ -52,7 +52,7 @@ def slack(notification: Notification) -> JsonObject:
 
 
 def pagerduty(notification: Notification, key: str) -> list[JsonObject]:
-    """Returns the events for the Events API v2, which takes one alert at a time.
+    """Return the events for the Events API v2, which takes one alert at a time.
 
     Args:
         notification: The notification.
@@ -83,7 +83,7 @@ def pagerduty(notification: Notification, key: str) -> list[JsonObject]:
 
 
 def alertmanager(notification: Notification) -> list[JsonObject]:
-    """Returns the body for /api/v2/alerts.
+    """Return the body for /api/v2/alerts.
 
     The labels are the same on every node, so Alertmanager merges the alerts of several nodes.
 
@@ -110,7 +110,7 @@ def alertmanager(notification: Notification) -> list[JsonObject]:
 
 
 def line(alert: AlertEvent) -> str:
-    """Formats an alert as one line: the problem, its impact on clients, and the next command."""
+    """Format an alert as one line: the problem, its impact on clients, and the next command."""
     status = "still firing" if alert.repeated else alert.status
     text = f"{status} ({alert.level}): {alert.text}"
     if alert.clients:
@@ -123,6 +123,6 @@ def line(alert: AlertEvent) -> str:
 
 
 def _details(alert: AlertEvent) -> dict[str, str]:
-    """Returns the optional fields of an alert that aren't empty."""
+    """Return the optional fields of an alert that aren't empty."""
     details = {"clients": alert.clients, "command": alert.command}
     return {name: text for name, text in details.items() if text}

@@ -58,14 +58,14 @@ class AlertReceiver:
         self._queue: asyncio.Queue[Notification] = asyncio.Queue(QUEUE_MAX)
 
     def enqueue(self, notification: Notification) -> None:
-        """Queues a notification; never waits."""
+        """Queue a notification, without waiting."""
         if self._queue.full():
             self._queue.get_nowait()
             self.dropped += 1
         self._queue.put_nowait(notification)
 
     async def run(self) -> None:
-        """Sends the queued notifications in order, until it is cancelled."""
+        """Send the queued notifications in order, until it is cancelled."""
         while True:
             notification = await self._queue.get()
             for send in self._requests(notification):
@@ -83,7 +83,7 @@ class AlertReceiver:
                 self._on_sent(notification)
 
     async def _send_with_retries(self, send: Request) -> bool:
-        """Tries a request up to three times; returns whether it succeeded."""
+        """Try a request up to three times; return whether it succeeded."""
         for pause_s in (*PAUSES_S, None):
             try:
                 self.error = self._without_secrets(await send())
@@ -98,7 +98,7 @@ class AlertReceiver:
         return False
 
     def _requests(self, notification: Notification) -> list[Request]:
-        """Returns the requests for a notification: one, or for PagerDuty one for each alert."""
+        """Return the requests for a notification: one, or for PagerDuty one for each alert."""
         settings = self.settings
         if settings.email is not None:
             return [partial(self._mail, settings.email, notification)]
@@ -122,7 +122,7 @@ class AlertReceiver:
         return ""
 
     async def _call_all(self, urls: Sequence[str], body: Sequence[JsonObject]) -> str:
-        """Sends to every Alertmanager of a cluster, and returns the errors of those that failed.
+        """Send to every Alertmanager of a cluster, and return the errors of those that failed.
 
         One success is enough, because the next reminder reaches the others.
 
@@ -156,7 +156,7 @@ class AlertReceiver:
         return ""
 
     def _without_secrets(self, text: str) -> str:
-        """Redacts secrets: a response may echo the request, and errors contain URLs."""
+        """Redact secrets: a response may echo the request, and errors contain URLs."""
         settings = self.settings
         # The parts after the host, one by one, because JSON may have escaped the slashes.
         slack = re.split("[/?&=]", settings.slack or "")[3:]
@@ -185,7 +185,7 @@ class AlertReceiver:
 
 
 def _mail(settings: EmailSection, notification: Notification, timeout_s: float) -> None:
-    """Sends one email. Runs in a thread. Raises smtplib.SMTPException or OSError."""
+    """Send one email. Runs in a thread. Raises smtplib.SMTPException or OSError."""
     mail = EmailMessage()
     mail["Subject"] = f"[gslb {notification.cluster}] {notification.subject}"
     mail["From"] = settings.sender
@@ -210,7 +210,7 @@ def _mail(settings: EmailSection, notification: Notification, timeout_s: float) 
 
 
 def _log_in(server: smtplib.SMTP, user: str, password: str) -> None:
-    """Authenticates with the mail server. Raises smtplib.SMTPException or OSError."""
+    """Authenticate with the mail server. Raises smtplib.SMTPException or OSError."""
     if f"{user}{password}".isascii():
         server.login(user, password)
         return

@@ -93,7 +93,7 @@ class Alerts:
         now: float,
         unix_s: float = 0.0,
     ) -> list[AlertEvent]:
-        """Updates the alerts, and returns an event for each change.
+        """Update the alerts, and return an event for each change.
 
         Args:
             problems: All current problems. Those without a rule are ignored.
@@ -145,7 +145,7 @@ class Alerts:
         return events + self._resolve(active, rules, now, unix_s)
 
     def _track(self, key: Key, problem: ClusterProblem, now: float, unix_s: float) -> _Alert:
-        """Creates or updates the alert of an active problem, and returns it."""
+        """Create or update the alert of an active problem, and return it."""
         if key not in self._alerts:
             self._alerts[key] = _Alert(
                 AlertState.PENDING, now, now - max(0.0, unix_s - problem.since_unix_s), ""
@@ -167,7 +167,7 @@ class Alerts:
     def _resolve(
         self, active: Collection[Key], rules: Mapping[str, AlertRule], now: float, unix_s: float
     ) -> list[AlertEvent]:
-        """Resolves the alerts whose problems have been gone for `keep_s`."""
+        """Resolve the alerts whose problems have been gone for `keep_s`."""
         events = []
         for key in [key for key in self._alerts if key not in active]:
             alert = self._alerts[key]
@@ -185,7 +185,7 @@ class Alerts:
         return events
 
     def _within_limit(self, problems: Mapping[Key, ClusterProblem]) -> dict[Key, ClusterProblem]:
-        """Returns the problems that fit within ALERTS_MAX.
+        """Return the problems that fit within ALERTS_MAX.
 
         Those of existing alerts come first, because these alerts would otherwise seem resolved.
         """
@@ -200,7 +200,7 @@ class Alerts:
         return admitted
 
     def end_times(self, now: float, unix_s: float) -> dict[Key, float]:
-        """Returns when the problems of the ending alerts ended, in Unix time."""
+        """Return when the problems of the ending alerts ended, in Unix time."""
         return {
             key: unix_s - (now - alert.since)
             for key, alert in self._alerts.items()
@@ -208,7 +208,7 @@ class Alerts:
         }
 
     def firing(self, now: float, unix_s: float) -> list[AlertEvent]:
-        """Returns an event for each firing alert, except for current symptoms of other problems."""
+        """Return an event for each firing alert, except for current symptoms of other problems."""
         return [
             self._event("firing", key, alert, now, unix_s)
             for key, alert in self._alerts.items()
@@ -243,13 +243,13 @@ class Alerts:
         )
 
     def fingerprint(self, rule: str, subject: str) -> str:
-        """Returns the alert's identity, which is the same on every node."""
+        """Return the alert's identity, which is the same on every node."""
         return hashlib.blake2b(
             f"{self._cluster}\n{rule}\n{subject}".encode(), digest_size=8
         ).hexdigest()
 
     def describe(self, now: float) -> list[AlertSummary]:
-        """Returns every alert for display: firing, ending, then pending, each oldest first."""
+        """Return every alert for display: firing, ending, then pending, each oldest first."""
         rank = {AlertState.FIRING: 0, AlertState.ENDING: 1, AlertState.PENDING: 2}
         alerts = sorted(self._alerts.items(), key=lambda item: (rank[item[1].state], item[1].began))
         summaries = []
@@ -276,7 +276,7 @@ class Alerts:
 
     # ------------------------------------------------------------ persistence
     def dump(self, now: float) -> list[SavedAlert]:
-        """Returns the alerts that have fired, for `restore` after a restart."""
+        """Return the alerts that have fired, for `restore` after a restart."""
         return [
             SavedAlert(rule, subject, alert.text, alert.level, age_s=now - alert.began)
             for (rule, subject), alert in self._alerts.items()
@@ -284,7 +284,7 @@ class Alerts:
         ]
 
     def restore(self, rows: object, now: float) -> None:
-        """Restores the rows of `dump` after a restart. Invalid rows are skipped.
+        """Restore the rows of `dump` after a restart. Invalid rows are skipped.
 
         No alert is resolved until this node has had time to receive the reports of the others.
         """
@@ -296,12 +296,12 @@ class Alerts:
 
 
 def _worst(level: AlertLevel, other: AlertLevel | None) -> AlertLevel:
-    """Returns the more severe of two levels."""
+    """Return the more severe of two levels."""
     return worst_level((level, other or level))
 
 
 def headline(events: Iterable[AlertEvent]) -> str:
-    """Summarizes events in one line, such as the subject of an email."""
+    """Summarize events in one line, such as the subject of an email."""
     all_events = list(events)
     status = "firing" if any(event.status == "firing" for event in all_events) else "resolved"
     names = ", ".join(dict.fromkeys(f"{event.rule} {event.subject}" for event in all_events))

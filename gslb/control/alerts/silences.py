@@ -23,7 +23,7 @@ TOMBSTONE_MS = 86_400_000
 
 
 def _check_pattern(rule: str) -> str:
-    """Raises ValueError for a pattern that would be slow to match."""
+    """Raise ValueError for a pattern that would be slow to match."""
     wildcard_matcher(rule)
     return rule
 
@@ -56,7 +56,7 @@ class Silences(LwwMap[Silence]):
         super().__init__(node, SILENCES_MAX, _SILENCE.parse, ("until_ms",))
 
     def set(self, rule: str, until_ms: int, *, reason: str, author: str, now_ms: int) -> None:
-        """Begins a silence of `rule`, or ends it if `until_ms` is now or before.
+        """Begin a silence of `rule`, or end it if `until_ms` is now or before.
 
         Raises ValueError if there are too many, or if `rule` has too many wildcards.
         """
@@ -69,11 +69,11 @@ class Silences(LwwMap[Silence]):
             raise ValueError(f"the limit of {SILENCES_MAX} silences is reached: end one first")
 
     def purge(self, now_ms: int) -> None:
-        """Drops silences that ended more than a day ago."""
+        """Drop silences that ended more than a day ago."""
         for rule, silence in list(self.entries.items()):
             if silence.until_ms + TOMBSTONE_MS < now_ms:
                 del self.entries[rule]
 
     def covers(self, rule: str, now_ms: int) -> bool:
-        """Returns whether an active silence matches this rule."""
+        """Return whether an active silence matches this rule."""
         return any(wildcard_matcher(silence.rule)(rule) for silence in self.active(now_ms))

@@ -96,7 +96,7 @@ class Autoscaler(Component):
 
     # ------------------------------------------------------------ lifecycle
     def configure(self, plan: Plan) -> None:
-        """Applies a Plan. A pool whose rule is unchanged keeps its measurements."""
+        """Apply a Plan. A pool whose rule is unchanged keeps its measurements."""
         self._balancer = plan.balancer
         self._peers.region = self._context.region
         pools = {} if plan.balancer is None else plan.balancer.pools
@@ -114,7 +114,7 @@ class Autoscaler(Component):
             self._pools[name].configure(rule)
 
     async def run(self) -> None:
-        """Scales the pools until it is cancelled. A slow driver delays only its own call."""
+        """Scale the pools until it is cancelled. A slow driver delays only its own call."""
         while True:
             await asyncio.sleep(TICK_S)
             if self._balancer is not None and self._pools:
@@ -133,7 +133,7 @@ class Autoscaler(Component):
             self._peers.receive(reports, now)
 
     def _with_peers(self, name: str, view: PoolView, problem: str) -> PoolView:
-        """Returns `view` with the reports of the region's other nodes added."""
+        """Return `view` with the reports of the region's other nodes added."""
         load = view.load
         active = max(load.active, 1)
         connections = load.connections or 0.0
@@ -159,7 +159,7 @@ class Autoscaler(Component):
                 self._scale(name, own_view, problem, now)
 
     def _scale(self, name: str, own_view: PoolView, problem: str, now: float) -> None:
-        """Runs the reconciler of one pool, and starts the actions that it returns."""
+        """Run the reconciler of one pool, and start the actions that it returns."""
         reconciler = self._pools[name]
         view = own_view
         if reconciler.rule.driver.lists:
@@ -189,7 +189,7 @@ class Autoscaler(Component):
             )
 
     def _start_task(self, work: Coroutine[Any, Any, None], on_done: Callable[[], None]) -> None:
-        """Starts a task, and calls `on_done` when it ends for any reason."""
+        """Start a task, and call `on_done` when it ends for any reason."""
         task = run_once("scaling", work)
         self._tasks.add(task)
 
@@ -201,12 +201,12 @@ class Autoscaler(Component):
 
     @staticmethod
     def _finish_call(reconciler: Reconciler, action: ScalingAction) -> None:
-        """Marks a call as interrupted, unless the reconciler has received its result."""
+        """Mark a call as interrupted, unless the reconciler has received its result."""
         reconciler.interrupted(action, time.monotonic())
 
     # ------------------------------------------------------------ the registry
     async def _change_registry(self, pool: str, actions: Iterable[ScalingAction]) -> None:
-        """Registers, drains and removes machines. The reconciler repeats actions that fail."""
+        """Register, drain and remove machines. The reconciler repeats actions that fail."""
         for action in actions:
             for machine in action.machines:
                 key = ServerKey(pool, machine.server_id)
@@ -226,7 +226,7 @@ class Autoscaler(Component):
                     )
 
     async def _register(self, pool: str, machine: Machine) -> str:
-        """Adds a machine to the pool, and returns a description of the outcome."""
+        """Add a machine to the pool, and return a description of the outcome."""
         try:
             await self.registry.register(
                 ServerKey(pool, machine.server_id), machine.host, machine.port, machine.settings
@@ -236,7 +236,7 @@ class Autoscaler(Component):
         return f"{machine.server_id} registered"
 
     def _on_server_removed(self, key: ServerKey) -> None:
-        """Terminates a server that an operator has removed, if the driver started it."""
+        """Terminate a server that an operator has removed, if the driver started it."""
         reconciler = self._pools.get(key.pool)
         if reconciler is None:
             return
@@ -247,7 +247,7 @@ class Autoscaler(Component):
 
     # ------------------------------------------------------------ the driver
     async def _call(self, pool: str, action: ScalingAction) -> None:
-        """Calls the driver, and passes the result to the reconciler."""
+        """Call the driver, and pass the result to the reconciler."""
         reconciler = self._pools[pool]
         event = self._event(pool, action)
         if action.verb == "terminate":
@@ -283,7 +283,7 @@ class Autoscaler(Component):
             )
 
     async def _terminate(self, reconciler: Reconciler, machine: Machine, event: DriverCall) -> None:
-        """Removes a drained machine from the registry, and calls the driver to terminate it."""
+        """Remove a drained machine from the registry, and call the driver to terminate it."""
         failure = ""
         try:
             with contextlib.suppress(ChangeRefused):  # already removed
@@ -304,13 +304,13 @@ class Autoscaler(Component):
 
     # ------------------------------------------------------------ state and events
     def _restore(self, document: JsonObject) -> None:
-        """Reads the journals that `_save` wrote."""
+        """Read the journals that `_save` wrote."""
         state = from_json(SavedScaling, document)
         self._peers.known = state.peers
         self._saved_journals = dict(state.pools)
 
     def _save(self) -> bool:
-        """Saves all journals, and returns whether they were written to disk."""
+        """Save all journals, and return whether they were written to disk."""
         now = time.monotonic()
         pools = {
             **self._saved_journals,
@@ -323,7 +323,7 @@ class Autoscaler(Component):
         return saved
 
     def _event(self, pool: str, action: ScalingAction) -> DriverCall:
-        """Returns the object that is sent to the driver, and listed in `/scaling`."""
+        """Return the object that is sent to the driver, and listed in `/scaling`."""
         decision = action.decision
         server = None
         if action.verb == "terminate":
@@ -360,7 +360,7 @@ class Autoscaler(Component):
 
     # ------------------------------------------------------------ status and metrics
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
-        """Reports pools that can't be scaled, and servers that gslb didn't start."""
+        """Report pools that can't be scaled, and servers that gslb didn't start."""
         region = self._context.region
         command = f"gslb scaling --region {region}"
         for name, reconciler in self._pools.items():
@@ -384,7 +384,7 @@ class Autoscaler(Component):
             put("gslb_scaling_events_total", count, pool=pool, action=action, result=result)
 
     def overview(self) -> ScalingOverview:
-        """Returns the body of `/scaling`."""
+        """Return the body of `/scaling`."""
         now = time.monotonic()
         pools = {name: reconciler.describe(now) for name, reconciler in self._pools.items()}
         return ScalingOverview(pools, list(reversed(self.events)))
@@ -393,7 +393,7 @@ class Autoscaler(Component):
 def offered_servers(
     pool: str, response: Mapping[str, object]
 ) -> tuple[list[OfferedServer], list[str]]:
-    """Parses the driver's response to `up` or `list`.
+    """Parse the driver's response to `up` or `list`.
 
     Returns:
         The valid servers, and an error message for each invalid entry.
@@ -412,7 +412,7 @@ def offered_servers(
 
 
 def _parse_server(pool: str, fields: object) -> OfferedServer:
-    """Parses one entry of `servers`. Raises ChangeRefused if it is invalid."""
+    """Parse one entry of `servers`. Raises ChangeRefused if it is invalid."""
     if not isinstance(fields, dict):
         raise ChangeRefused("it is not an object", 400)
     settings = {**fields, "pool": pool}
@@ -428,7 +428,7 @@ def _parse_server(pool: str, fields: object) -> OfferedServer:
 
 
 def shortened(texts: list[str]) -> Iterator[str]:
-    """Yields the first PROBLEMS_MAX texts, followed by the number of those omitted."""
+    """Yield the first PROBLEMS_MAX texts, followed by the number of those omitted."""
     yield from texts[:PROBLEMS_MAX]
     if len(texts) > PROBLEMS_MAX:
         yield f"{len(texts) - PROBLEMS_MAX} more"

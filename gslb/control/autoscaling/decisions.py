@@ -79,17 +79,17 @@ class Scaler:
         self.down_from = -math.inf
 
     def add(self, load: Load, now: float) -> None:
-        """Adds a sample, and discards those that have left the window."""
+        """Add a sample, and discard those that have left the window."""
         self._loads.append((now, load))
         while len(self._loads) > 1 and self._loads[1][0] <= now - self.rule.window_s:
             self._loads.popleft()  # one older sample stays: it shows that the window is full
 
     def forget(self) -> None:
-        """Discards all samples, which starts a new window."""
+        """Discard all samples, which starts a new window."""
         self._loads.clear()
 
     def decide(self, now: float) -> ScalingDecision | None:
-        """Evaluates the window, and starts the cooldowns if it returns a decision."""
+        """Evaluate the window, and start the cooldowns if it returns a decision."""
         if not self._loads or now - self._loads[0][0] < self.rule.window_s:
             return None
         load = self._loads[-1][1]
@@ -99,14 +99,14 @@ class Scaler:
         return decision
 
     def begin(self, action: str, now: float) -> None:
-        """Starts the cooldowns and a new window after scaling "up" or "down"."""
+        """Start the cooldowns and a new window after scaling "up" or "down"."""
         self._loads.clear()
         self.down_from = now + self.rule.cooldown.down_s
         if action == "up":
             self.up_from = now + self.rule.cooldown.up_s
 
     def _enforce_limits(self, load: Load, now: float) -> ScalingDecision | None:
-        """Corrects a number of servers outside `min` and `max`, regardless of the load.
+        """Correct a number of servers outside `min` and `max`, regardless of the load.
 
         A pool counts as too small only if it was below `min` during the whole window.
         """
@@ -124,7 +124,7 @@ class Scaler:
         return None
 
     def _evaluate_load(self, load: Load, now: float) -> ScalingDecision | None:
-        """Compares the mean load with the thresholds."""
+        """Compare the mean load with the thresholds."""
         rule = self.rule
         count = load.servers
         metrics = list(self._compare_metrics())
@@ -145,13 +145,13 @@ class Scaler:
         return None
 
     def mean(self, name: str) -> float | None:
-        """Returns the mean of a metric over the window; None unless most samples have it."""
+        """Return the mean of a metric over the window; None unless most samples have it."""
         samples = (getattr(load, name) for _, load in self._loads)
         values = [value for value in samples if value is not None]
         return sum(values) / len(values) if len(values) * 2 > len(self._loads) else None
 
     def _compare_metrics(self) -> Iterator[tuple[float, bool, str]]:
-        """Compares each metric that has a threshold with its thresholds.
+        """Compare each metric that has a threshold with its thresholds.
 
         Yields:
             The ratio of the mean to the upper threshold, whether the mean is below the lower
@@ -181,7 +181,7 @@ class Scaler:
             yield ratio, is_low, f"{label} {mean:.4g}{unit}, {comparison} ({scope})"
 
     def _is_enough(self, load: Load, removed: int) -> bool:
-        """Returns whether the remaining servers would stay within the upper thresholds."""
+        """Return whether the remaining servers would stay within the upper thresholds."""
         remaining = load.active - removed
         for name in _DIVISIBLE_METRICS:
             high = getattr(self.rule.up, name)
@@ -195,7 +195,7 @@ class Scaler:
         return True
 
     def describe(self, now: float) -> PoolLoad:
-        """Returns the last sample, the means over the window, and the remaining cooldowns."""
+        """Return the last sample, the means over the window, and the remaining cooldowns."""
         last = self._loads[-1][1] if self._loads else None
         return PoolLoad(
             servers=last.servers if last else None,

@@ -53,12 +53,12 @@ class MachineJournal:
         self._serial = itertools.count(1)
 
     def new_id(self, at: float) -> str:
-        """Returns a new id for a call at the Unix time `at`."""
+        """Return a new id for a call at the Unix time `at`."""
         return f"{self.name}/{iso_time(at)}/{next(self._serial)}"
 
     # ------------------------------------------------------------ queries
     def running(self) -> Iterator[Machine]:
-        """Yields the machines that have not been terminated."""
+        """Yield the machines that have not been terminated."""
         return (machine for machine in self.machines.values() if not machine.terminated)
 
     @property
@@ -72,11 +72,11 @@ class MachineJournal:
         )
 
     def missing(self) -> int:
-        """Returns how many machines may exist that have not been seen yet."""
+        """Return how many machines may exist that have not been seen yet."""
         return sum(request.missing for request in self.start_requests.values())
 
     def total(self, servers: Iterable[str]) -> int:
-        """Returns how many machines may exist, including all that the driver may have started.
+        """Return how many machines may exist, including all that the driver may have started.
 
         Args:
             servers: The ids of the pool's servers.
@@ -85,11 +85,11 @@ class MachineJournal:
         return len(server_ids) + self.missing() + len(self.unknown)
 
     def open_request(self) -> StartRequest | None:
-        """Returns the request that no response has settled yet. There is at most one."""
+        """Return the request that no response has settled yet. There is at most one."""
         return next((request for request in self.start_requests.values() if request.is_open), None)
 
     def last_request(self) -> StartRequest | None:
-        """Returns the newest completed request whose servers are still needed."""
+        """Return the newest completed request whose servers are still needed."""
         running = {machine.request_id for machine in self.running() if not machine.terminating}
         for request in reversed(self.start_requests.values()):
             if not request.is_open and (request.missing or request.id in running):
@@ -97,13 +97,13 @@ class MachineJournal:
         return None
 
     def replaced(self) -> set[str]:
-        """Returns the ids of the dead servers that have been replaced."""
+        """Return the ids of the dead servers that have been replaced."""
         settled = (request for request in self.start_requests.values() if not request.is_open)
         return {server_id for request in settled for server_id in request.replaces}
 
     # ------------------------------------------------------------ start requests
     def add_request(self, count: int, at: float, now: float) -> StartRequest:
-        """Adds a request for `count` servers at the Unix time `at`."""
+        """Add a request for `count` servers at the Unix time `at`."""
         request = StartRequest(self.new_id(at), count, at, now)
         self.start_requests[request.id] = request
         if len(self.start_requests) > REQUESTS_MAX:
@@ -112,7 +112,7 @@ class MachineJournal:
         return request
 
     def begin(self, request: StartRequest, now: float) -> None:
-        """Records that a request is being sent. From now on, its servers may exist."""
+        """Record that a request is being sent. From now on, its servers may exist."""
         request.missing = self.missing_during(request)
         request.at = now
         request.tries += 1
@@ -121,7 +121,7 @@ class MachineJournal:
         self.changed = True
 
     def missing_during(self, request: StartRequest) -> int:
-        """Returns how many unseen machines may exist once the request is sent again.
+        """Return how many unseen machines may exist once the request is sent again.
 
         A driver that can list its machines is queried before each attempt. Any other driver may
         start new servers at each attempt.
@@ -129,7 +129,7 @@ class MachineJournal:
         return request.count - request.found if self.lists else request.missing + request.count
 
     def fail(self, request: StartRequest, now: float, *, ambiguous: bool) -> None:
-        """Records a failed call. With `ambiguous`, the driver may still have started servers."""
+        """Record a failed call. With `ambiguous`, the driver may still have started servers."""
         request.calling = False
         request.retry_at = now + backoff_s(request.tries)
         if not ambiguous and not self.lists:
@@ -143,7 +143,7 @@ class MachineJournal:
         pool: Mapping[str, PoolServer],
         refusal: Refusal,
     ) -> tuple[list[Machine], list[str]]:
-        """Records the driver's successful response to a request.
+        """Record the driver's successful response to a request.
 
         Args:
             request: The request.
@@ -178,14 +178,14 @@ class MachineJournal:
         return started, refused
 
     def _settle(self, request: StartRequest) -> None:
-        """Records that a request will produce no more servers."""
+        """Record that a request will produce no more servers."""
         if request.missing and not request.calling:
             request.missing = 0
             request.replaces = request.replaces[: request.found]
             self.changed = True
 
     def adopt(self, request: StartRequest, server: OfferedServer) -> Machine:
-        """Adds a server that a request has started to the journal."""
+        """Add a server that a request has started to the journal."""
         machine = Machine(
             server.server_id, server.host, server.port, request.id, dict(server.settings)
         )
@@ -203,7 +203,7 @@ class MachineJournal:
         pool: Mapping[str, PoolServer],
         refusal: Refusal,
     ) -> str:
-        """Returns why the request can't have started this server; "" if it can have."""
+        """Return why the request can't have started this server; "" if it can have."""
         address = (offered.host, offered.port)
         for machine in self.running():
             if machine.server_id == offered.server_id or machine.address == address:
@@ -219,7 +219,7 @@ class MachineJournal:
 
     # ------------------------------------------------------------ other nodes of the region
     def learn(self, start_requests: Iterable[PeerStartRequest], now: float) -> None:
-        """Adds the requests of other nodes, to recognize their servers in the driver's list."""
+        """Add the requests of other nodes, to recognize their servers in the driver's list."""
         for request in start_requests:
             if request.id not in self.start_requests and len(self.start_requests) < REQUESTS_MAX:
                 self.start_requests[request.id] = StartRequest(
@@ -234,7 +234,7 @@ class MachineJournal:
                 self.changed = True
 
     def shared_requests(self) -> list[PeerStartRequest]:
-        """Returns the requests whose servers may be running, newest first, for other nodes."""
+        """Return the requests whose servers may be running, newest first, for other nodes."""
         machine_counts = Counter(machine.request_id for machine in self.running())
         shared = []
         for request in reversed(self.start_requests.values()):
@@ -246,7 +246,7 @@ class MachineJournal:
         return shared
 
     def terminating(self) -> list[tuple[str, str]]:
-        """Returns (server id, request id) of each machine marked for removal, newest first."""
+        """Return (server id, request id) of each machine marked for removal, newest first."""
         return [
             (machine.server_id, machine.request_id)
             for machine in reversed(self.machines.values())
@@ -264,7 +264,7 @@ class MachineJournal:
         now: float,
         is_follower: bool = False,
     ) -> list[Machine]:
-        """Reconciles the journal with the driver's list of machines.
+        """Reconcile the journal with the driver's list of machines.
 
         An empty list proves nothing, because a driver without permissions also returns one.
         Machines that a request started in excess of its count are terminated. If a machine of the
@@ -324,13 +324,13 @@ class MachineJournal:
         return adopted
 
     def _requests_with_unlisted_machines(self, servers: Iterable[OfferedServer]) -> set[str]:
-        """Returns the ids of the requests that have a running machine outside `servers`."""
+        """Return the ids of the requests that have a running machine outside `servers`."""
         machines = map(self._find_machine, servers)
         listed = {machine.server_id for machine in machines if machine is not None}
         return {machine.request_id for machine in self.running() if machine.server_id not in listed}
 
     def _find_machine(self, server: OfferedServer) -> Machine | None:
-        """Returns the machine in the journal that corresponds to a server of the driver."""
+        """Return the machine in the journal that corresponds to a server of the driver."""
         address = (server.host, server.port)
         machine = self.machines.get(server.server_id)
         if machine is not None and (
@@ -345,7 +345,7 @@ class MachineJournal:
             self.changed = True
 
     def _mark_unlisted_terminated(self, listed: set[str], now: float, *, is_follower: bool) -> None:
-        """Marks machines as terminated once the driver no longer lists them.
+        """Mark machines as terminated once the driver no longer lists them.
 
         This applies to those that another node terminates, or that the driver failed to terminate.
         """
@@ -359,7 +359,7 @@ class MachineJournal:
                 self.changed = True
 
     def expire(self, now: float) -> None:
-        """Settles old requests, and drops machines that were terminated long ago."""
+        """Settle old requests, and drop machines that were terminated long ago."""
         for request in self.start_requests.values():
             if now >= request.at + FORGET_S:
                 self._settle(request)
@@ -371,7 +371,7 @@ class MachineJournal:
 
     # ------------------------------------------------------------ removing machines
     def mark_terminating(self, machine: Machine, until: float, *, dismissed: bool = False) -> None:
-        """Marks a machine for removal.
+        """Mark a machine for removal.
 
         Args:
             machine: The machine that is no longer needed.
@@ -385,7 +385,7 @@ class MachineJournal:
         self.changed = True
 
     def record_termination(self, machine: Machine, reason: str, now: float) -> None:
-        """Records the result of a `terminate` call, which is repeated until it succeeds.
+        """Record the result of a `terminate` call, which is repeated until it succeeds.
 
         `reason` is the error, or "" after a success.
         """
@@ -402,7 +402,7 @@ class MachineJournal:
 
     # ------------------------------------------------------------ serialization
     def dump(self, now: float) -> SavedJournal:
-        """Returns a copy of the journal to save.
+        """Return a copy of the journal to save.
 
         Times are relative to `now`, because a reboot resets the monotonic clock.
         """
@@ -412,18 +412,18 @@ class MachineJournal:
         )
 
     def restore(self, saved: SavedJournal, now: float) -> None:
-        """Loads the result of `dump`."""
+        """Load the result of `dump`."""
         self.start_requests = {request.id: request.shifted(now) for request in saved.start_requests}
         self.machines = {machine.server_id: machine.shifted(now) for machine in saved.machines}
 
 
 def _is_same_server(offered: OfferedServer, server: PoolServer) -> bool:
-    """Returns whether two servers have the same id or the same address."""
+    """Return whether two servers have the same id or the same address."""
     if offered.server_id == server.server_id:
         return True
     return (offered.host, offered.port) == (server.host, server.port)
 
 
 def backoff_s(tries: int) -> float:
-    """Returns the delay after `tries` consecutive failures."""
+    """Return the delay after `tries` consecutive failures."""
     return float(min(RETRY_S * 2 ** min(tries - 1, 10), RETRY_MAX_S))

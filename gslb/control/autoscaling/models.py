@@ -91,7 +91,7 @@ class StartRequest:
     calling: bool = False  # a call is in progress
 
     def shifted(self, offset_s: float) -> StartRequest:
-        """Returns a copy for another clock, without the state of the current attempt."""
+        """Return a copy for another clock, without the state of the current attempt."""
         return replace(
             self,
             at=self.at + offset_s,
@@ -131,7 +131,7 @@ class Machine:
         return f"{self.request_id}/{self.server_id}"
 
     def shifted(self, offset_s: float) -> Machine:
-        """Returns a copy for another clock, without the state of the current attempt."""
+        """Return a copy for another clock, without the state of the current attempt."""
         return replace(
             self,
             until=self.until + offset_s,

@@ -41,7 +41,7 @@ class PoolViews:
     def measure(
         self, balancer: Balancer, names: Iterable[str], now: float, at: float
     ) -> Iterator[tuple[str, PoolView]]:
-        """Measures pools, and yields the name and the view of each.
+        """Measure pools, and yield the name and the view of each.
 
         Args:
             balancer: The balancer of the current Plan.
@@ -90,7 +90,7 @@ class PoolViews:
             yield name, view
 
     def _servers(self, pool: Pool, declared: Pool, forced: set[str]) -> Mapping[str, PoolServer]:
-        """Returns a pool's servers. Those that an override takes out of use count as draining."""
+        """Return a pool's servers. Those that an override takes out of use count as draining."""
         states = self._publisher.status.servers
         rows = self._registry.rows
         declared_ids = {server.id for server in declared.servers}
@@ -116,7 +116,7 @@ class PoolViews:
 def _load(
     servers: int, active: int, samples: list[tuple[ServerStats, ServerStats]], elapsed_s: float
 ) -> Load:
-    """Computes a pool's load from each server's counters now and `elapsed_s` ago."""
+    """Compute a pool's load from each server's counters now and `elapsed_s` ago."""
     responses = sum(new.answers - old.answers for new, old in samples)
     response_time_s = sum(new.seconds - old.seconds for new, old in samples)
     cpus = [new.cpu for new, _ in samples if new.cpu is not None]

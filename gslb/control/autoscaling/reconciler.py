@@ -102,14 +102,14 @@ class Reconciler:
         self._list_problem = ""
 
     def configure(self, rule: ScalingRule) -> None:
-        """Applies a rule. The journal is kept, and so are the samples if the rule is unchanged."""
+        """Apply a rule. The journal is kept, and so are the samples if the rule is unchanged."""
         if rule != self.rule:
             self.rule = rule
             self.scaler = Scaler(rule)
             self.journal.lists = rule.driver.lists
 
     def restore(self, saved: SavedJournal, now: float) -> None:
-        """Loads a saved journal."""
+        """Load a saved journal."""
         self.journal.restore(saved, now)
         request = self.journal.open_request()
         if request is not None:
@@ -118,7 +118,7 @@ class Reconciler:
 
     # ------------------------------------------------------------ deciding
     def decide(self, view: PoolView, now: float) -> list[ScalingAction]:
-        """Returns the actions to perform now.
+        """Return the actions to perform now.
 
         The caller reports the result of each call to the driver with `started`, `listed`,
         `list_failed`, `interrupted`, or the journal's `fail` or `record_termination`.
@@ -139,7 +139,7 @@ class Reconciler:
         return actions
 
     def _observe(self, view: PoolView, now: float) -> None:
-        """Updates the journal from a new view of the pool."""
+        """Update the journal from a new view of the pool."""
         self._view = view
         journal = self.journal
         journal.expire(now)
@@ -173,7 +173,7 @@ class Reconciler:
                 journal.changed = True
 
     def _adopt_self_registered(self) -> None:
-        """Attributes servers that registered themselves to requests, if the driver can't list."""
+        """Attribute servers that registered themselves to requests, if the driver can't list."""
         journal = self.journal
         for request in journal.start_requests.values():
             for server in self._view.servers.values():
@@ -188,7 +188,7 @@ class Reconciler:
                     )
 
     def _check_dns_answer(self, discovered: int, now: float) -> str:
-        """Returns a problem if DNS suddenly has fewer servers: its answer may be incomplete."""
+        """Return a problem if DNS suddenly has fewer servers: its answer may be incomplete."""
         peak, peak_at = self._dns_peak
         if discovered >= peak or now >= peak_at + DNS_SHRINK_S:
             self._dns_peak = discovered, now
@@ -196,7 +196,7 @@ class Reconciler:
         return f"DNS returns {discovered} servers, fewer than the previous {peak}"
 
     def _live(self) -> list[PoolServer]:
-        """Returns the servers that are neither draining nor being removed."""
+        """Return the servers that are neither draining nor being removed."""
         machines = self.journal.machines
         return [
             server
@@ -205,12 +205,12 @@ class Reconciler:
         ]
 
     def _needed(self) -> list[PoolServer]:
-        """Returns the live servers, excluding dead ones that have been replaced."""
+        """Return the live servers, excluding dead ones that have been replaced."""
         replaced = self.journal.replaced()
         return [server for server in self._live() if server.server_id not in replaced]
 
     def _health_check_problem(self, now: float) -> str:
-        """Returns why the health check seems faulty rather than the servers; "" if it doesn't."""
+        """Return why the health check seems faulty rather than the servers; "" if it doesn't."""
         live = self._live()
         last = self.journal.last_request()
         down = sum(1 for server in live if server.state is State.DOWN)
@@ -226,7 +226,7 @@ class Reconciler:
 
     # ------------------------------------------------------------ actions from the journal
     def _listings(self, now: float) -> Iterator[ScalingAction]:
-        """Requests a list periodically, and more often while it is expected to change."""
+        """Request a list periodically, and more often while it is expected to change."""
         if self._list_failures:
             interval_s = backoff_s(self._list_failures)
         elif self.journal.expects_changes or (self._view.peers.leader and any(self._terminating())):
@@ -239,7 +239,7 @@ class Reconciler:
             yield ScalingAction("list", self.journal.new_id(self._view.at))
 
     def _registrations(self, now: float) -> Iterator[ScalingAction]:
-        """Registers machines that are missing from the pool.
+        """Register machines that are missing from the pool.
 
         Either control exited before it registered them, or the registry was locked.
         """
@@ -256,7 +256,7 @@ class Reconciler:
         return (machine for machine in self.journal.running() if machine.terminating)
 
     def _removals(self, now: float) -> Iterator[ScalingAction]:
-        """Drains marked machines, and terminates them when they are idle or at their deadline."""
+        """Drain marked machines, and terminate them when they are idle or at their deadline."""
         servers = self._view.servers
         peers = self._view.peers
         calls = sum(1 for machine in self.journal.running() if machine.calling)
@@ -316,7 +316,7 @@ class Reconciler:
             )
 
     def _dead(self, now: float) -> list[str]:
-        """Returns the servers that have been down for a whole window, and aren't replaced yet."""
+        """Return the servers that have been down for a whole window, and aren't replaced yet."""
         needed = {server.server_id for server in self._needed()}
         return [
             key
@@ -331,7 +331,7 @@ class Reconciler:
         return ScalingDecision(working, working + count, reason, (reason,)) if count > 0 else None
 
     def _dismiss_replaced(self, now: float) -> None:
-        """Marks dead machines for removal once their replacements are healthy."""
+        """Mark dead machines for removal once their replacements are healthy."""
         replaced = self.journal.replaced()
         for machine in self.journal.running():
             if (
@@ -342,7 +342,7 @@ class Reconciler:
                 self.journal.mark_terminating(machine, now)
 
     def _choose_for_removal(self, count: int) -> list[Machine]:
-        """Chooses machines to remove: first those that are down, then the least busy and newest."""
+        """Choose machines to remove: first those that are down, then the least busy and newest."""
         servers = self._view.servers
         candidates = [
             machine
@@ -359,7 +359,7 @@ class Reconciler:
     def _request_servers(
         self, decision: ScalingDecision, dead: Sequence[str], now: float
     ) -> Iterator[ScalingAction]:
-        """Repeats the open start request or sends a new one, within the limit of `room`."""
+        """Repeat the open start request or send a new one, within the limit of `room`."""
         journal = self.journal
         count = decision.desired - decision.servers
         request = journal.open_request()
@@ -383,7 +383,7 @@ class Reconciler:
         yield ScalingAction("up", request.id, request=request, decision=decision)
 
     def room(self) -> int:
-        """Returns how many more machines may be started.
+        """Return how many more machines may be started.
 
         The limit is `max` plus `step.up`, counting all machines that the driver may have started.
         """
@@ -391,7 +391,7 @@ class Reconciler:
 
     # ------------------------------------------------------------ responses of the driver
     def _refusal(self, address: Address) -> str:
-        """Returns why a machine can't have this address; "" if it can."""
+        """Return why a machine can't have this address; "" if it can."""
         if is_own_address(*address, self._view.own):
             return "gslb itself listens at this address"
         owner = self._view.owners.get(address, self._view.pool)
@@ -400,7 +400,7 @@ class Reconciler:
     def started(
         self, request: StartRequest, offered: Sequence[OfferedServer]
     ) -> tuple[list[Machine], list[str]]:
-        """Handles the driver's response to a start request.
+        """Handle the driver's response to a start request.
 
         Returns:
             The machines that the request started, and a message for each rejected server.
@@ -408,7 +408,7 @@ class Reconciler:
         return self.journal.record_response(request, offered, self._view.servers, self._refusal)
 
     def listed(self, servers: Sequence[OfferedServer], now: float) -> list[Machine]:
-        """Handles the driver's list of machines, and returns those that were recovered."""
+        """Handle the driver's list of machines, and return those that were recovered."""
         self._listing = False
         self._list_at = now
         self._list_failures = 0
@@ -424,14 +424,14 @@ class Reconciler:
         )
 
     def list_failed(self, reason: str, now: float) -> None:
-        """Records that a `list` call failed. The journal stays unchanged."""
+        """Record that a `list` call failed. The journal stays unchanged."""
         self._listing = False
         self._list_at = now
         self._list_problem = reason
         self._list_failures += 1
 
     def interrupted(self, action: ScalingAction, now: float) -> None:
-        """Records that control has stopped waiting for a call. Does nothing if it has completed."""
+        """Record that control has stopped waiting for a call. Do nothing if it has completed."""
         if action.request is not None and action.request.calling:
             self.journal.fail(action.request, now, ambiguous=True)
         for machine in action.machines:
@@ -442,7 +442,7 @@ class Reconciler:
 
     # ------------------------------------------------------------ status
     def problems(self) -> list[str]:
-        """Returns a message for each problem that needs an operator."""
+        """Return a message for each problem that needs an operator."""
         problems = [self.check_problem] if self.check_problem else []
         if self._list_failures >= TRIES_MAX:
             problems.append(f"the driver can't list its servers: {self._list_problem}")
@@ -457,7 +457,7 @@ class Reconciler:
         return problems
 
     def describe(self, now: float) -> PoolScaling:
-        """Returns the pool's entry in `/scaling`."""
+        """Return the pool's entry in `/scaling`."""
         journal = self.journal
         request = journal.open_request()
         machines = [

@@ -52,7 +52,7 @@ class RegionPeers:
     def report(
         self, pools: Mapping[str, Reconciler], loads: Mapping[str, tuple[float, float]]
     ) -> dict[str, JsonObject]:
-        """Returns this node's report about the pools whose drivers can list their servers.
+        """Return this node's report about the pools whose drivers can list their servers.
 
         Other nodes read each entry as a PeerPool.
 
@@ -88,7 +88,7 @@ class RegionPeers:
 
     # ------------------------------------------------------------ queries
     def problem(self, now: float) -> str:
-        """Expires silent peers, updates `known`, and returns why the peers may be incomplete.
+        """Expire silent peers, update `known`, and return why the peers may be incomplete.
 
         The result is "" if they are complete, or if there is no shared store.
         """
@@ -112,7 +112,7 @@ class RegionPeers:
         return ""
 
     def of(self, pool: str) -> ScalingPeers:
-        """Returns the other nodes that scale a pool."""
+        """Return the other nodes that scale a pool."""
         reports = {
             name: peer.pools[pool] for name, peer in self._peers.items() if pool in peer.pools
         }
@@ -129,6 +129,6 @@ class RegionPeers:
         )
 
     def load(self, pool: str) -> tuple[float, float]:
-        """Returns the active requests and the requests per second of all other nodes."""
+        """Return the active requests and the requests per second of all other nodes."""
         loads = [peer.pools[pool].load for peer in self._peers.values() if pool in peer.pools]
         return sum(active for active, _ in loads), sum(rate for _, rate in loads)

@@ -13,7 +13,7 @@ from gslb.model import KeyPair, Plan
 
 
 def https_hosts(plan: Plan) -> frozenset[str]:
-    """Returns the hosts that clients may use with HTTPS."""
+    """Return the hosts that clients may use with HTTPS."""
     urls = (urlsplit(region.url) for region in plan.regions.values())
     return frozenset(
         (
@@ -25,13 +25,13 @@ def https_hosts(plan: Plan) -> frozenset[str]:
 
 
 def covered(hosts: Iterable[str], certificates: Iterable[CertificateInfo]) -> set[str]:
-    """Returns the hosts for which one of these certificates is valid (RFC 6125 §6.4.3)."""
+    """Return the hosts for which one of these certificates is valid (RFC 6125 §6.4.3)."""
     names = {name.lower() for info in certificates for name in info.names}
     return {host for host in hosts if {host, f"*.{host.partition('.')[2]}"} & names}
 
 
 def refuse_lost_certificates(old: Plan, new: Plan, directory: Path) -> None:
-    """Compares the certificates of two Plans, by reading their files.
+    """Compare the certificates of two Plans, by reading their files.
 
     Raises:
         ConfigError: With `new`, a host loses its certificate, or gets one that has expired.
@@ -67,7 +67,7 @@ def _pairs(plan: Plan) -> frozenset[KeyPair]:
 
 
 def _read(pairs: Iterable[KeyPair]) -> Iterator[CertificateInfo]:
-    """Skips certificates that can't be read: the reload has already reported the new ones."""
+    """Skip certificates that can't be read: the reload has already reported the new ones."""
     from gslb.http.tls.loader import read_pair  # noqa: PLC0415 - 17 MB that nodes without TLS do not need
 
     for pair in pairs:

@@ -83,7 +83,7 @@ class CertificateWatcher(Component):
             self._reload_changed()
 
     def configure(self, plan: Plan) -> None:
-        """Loads the files that the Plan names."""
+        """Load the files that the Plan names."""
         self._hosts = https_hosts(plan)
         self._find_files(plan)
         wanted: set[KeyPair | str] = {*self._users, *self._authorities}
@@ -92,7 +92,7 @@ class CertificateWatcher(Component):
         self._reload_changed()
 
     def _find_files(self, plan: Plan) -> None:
-        """Collects the key pairs with their users, and the CA files."""
+        """Collect the key pairs with their users, and the CA files."""
         config = self._plans.config
         users: dict[KeyPair, list[str]] = {}
         authorities: list[str | None] = [config.probe.ca]
@@ -119,7 +119,7 @@ class CertificateWatcher(Component):
         self._authorities = {path for path in authorities if path}
 
     def _reload_changed(self) -> None:
-        """Loads the files that have changed, and passes new keys to the receivers."""
+        """Load the files that have changed, and pass new keys to the receivers."""
         if not self._users and not self._authorities and self.keys == TlsSecrets():
             return
         from gslb.http.tls.loader import read_authorities  # noqa: PLC0415 - 17 MB that others do not need
@@ -148,7 +148,7 @@ class CertificateWatcher(Component):
     def _read_pair(
         self, pairs: Mapping[KeyPair, CertifiedKey], now: float, pair: KeyPair
     ) -> CertifiedKey:
-        """Reads the files of `pair`.
+        """Read the files of `pair`.
 
         Raises:
             TlsError: They are invalid, or worse for HTTPS clients than their entry in `pairs`.
@@ -176,7 +176,7 @@ class CertificateWatcher(Component):
     def _reload(
         self, loaded: dict[K, V], key: K, files: tuple[str, ...], read: Callable[[K], V]
     ) -> None:
-        """Sets `loaded[key]` to `read(key)` if `files` have changed, unless it raises TlsError."""
+        """Set `loaded[key]` to `read(key)` if `files` have changed, unless it raises TlsError."""
         stamp = tuple(file_stamp(path) for path in files)
         if self._stamps.get(key) == stamp:
             return
@@ -198,7 +198,7 @@ class CertificateWatcher(Component):
             emit(log, "certificate", name, "in use", f"{name} was reloaded", level=logging.INFO)
 
     def _log_expiring(self, pairs: dict[KeyPair, CertifiedKey], now: float) -> None:
-        """Logs the certificates that expire within two weeks, once a day."""
+        """Log the certificates that expire within two weeks, once a day."""
         for pair, key in pairs.items():
             left_s = key.facts.expires - now
             is_due = now - self._expiry_logged_at.get(pair, 0.0) >= LOG_INTERVAL_S
@@ -209,7 +209,7 @@ class CertificateWatcher(Component):
 
     # ------------------------------------------------------------ for operators
     def _in_use(self) -> Iterator[tuple[str, str, CertificateInfo]]:
-        """Yields the user, the name and the contents of a certificate, for each of its uses."""
+        """Yield the user, the name and the contents of a certificate, for each of its uses."""
         for pair, users in self._users.items():
             key = self.keys.pairs.get(pair)
             if key is not None:
@@ -264,7 +264,7 @@ class CertificateWatcher(Component):
 
 
 def _read_ahead(pairs: Iterable[KeyPair]) -> None:
-    """Fills the loader's cache from a thread, so that the event loop never waits for many files."""
+    """Fill the loader's cache from a thread, so that the event loop never waits for many files."""
     from gslb.http.tls.loader import read_pair  # noqa: PLC0415 - 17 MB that others do not need
 
     for pair in pairs:
@@ -273,7 +273,7 @@ def _read_ahead(pairs: Iterable[KeyPair]) -> None:
 
 
 def _metric_name(pair: KeyPair, key: CertifiedKey) -> str:
-    """Returns the first host name in a certificate, or else the name of its file."""
+    """Return the first host name in a certificate, or else the name of its file."""
     return key.facts.names[0] if key.facts.names else Path(pair.certificate).name
 
 

@@ -26,7 +26,7 @@ class CertificateUse(NamedTuple):
 
 
 def expiring_certificates(uses: Iterable[CertificateUse], days: int) -> Iterator[Problem]:
-    """Reports each certificate that expires in fewer than `days`. One that has expired pages."""
+    """Report each certificate that expires in fewer than `days`. One that has expired pages."""
     by_label: dict[str, list[CertificateUse]] = {}
     for use in uses:
         if use.left_s < days * DAY_S:

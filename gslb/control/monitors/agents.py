@@ -52,7 +52,7 @@ class AgentMonitor(Component):
             self.probes.runner.set_targets(self.targets(plan.balancer))
 
     def targets(self, balancer: Balancer) -> dict[Hashable, ProbeTarget]:
-        """Returns the agents to query, and drops the replies of agents that were removed."""
+        """Return the agents to query, and drop the replies of agents that were removed."""
         targets: dict[Hashable, ProbeTarget] = {}
         for pool in balancer.pools.values():
             if (agent := pool.agent) is not None:
@@ -73,7 +73,7 @@ class AgentMonitor(Component):
     def record_reply(
         self, key: Hashable, ok: bool, reason: str, body: bytes | None, now: float
     ) -> None:
-        """Records an agent's reply, or the error of the query."""
+        """Record an agent's reply, or the error of the query."""
         assert isinstance(key, tuple)
         server = ServerKey(str(key[1]), str(key[2]))
         agent = self._agents.get(server, _Agent(AgentReply(), "", now))
@@ -84,7 +84,7 @@ class AgentMonitor(Component):
             self._agents[server] = agent._replace(error=reason)
 
     def states(self) -> dict[str, State]:
-        """Returns the states that agents set for their servers, by `pool/server id`."""
+        """Return the states that agents set for their servers, by `pool/server id`."""
         return {
             str(key): agent.reply.state
             for key, agent in self._agents.items()
@@ -92,7 +92,7 @@ class AgentMonitor(Component):
         }
 
     def shares(self, now: float) -> dict[ServerKey, float]:
-        """Returns the weight factors that agents request, by pool and server id.
+        """Return the weight factors that agents request, by pool and server id.
 
         Each change makes a new Plan, so the factors are rounded, and change at most once in
         SHARES_APART_S.
@@ -106,7 +106,7 @@ class AgentMonitor(Component):
         return self._shares
 
     def rows(self, now: float) -> dict[str, AgentStatus]:
-        """Returns each agent's last reply for display, by `pool/server id`."""
+        """Return each agent's last reply for display, by `pool/server id`."""
         return {
             str(key): AgentStatus(agent.reply.text, agent.error, round(now - agent.replied_at, 1))
             for key, agent in self._agents.items()
@@ -114,5 +114,5 @@ class AgentMonitor(Component):
 
 
 def _round_share(share: float) -> float:
-    """Rounds to a multiple of SHARE_STEP. Only 0 becomes 0."""
+    """Round to a multiple of SHARE_STEP. Only 0 becomes 0."""
     return max(SHARE_STEP, round(share / SHARE_STEP) * SHARE_STEP) if share else 0.0

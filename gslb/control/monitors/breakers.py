@@ -50,7 +50,7 @@ class BreakerControl(Component):
         self._panic_checked_for: Mapping[str, State] | None = None
 
     def configure(self, plan: Plan) -> None:
-        """Applies a new Plan. Servers that remain keep their breakers."""
+        """Apply a new Plan. Servers that remain keep their breakers."""
         now = time.monotonic()
         balancer = plan.balancer
         self._pools = (
@@ -67,7 +67,7 @@ class BreakerControl(Component):
 
     # ------------------------------------------------------------ evidence
     def _receive_outcomes(self, slot: int, message: Outcomes) -> None:
-        """Records a worker's outcomes. If a breaker changes, makes a new Status at once."""
+        """Record a worker's outcomes. If a breaker changes, make a new Status at once."""
         del slot
         now = time.monotonic()
         servers = self._publisher.status.servers
@@ -83,7 +83,7 @@ class BreakerControl(Component):
         self.lease(now)
 
     def tick(self, now: float) -> None:
-        """Applies the changes that depend on time. Called before each evaluation."""
+        """Apply the changes that depend on time. Called before each evaluation."""
         servers = self._publisher.status.servers
         for name, breakers in self._breakers.items():
             breakers.tick(of_pool(name, servers), now)
@@ -95,7 +95,7 @@ class BreakerControl(Component):
             breakers.lost(slot)
 
     def lease(self, now: float) -> None:
-        """Grants leases for half-open servers. Called after the workers were sent the Status."""
+        """Grant leases for half-open servers. Called after the workers were sent the Status."""
         for name, breakers in self._breakers.items():
             for grant in breakers.lease(self._publisher.slots, now):
                 message = Lease(name, grant.server, grant.epoch, grant.lease)
@@ -104,7 +104,7 @@ class BreakerControl(Component):
 
     # ------------------------------------------------------------ results
     def states(self) -> dict[str, BreakerState]:
-        """Returns the state of each breaker by `pool/server id`, as in `Status.breakers`."""
+        """Return the state of each breaker by `pool/server id`, as in `Status.breakers`."""
         return {
             str(ServerKey(name, server)): breaker
             for name, breakers in self._breakers.items()
@@ -112,7 +112,7 @@ class BreakerControl(Component):
         }
 
     def _log_changes(self) -> bool:
-        """Logs the breakers that have changed since the last call; returns whether any has."""
+        """Log the breakers that have changed since the last call; return whether any has."""
         changed = False
         for name, breakers in self._breakers.items():
             for server, breaker in breakers.changes:
@@ -133,7 +133,7 @@ class BreakerControl(Component):
         return changed
 
     def _check_panic(self, servers: Mapping[str, State]) -> None:
-        """Checks the panic thresholds after a state change, and logs the start and end of panic."""
+        """Check the panic thresholds after a state change, and log the start and end of panic."""
         if servers is self._panic_checked_for:
             return
         self._panic_checked_for = servers
@@ -159,7 +159,7 @@ class BreakerControl(Component):
 
     # ------------------------------------------------------------ status and metrics
     def describe(self) -> BreakersSection:
-        """Returns the breakers that aren't closed, and the pools that have a panic threshold."""
+        """Return the breakers that aren't closed, and the pools that have a panic threshold."""
         now = time.monotonic()
         breakers = {
             key: TrippedBreaker(breaker.phase, breaker.reason, round(now - breaker.since_s, 3))

@@ -41,7 +41,7 @@ class CapacityMonitor(Component):
         self._was_draining = False  # at the last measurement
 
     def configure(self, plan: Plan) -> None:
-        """Finds the pools that answer the health check of a service.
+        """Find the pools that answer the health check of a service.
 
         Only an `http` check notices that its requests are forwarded to another region.
         """
@@ -60,7 +60,7 @@ class CapacityMonitor(Component):
         }
 
     def measure(self, plan: Plan, status: Status, now: float) -> float:
-        """Returns the current share, from 0 to 1. Takes a new sample after INTERVAL_S."""
+        """Return the current share, from 0 to 1. Take a new sample after INTERVAL_S."""
         elapsed_s = now - self._measured_at
         if elapsed_s < INTERVAL_S or plan.balancer is None:
             return self._controller.share
@@ -94,7 +94,7 @@ class CapacityMonitor(Component):
         return share
 
     def _read_counts(self, plan: Plan) -> tuple[int, int, int, int]:
-        """Reads the workers' counters, which count from the start of the node.
+        """Read the workers' counters, which count from the start of the node.
 
         Returns:
             The requests that were answered, that failed, that were sent to another region, and that

@@ -52,7 +52,7 @@ class LeaderMonitor(Component):
                 self._leaders[service] = Leadership(former[leader.region])
 
     def complete(self) -> bool:
-        """Returns whether all checks have a result.
+        """Return whether all checks have a result.
 
         The leader may have changed while this edge was not running.
         """
@@ -67,7 +67,7 @@ class LeaderMonitor(Component):
         return {name: self._checks.result(service.name, name, previous.get(name)) for name in names}
 
     def known(self) -> dict[str, Leadership]:
-        """Returns the leaders by service.
+        """Return the leaders by service.
 
         At a region node, and before the first evaluation, they follow from the current results.
         """
@@ -81,7 +81,7 @@ class LeaderMonitor(Component):
         return leaders
 
     def evaluate(self, status: Status) -> dict[str, Leadership]:
-        """Returns `Status.leaders`. A new leader is saved before any client is sent to it.
+        """Return `Status.leaders`. A new leader is saved before any client is sent to it.
 
         Args:
             status: A Status to which the overrides have been applied.

@@ -144,7 +144,7 @@ class NameServerMonitor(Component):
         }
 
     def _views_in(self, rows: Iterable[NameServerRow]) -> dict[NameServerAddress, NameServerView]:
-        """Returns another node's views of the name servers that this node checks, too."""
+        """Return another node's views of the name servers that this node checks, too."""
         views = {}
         for row in rows:
             server = NameServerAddress(row.host, row.address, row.transport)

@@ -41,7 +41,7 @@ class RemoteProber:
         self._waiting: dict[int, asyncio.Future[ProbeResult]] = {}
 
     def connect(self, sock: socket.socket) -> None:
-        """Switches to the link to a new prober that the supervisor has started."""
+        """Switch to the link to a new prober that the supervisor has started."""
         self._on_link_lost()
         if self._link is not None:
             self._link.close()
@@ -50,13 +50,13 @@ class RemoteProber:
         self._linked.set()
 
     def certify(self, keys: TlsSecrets) -> None:
-        """Sends the TLS keys to the prober, and keeps them for its successors."""
+        """Send the TLS keys to the prober, and keep them for its successors."""
         self.keys = keys
         if self._link is not None:
             self._link.send(NewKeys(self.keys))
 
     async def probe(self, target: ProbeTarget) -> ProbeResult:
-        """Runs a probe in the prober process, like `Prober.probe`.
+        """Run a probe in the prober process, like `Prober.probe`.
 
         If the prober exits meanwhile, possibly because of this reply, its successor tries once
         more. After that, the result is NO_RESULT.
@@ -101,7 +101,7 @@ class _CommandHandler:
         self._reported = 0  # the number of task failures at the last report
 
     def connect(self, _: bytes, sockets: list[socket.socket]) -> None:
-        """Switches to a new link. Control resends what was lost on the old one."""
+        """Switch to a new link. Control resends what was lost on the old one."""
         if self._link is not None:
             self._link.close()
         self._link = Link(sockets[0], self._receive, self._on_link_lost)
@@ -122,7 +122,7 @@ class _CommandHandler:
             self._link.send(ProbeReport(command.number, result))
 
     def report_failures(self) -> None:
-        """Reports the failed tasks of this process to control, if there are new ones."""
+        """Report the failed tasks of this process to control, if there are new ones."""
         failures = current_tasks.get().failures
         total = failures.total
         if (
@@ -146,7 +146,7 @@ async def _main(row: Row, channel: socket.socket) -> None:
 
 
 def run_prober(row: Row, channel: socket.socket) -> int:
-    """Runs the prober until a signal ends it."""
+    """Run the prober until a signal ends it."""
     with asyncio.Runner(loop_factory=EventLoop) as runner:
         runner.run(_main(row, channel))
     return 0

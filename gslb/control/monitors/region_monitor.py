@@ -117,7 +117,7 @@ class RegionMonitor(Component):
         self._set_targets(plan)
 
     def _rename(self, former: Mapping[str, str]) -> None:
-        """Moves the state of renamed regions to their new names.
+        """Move the state of renamed regions to their new names.
 
         Args:
             former: The new name for each former name. This node's region may be among them.
@@ -149,7 +149,7 @@ class RegionMonitor(Component):
         self.probes.runner.set_targets(probe_targets)
 
     def _on_lookup(self, host: str) -> None:
-        """Probes the current addresses of a host name. A region without any address is down."""
+        """Probe the current addresses of a host name. A region without any address is down."""
         plan = self._plans.plan
         now = time.monotonic()
         affected = {
@@ -172,7 +172,7 @@ class RegionMonitor(Component):
     def record_probe(
         self, key: Hashable, ok: bool, reason: str, body: bytes | None, now: float
     ) -> None:
-        """Records the result of a probe of a region, or of one of its addresses."""
+        """Record the result of a probe of a region, or of one of its addresses."""
         name = _region_of(key)
         took_s = self.probes.took_s
         if isinstance(key, tuple):
@@ -214,7 +214,7 @@ class RegionMonitor(Component):
         return address_changing or self.health.observations[name].tracker.changing
 
     def complete(self) -> bool:
-        """Returns whether every region has been probed."""
+        """Return whether every region has been probed."""
         return all(observation.ok is not None for observation in self.health.observations.values())
 
     def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
@@ -228,14 +228,14 @@ class RegionMonitor(Component):
             self._view_changed(False)
 
     def report(self) -> Mapping[str, Mapping[str, str]]:
-        """Returns the results of this node's own probes."""
+        """Return the results of this node's own probes."""
         payload = {VIEW.name: {name: state.value for name, state in self.health.own_view().items()}}
         if failures := self.health.own_failures():
             payload[FAILURES.name] = failures
         return payload
 
     def failing(self) -> dict[str, str]:
-        """Returns the regions that would be down without their override, with the reasons."""
+        """Return the regions that would be down without their override, with the reasons."""
         return {
             name: status.reason
             for name, status in self.health.unforced.items()
@@ -246,7 +246,7 @@ class RegionMonitor(Component):
     def evaluate(
         self, now: float, overrides: Mapping[str, tuple[State, str]]
     ) -> Mapping[str, RegionStatus]:
-        """Returns the status of every region, and logs which regions are held.
+        """Return the status of every region, and log which regions are held.
 
         Args:
             now: The time on the monotonic clock.
@@ -264,7 +264,7 @@ class RegionMonitor(Component):
         return statuses
 
     def addresses(self, regions: Mapping[str, RegionStatus]) -> dict[str, RegionAddresses]:
-        """Returns `Status.addresses`: the usable addresses of regions that are probed by address.
+        """Return `Status.addresses`: the usable addresses of regions that are probed by address.
 
         If a name can't be resolved, its last addresses are used only while the region is up, since
         they may belong to somebody else by now. If this affects all regions, or all have lost the
@@ -291,7 +291,7 @@ class RegionMonitor(Component):
         return usable if len(static_only) == len(plan.regions) else usable | static_only
 
     def recovered(self, regions: Mapping[str, RegionStatus], now: float) -> list[str]:
-        """Returns the regions that have recovered from an outage.
+        """Return the regions that have recovered from an outage.
 
         For a region with an override, this node's own probes decide.
         """
@@ -312,7 +312,7 @@ class RegionMonitor(Component):
         return self._lost.observe(states, agreed)
 
     def last_resort(self, plan: Plan, status: Status, now: float) -> Mapping[str, tuple[str, ...]]:
-        """Returns `Status.last_resort`, and logs when a service starts or stops using it."""
+        """Return `Status.last_resort`, and log when a service starts or stops using it."""
         previous = self._publisher.status.last_resort
         failing_over = (
             service for service in plan.services.values() if not follows_leader(service.chain)
@@ -335,7 +335,7 @@ class RegionMonitor(Component):
         return current
 
     def restore(self, saved: SavedRegions) -> None:
-        """Restores what `saved_state` returned in this node's last run."""
+        """Restore what `saved_state` returned in this node's last run."""
         former = self._plans.plan.former
         last_good = {former.get(name, name): state for name, state in saved.regions.items()}
         self.health.restore(last_good)
@@ -344,7 +344,7 @@ class RegionMonitor(Component):
             self.health.uptimes.restore(saved.uptimes, time.monotonic(), time.time())
 
     def saved_state(self) -> SavedRegions:
-        """Returns the state that must survive a restart."""
+        """Return the state that must survive a restart."""
         uptimes = self.health.uptimes.saved_state(time.monotonic(), time.time())
         return SavedRegions(dict(self.health.last_good), uptimes)
 
@@ -363,7 +363,7 @@ class RegionMonitor(Component):
             yield from self._find_steering_problems(snapshot)
 
     def _find_steering_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
-        """Finds the problems that only edges report."""
+        """Find the problems that only edges report."""
         status = snapshot.status
         services = snapshot.plan.services.values()
         yield from self._losses.update(
@@ -380,12 +380,12 @@ class RegionMonitor(Component):
 
     # ------------------------------------------------------------ status and metrics
     def _excluded_addresses_text(self, name: str) -> str:
-        """Returns a suffix for a region's reason that lists the addresses omitted from answers."""
+        """Return a suffix for a region's reason that lists the addresses omitted from answers."""
         excluded = self.targets[name].excluded() if name in self.targets else {}
         return "".join(f"; {address} is excluded: {reason}" for address, reason in excluded.items())
 
     def evidence(self) -> dict[str, dict[str, Evidence]]:
-        """Returns the evidence for each region's status, and the addresses omitted from answers."""
+        """Return the evidence for each region's status, and the addresses omitted from answers."""
         evidence = self.health.evidence(time.monotonic())
         for name, by_source in evidence.items():
             probe = by_source[OWN_PROBE]
@@ -451,7 +451,7 @@ class RegionMonitor(Component):
 
 
 def region_report(report: Report) -> RegionReport:
-    """Extracts the fields about regions from a node's report."""
+    """Extract the fields about regions from a node's report."""
     return RegionReport(
         view=report.get(VIEW),
         failures=report.get(FAILURES),
@@ -467,12 +467,12 @@ def _rename_keys(table: dict[str, T], new_keys: Mapping[str, str]) -> None:
 
 
 def _region_of(key: Hashable) -> str:
-    """Returns the region of a probe's key, which is its name, or (name, address)."""
+    """Return the region of a probe's key, which is its name, or (name, address)."""
     return str(key[0] if isinstance(key, tuple) else key)
 
 
 def region_target(config: Config, plan: Plan, name: str, options: ProbeOptions) -> ProbeTarget:
-    """Returns the probe target for a region. `plan` must be compiled from `config`."""
+    """Return the probe target for a region. `plan` must be compiled from `config`."""
     region = plan.regions[name]
     rule = config.regions[name].check or CheckRule(RegionCheck(region=name, was=region.was))
     url = rule.url or region.url
@@ -495,7 +495,7 @@ def region_target(config: Config, plan: Plan, name: str, options: ProbeOptions) 
 
 
 def token_for(config: Config, plan: Plan, region: str) -> str:
-    """Returns the token for probes of a region; "" if another balancer serves it."""
+    """Return the token for probes of a region; "" if another balancer serves it."""
     if plan.probe_tokens and region in config.balancers:
         return plan.probe_tokens[0].decode()
     return ""

@@ -95,7 +95,7 @@ class ServerMonitor(Component):
         self._state_changes = StateChanges()
 
     def configure(self, plan: Plan) -> None:
-        """Starts to check the servers of a Plan. Servers without a health check count as up."""
+        """Start to check the servers of a Plan. Servers without a health check count as up."""
         is_first_plan = self._balancer is None
         self._balancer = plan.balancer
         self._generation = plan.generation
@@ -159,7 +159,7 @@ class ServerMonitor(Component):
 
     # ------------------------------------------------------------ evaluation
     def evaluate(self, overrides: Mapping[str, tuple[State, str]]) -> Mapping[str, State]:
-        """Returns the state of every server that isn't up, by `pool/server id`.
+        """Return the state of every server that isn't up, by `pool/server id`.
 
         Args:
             overrides: The forced state and its reason, by `pool/server id`.
@@ -184,7 +184,7 @@ class ServerMonitor(Component):
         return states
 
     def report(self) -> JsonObject:
-        """Returns the region's self-report, as a worker serves it at `/.well-known/gslb`."""
+        """Return the region's self-report, as a worker serves it at `/.well-known/gslb`."""
         if self._balancer is None:
             return {}
         report: JsonObject = json.loads(
@@ -193,7 +193,7 @@ class ServerMonitor(Component):
         return report
 
     def log_changes(self, old: Mapping[str, State], new: Mapping[str, State]) -> None:
-        """Logs the servers whose state has changed. `old` and `new` are `Status.servers`."""
+        """Log the servers whose state has changed. `old` and `new` are `Status.servers`."""
         changed = {}
         for key in sorted(old.keys() | new.keys()):
             state = new.get(key, State.UP)
@@ -218,7 +218,7 @@ class ServerMonitor(Component):
 
     # ------------------------------------------------------------ problems
     def failing(self) -> dict[str, str]:
-        """Returns the servers that are forced up although their checks fail, with the errors."""
+        """Return the servers that are forced up although their checks fail, with the errors."""
         errors = {}
         for key, (state, _) in self._overrides.items():
             watched = self._watched.get(key)
@@ -238,7 +238,7 @@ class ServerMonitor(Component):
         yield from self._find_servers_down(threshold)
 
     def _find_servers_down(self, threshold: float) -> Iterator[Problem]:
-        """Reports the pools with servers that are down without an override.
+        """Report the pools with servers that are down without an override.
 
         Args:
             threshold: The share of a pool's servers below which the problem pages.
@@ -274,16 +274,16 @@ class ServerMonitor(Component):
 
     # ------------------------------------------------------------ status and metrics
     def has_servers(self) -> bool:
-        """Returns whether this node could serve its region's clients, even while it drains."""
+        """Return whether this node could serve its region's clients, even while it drains."""
         return self._balancer is not None and has_servers(self._balancer, self._publisher.status)
 
     def by_health(self, key: str) -> tuple[State, str] | None:
-        """Returns a server's state and reason by its checks alone; None if it isn't checked."""
+        """Return a server's state and reason by its checks alone; None if it isn't checked."""
         watched = self._watched.get(key)
         return None if watched is None else (watched.state, watched.reason)
 
     def _rows_without_overrides(self) -> dict[str, MonitoredServer]:
-        """Returns the state of every server, without the overrides."""
+        """Return the state of every server, without the overrides."""
         now = time.monotonic()
         rows = dict.fromkeys(self._unwatched, MonitoredServer(State.UP, "not checked"))
         for key, watched in self._watched.items():
@@ -308,7 +308,7 @@ class ServerMonitor(Component):
         return rows
 
     def rows(self) -> dict[str, MonitoredServer]:
-        """Returns the state of every server for display, by `pool/server id`."""
+        """Return the state of every server for display, by `pool/server id`."""
         rows = self._rows_without_overrides()
         for key, (state, text) in self._overrides.items():
             reason = f"an override forces it: {text}"
@@ -328,7 +328,7 @@ class ServerMonitor(Component):
 
 
 def server_targets(pools: Iterable[Pool]) -> dict[Hashable, ProbeTarget]:
-    """Returns the probe targets for these pools, by `pool/server id`."""
+    """Return the probe targets for these pools, by `pool/server id`."""
     targets: dict[Hashable, ProbeTarget] = {}
     for pool in pools:
         for server in pool.servers:
@@ -339,7 +339,7 @@ def server_targets(pools: Iterable[Pool]) -> dict[Hashable, ProbeTarget]:
 
 
 def _target(pool: Pool, server: Server, health: HealthCheck) -> ProbeTarget:
-    """Returns a target that connects as requests do, unless the check has its own URL."""
+    """Return a target that connects as requests do, unless the check has its own URL."""
     fast_s = max(FAST_MIN_S, health.interval_s / FAST_SHARE)
     times = health.interval_s, fast_s, health.timeout_s
     if health.url:

@@ -95,7 +95,7 @@ class ServiceMonitor(Component):
         self._set_targets()
 
     def _find_usable(self) -> dict[str, tuple[str, ...]]:
-        """Returns the addresses that aren't down, for each region that is probed by address."""
+        """Return the addresses that aren't down, for each region that is probed by address."""
         usable = {name: targets.usable() for name, targets in self._regions.targets.items()}
         return {name: (*addresses.ipv4, *addresses.ipv6) for name, addresses in usable.items()}
 
@@ -151,7 +151,7 @@ class ServiceMonitor(Component):
 
     # ------------------------------------------------------------ evaluation
     def evaluate(self, regions: Mapping[str, RegionStatus], now: float) -> dict[str, RegionStatus]:
-        """Returns `Status.services` according to the checks alone, and logs the changes."""
+        """Return `Status.services` according to the checks alone, and log the changes."""
         if not self.health.options:
             return {}
         if self._changed:  # one report for all changes: a failing region may cause hundreds
@@ -171,7 +171,7 @@ class ServiceMonitor(Component):
         return statuses
 
     def result(self, service: str, region: str, before: RegionStatus | None) -> RegionStatus:
-        """Returns the result of a service's check alone: see `ServiceHealth.result`."""
+        """Return the result of a service's check alone: see `ServiceHealth.result`."""
         return self.health.result(
             (service, region), self._regions.health.suspects, before.state if before else None
         )
@@ -179,7 +179,7 @@ class ServiceMonitor(Component):
     def _log_changes(
         self, statuses: Mapping[str, RegionStatus], regions: Mapping[str, RegionStatus]
     ) -> None:
-        """Logs the changes in one line for each region, except for regions that are down.
+        """Log the changes in one line for each region, except for regions that are down.
 
         An override for a region suspends its checks, and implies nothing about its services.
         """
@@ -214,7 +214,7 @@ class ServiceMonitor(Component):
                 emit(log, "services", region, "up", text, level=logging.INFO)
 
     def recovered(self, regions: Mapping[str, RegionStatus]) -> list[str]:
-        """Returns the services with `failback` that have just recovered, as `service@region`."""
+        """Return the services with `failback` that have just recovered, as `service@region`."""
         states = {}
         agreed = []
         is_only_observer = not self._regions.health.views
@@ -232,7 +232,7 @@ class ServiceMonitor(Component):
         return self._lost.observe(states, agreed)
 
     def restore(self, saved: SavedServices) -> None:
-        """Restores what `saved_state` returned in this node's last run."""
+        """Restore what `saved_state` returned in this node's last run."""
         down = frozenset(saved.services).intersection(self.health.options)
         self.health.down = down
         self._lost.names = {
@@ -240,7 +240,7 @@ class ServiceMonitor(Component):
         }
 
     def saved_state(self) -> SavedServices:
-        """Returns the state that must survive a restart."""
+        """Return the state that must survive a restart."""
         return SavedServices(sorted(self.health.down))
 
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:

@@ -93,7 +93,7 @@ class TargetNames(Component):
             self._save()
 
     async def resolve_new(self, config: Config) -> list[ConfigProblem]:
-        """Resolves the new host names of a configuration before it is applied.
+        """Resolve the new host names of a configuration before it is applied.
 
         Returns:
             A problem for each new ALIAS and each service that would have no address.
@@ -128,7 +128,7 @@ class TargetNames(Component):
     async def _resolve_ahead(
         self, names: list[str], config: Config, plan: Plan
     ) -> dict[str, ResolvedName]:
-        """Resolves names, and caches their addresses for the next Plan.
+        """Resolve names, and cache their addresses for the next Plan.
 
         Returns:
             The results of these lookups alone, without addresses from earlier ones.
@@ -145,7 +145,7 @@ class TargetNames(Component):
         return results
 
     def _no_address_reason(self, service: Service, resolved: Mapping[str, ResolvedName]) -> str:
-        """Returns why the host names of a service's regions yield no address; "" if they do."""
+        """Return why the host names of a service's regions yield no address; "" if they do."""
         for region in service.regions:
             addresses = self._addresses_of(region, (resolved[name] for name in region.names))
             if addresses.ipv4 or (addresses.ipv6 and service.has(6)):
@@ -199,7 +199,7 @@ class TargetNames(Component):
 
     # ------------------------------------------------------------ addresses
     def addresses(self, region: Region) -> RegionAddresses:
-        """Returns a region's static addresses, and the usable addresses of its host names."""
+        """Return a region's static addresses, and the usable addresses of its host names."""
         return self._addresses_of(
             region, (self.known[name] for name in region.names if name in self.known)
         )
@@ -219,7 +219,7 @@ class TargetNames(Component):
         )
 
     def aliases(self) -> dict[str, RegionAddresses]:
-        """Returns `Status.aliases`: the last good addresses of the ALIAS targets.
+        """Return `Status.aliases`: the last good addresses of the ALIAS targets.
 
         They are used however old they are, because there is no other source for them.
         """
@@ -231,7 +231,7 @@ class TargetNames(Component):
         }
 
     def _is_usable(self, address: str, region: Region) -> bool:
-        """Returns whether clients can use an address.
+        """Return whether clients can use an address.
 
         It must not be this node itself, and may be a loopback address only if the region's `url` is
         one, too.
@@ -244,7 +244,7 @@ class TargetNames(Component):
         return not (is_local or is_this_node or parsed.is_unspecified or parsed.is_multicast)
 
     def problem(self, region: Region) -> str:
-        """Returns why the host names of a region can't be resolved now; "" if they can."""
+        """Return why the host names of a region can't be resolved now; "" if they can."""
         names = [(name, self.known.get(name, ResolvedName())) for name in region.names]
         return "; ".join(
             f"{name}: {resolved.problem}" for name, resolved in names if resolved.problem
@@ -252,7 +252,7 @@ class TargetNames(Component):
 
     # ------------------------------------------------------------ status and metrics
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
-        """Reports the names that can't be resolved."""
+        """Report the names that can't be resolved."""
         for name, resolved in self.known.items():
             if (
                 name in self._region_names
@@ -302,7 +302,7 @@ async def _look_up(name: str, config: Config, plan: Plan) -> dict[str, DnsReply 
 
 
 async def _query(name: str, kind: str, config: Config, plan: Plan) -> DnsReply | str:
-    """Returns the reply to a query for the record type `kind`, or an error message."""
+    """Return the reply to a query for the record type `kind`, or an error message."""
     try:
         reply = await lookup(config.probe.resolvers or system_resolvers(), name, kind)
     except NoReply as error:

@@ -118,7 +118,7 @@ class TrafficMonitor(Component):
         servers: Mapping[str, PoolCounters],
         now: float,
     ) -> None:
-        """Compares all servers, given the result of `Traffic.recent`."""
+        """Compare all servers, given the result of `Traffic.recent`."""
         balancer = self._plans.plan.balancer
         assert balancer is not None
         self._samples.append(servers)
@@ -143,7 +143,7 @@ class TrafficMonitor(Component):
     def _find_faults(
         self, step: int, old: TrafficSample, new: TrafficSample, now: float
     ) -> Iterator[ServerFault]:
-        """Yields the faults of servers in a window of `3 * step` sampling intervals."""
+        """Yield the faults of servers in a window of `3 * step` sampling intervals."""
         balancer = self._plans.plan.balancer
         samples = [self._samples[-1 - step * thirds_ago] for thirds_ago in (3, 2, 1, 0)]
         assert balancer is not None
@@ -183,7 +183,7 @@ class TrafficMonitor(Component):
 
     # ------------------------------------------------------------ services
     def _build_report(self, old: TrafficSample, new: TrafficSample) -> TrafficReport:
-        """Returns the traffic summary that `report` sends to the other nodes."""
+        """Return the traffic summary that `report` sends to the other nodes."""
         window_s = max(new.at - old.at, COMPARE_S)
         failing = {}  # by pool: requests a second, and the share that failed
         for name, current in new.pools.items():
@@ -243,7 +243,7 @@ class TrafficMonitor(Component):
         return {TRAFFIC.name: report.to_payload()}
 
     def _visible_failures(self, pool: str) -> Iterable[tuple[FailedRequest, int]]:
-        """Returns the failures of a pool that reached its clients, with their counts."""
+        """Return the failures of a pool that reached its clients, with their counts."""
         return (
             (request, count)
             for _, request, count in self._failures
@@ -251,7 +251,7 @@ class TrafficMonitor(Component):
         )
 
     def common_source(self, pool: str) -> str:
-        """Describes what nearly all failed requests to a pool have in common.
+        """Describe what nearly all failed requests to a pool have in common.
 
         Returns:
             A text such as "for /checkout from one client, 192.0.2.1", or "" if they have nothing in
@@ -275,7 +275,7 @@ class TrafficMonitor(Component):
         return " ".join(parts)
 
     def shared_fault(self, pool: str) -> str:
-        """Describes a fault that all servers of a pool share; returns "" if there is none.
+        """Describe a fault that all servers of a pool share; return "" if there is none.
 
         A typical cause is a database behind them.
         """
@@ -293,7 +293,7 @@ class TrafficMonitor(Component):
         return f"all servers answer {status}: look at what they share, such as a database"
 
     def _countries(self, pool: str) -> tuple[CountryShare, ...]:
-        """Returns the top countries of the clients whose requests fail.
+        """Return the top countries of the clients whose requests fail.
 
         Clients with an unknown location are not counted.
         """

@@ -80,7 +80,7 @@ class NodeMonitor(Component):
         self._summary = {**self._fingerprints, **databases, "version": __version__}
 
     def compare(self, now: float) -> None:
-        """Compares the last reports of all nodes."""
+        """Compare the last reports of all nodes."""
         lost = self._lost(now)
         regions = self._plans.plan.regions
         for node, (at, *_) in list(self._peer_summaries.items()):
@@ -98,7 +98,7 @@ class NodeMonitor(Component):
         self.shortages = describe(self._context.node, self._host.shortages)
 
     def report(self) -> Mapping[str, object]:
-        """Returns this node's summary.
+        """Return this node's summary.
 
         While that of a new configuration is computed, there is none: other nodes would compare the
         old one.
@@ -120,7 +120,7 @@ class NodeMonitor(Component):
 
 
 def _database_version(database: GeoFile[Any] | None) -> str:
-    """Returns the build date and the size of a GeoIP database.
+    """Return the build date and the size of a GeoIP database.
 
     The modification time is of no use, because it differs between the copies on each host.
     """

@@ -66,7 +66,7 @@ class Difference:
 
 
 def comparable_entries(summary: Mapping[str, str], regions: Collection[str]) -> dict[str, str]:
-    """Returns the entries of a summary that a node with the files of `regions` can compare."""
+    """Return the entries of a summary that a node with the files of `regions` can compare."""
     return {
         entry: value
         for entry, value in summary.items()
@@ -88,7 +88,7 @@ class NodeComparison:
         canary_s: float,
         now: float,
     ) -> list[Difference]:
-        """Returns the differences that have lasted too long.
+        """Return the differences that have lasted too long.
 
         Args:
             summaries: The summary of each node.
@@ -126,7 +126,7 @@ class NodeComparison:
 
 
 def _values_by_entry(summaries: Mapping[str, Mapping[str, str]]) -> dict[str, dict[str, str]]:
-    """Returns the values by entry and node, for the largest group of comparable nodes."""
+    """Return the values by entry and node, for the largest group of comparable nodes."""
     by_entry: dict[str, dict[str, dict[str, str]]] = {}
     for node in sorted(summaries):
         for entry, value in summaries[node].items():
@@ -139,7 +139,7 @@ def _values_by_entry(summaries: Mapping[str, Mapping[str, str]]) -> dict[str, di
 
 
 def _comparison_group(entry: str, summary: Mapping[str, str]) -> str:
-    """Returns what else the value of an entry depends on.
+    """Return what else the value of an entry depends on.
 
     Fingerprints depend on the cluster key, and those of configuration files also on the version.
     """
@@ -154,7 +154,7 @@ def _kind(entry: str) -> _Kind:
 
 
 def _list_names(nodes: Collection[str]) -> str:
-    """Returns a list such as "a, b and 3 more"."""
+    """Return a list such as "a, b and 3 more"."""
     names = sorted(nodes)
     more = len(names) - NAMED_MAX
     return ", ".join(names[:NAMED_MAX]) + (f" and {more} more" if more > 0 else "")

@@ -38,7 +38,7 @@ class HostMonitor(Component):
 
 
 def measure(context: NodeContext, plan: Plan) -> list[Supply]:
-    """Measures file descriptors, the disks for state and logs, and memory.
+    """Measure file descriptors, the disks for state and logs, and memory.
 
     Descriptors are those of the process that is closest to its limit. Whatever can't be read is
     omitted.

@@ -48,7 +48,7 @@ class NodePresence(Component):
 
     # ------------------------------------------------------------ reports between nodes
     def leave(self, author: str = "") -> None:
-        """Announces at once that this node is stopping at the request of `author`."""
+        """Announce at once that this node is stopping at the request of `author`."""
         self._stopped_by = self._stopped_by or author
         self.sync.hurry()
 
@@ -66,12 +66,12 @@ class NodePresence(Component):
                 self._left[report.node] = now, stopped_by
 
     def has_left(self, node: str) -> bool:
-        """Returns whether another node has announced its stop, and hasn't started since."""
+        """Return whether another node has announced its stop, and hasn't started since."""
         return node in self._left
 
     # ------------------------------------------------------------ problems
     def stopped(self) -> set[str]:
-        """Returns the edges that were stopped on purpose while others run. They cause no page."""
+        """Return the edges that were stopped on purpose while others run. They cause no page."""
         return set(filter(_is_edge, self._left)) if self._running_edges() else set()
 
     def _running_edges(self) -> set[str]:
@@ -90,7 +90,7 @@ class NodePresence(Component):
         yield from self._find_absent(snapshot.now)
 
     def _find_absent(self, now: float) -> Iterable[Problem]:
-        """Reports the edges and regions without a running node.
+        """Report the edges and regions without a running node.
 
         Those whose last node was lost are excluded, because that is another problem.
         """
@@ -123,14 +123,14 @@ class NodePresence(Component):
         return absent_nodes(absences, self._running_edges())
 
     def _site(self, node: str) -> _Site:
-        """Returns the edge or the region of a node, under its current name."""
+        """Return the edge or the region of a node, under its current name."""
         if _is_edge(node):
             return _Site(node, is_edge=True)
         name = NodeId.parse(node).name
         return _Site(self._plans.plan.former.get(name, name), is_edge=False)
 
     def _absence(self, site: _Site, stop: tuple[float, str] | None) -> Absence:
-        """Describes a missing edge or region; `stop` is its entry in `_left`, if any."""
+        """Describe a missing edge or region; `stop` is its entry in `_left`, if any."""
         config = self._plans.config
         name, is_edge = site
         address = edge_settings(config, name).admin if is_edge else config.balancers[name].admin

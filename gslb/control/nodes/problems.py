@@ -32,7 +32,7 @@ class Absence(NamedTuple):
 
 
 def absent_nodes(absent: Iterable[Absence], edges: Collection[str]) -> Iterator[Problem]:
-    """Yields a problem for each absence; `edges` are the edges that are running.
+    """Yield a problem for each absence; `edges` are the edges that are running.
 
     A node that has never reported may still be serving: it may use no Redis, or another one.
     """
@@ -72,7 +72,7 @@ def lost_nodes(
     now: float,
     unix_s: float,
 ) -> Iterator[Problem]:
-    """Reports nodes that died or lost their network. Pages if one more loss would hurt clients.
+    """Report nodes that died or lost their network. Pages if one more loss would hurt clients.
 
     Args:
         last_seen: When the last report of each lost node came, on the monotonic clock.
@@ -110,13 +110,13 @@ def lost_nodes(
 
 
 def _region_of(node: str) -> str:
-    """Returns the region of a region node, and "" for an edge."""
+    """Return the region of a region node, and "" for an edge."""
     node_id = NodeId.parse(node)
     return node_id.name if node_id.instance else ""
 
 
 def node_differences(differences: Iterable[Difference]) -> Iterator[Problem]:
-    """Reports what differs between nodes. Different cookie secrets page."""
+    """Report what differs between nodes. Different cookie secrets page."""
     for difference in differences:
         level: Level = ""
         clients = ""
@@ -129,7 +129,7 @@ def node_differences(differences: Iterable[Difference]) -> Iterator[Problem]:
 
 
 def resource_shortages(node: str, shortages: Mapping[str, str]) -> Iterator[Problem]:
-    """Reports the resources that run out on this node, given a text for each component."""
+    """Report the resources that run out on this node, given a text for each component."""
     for component, text in shortages.items():
         yield Problem(
             "resource_shortage", component, text, command=f"gslb history --subject {node}"

@@ -60,7 +60,7 @@ class WorkerMonitor(Component):
             await asyncio.sleep(CHECK_INTERVAL_S)
 
     def check(self, now: float) -> None:
-        """Checks which workers are behind control, and which have reached a connection limit."""
+        """Check which workers are behind control, and which have reached a connection limit."""
         for slot, row in enumerate(self._workers, 1):
             lag = behind(self._control, row)
             if lag is None:
@@ -78,7 +78,7 @@ class WorkerMonitor(Component):
                     self._limited[slot, limit] = count, now
 
     def problems(self, now: float) -> dict[int, str]:
-        """Returns a text for each worker that is behind for more than REPORTED_AFTER_S, by slot."""
+        """Return a text for each worker that is behind for more than REPORTED_AFTER_S, by slot."""
         texts = {}
         for slot, ((cell, value), since) in self._behind.items():
             if now - since > REPORTED_AFTER_S:
@@ -93,7 +93,7 @@ class WorkerMonitor(Component):
         self._failures[slot] = message.tasks
 
     def failed_tasks(self, within_s: float = RECENT_S) -> list[FailedTask]:
-        """Returns the tasks of control and the workers that recently failed and were restarted."""
+        """Return the tasks of control and the workers that recently failed and were restarted."""
         now = time.time()
         processes = {
             self._workers[slot - 1].title: failures for slot, failures in self._failures.items()

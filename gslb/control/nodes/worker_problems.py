@@ -27,7 +27,7 @@ class WorkerProblems:
         self._counters = CounterChanges()
 
     def behind(self, descriptions: Sequence[str]) -> Iterator[Problem]:
-        """Reports one problem for all workers that are behind control, given a text for each."""
+        """Report one problem for all workers that are behind control, given a text for each."""
         if not descriptions:
             return
         text = f"{self._node}: {descriptions[0]}"
@@ -37,7 +37,7 @@ class WorkerProblems:
         yield Problem("worker_behind", self._node, text, clients=clients, command="gslb restart")
 
     def replaced(self, count: int, now: float) -> Iterator[Problem]:
-        """Reports if the `count` of replaced processes has risen recently."""
+        """Report if the `count` of replaced processes has risen recently."""
         if self._counters.changed_within("processes", count, FAILURE_WINDOW_S, now):
             text = f"a process of {self._node} died or hung and was replaced"
             command = f"gslb history --subject {self._node}"
@@ -46,7 +46,7 @@ class WorkerProblems:
     def frontdoor_full(
         self, over_limit: Mapping[str, int], max_rate: float, now: float
     ) -> Iterator[Problem]:
-        """Reports if the front door recently got more requests than it can forward.
+        """Report if the front door recently got more requests than it can forward.
 
         Args:
             over_limit: The requests over the limit so far, for each key of OVERLOAD_EFFECTS.
@@ -68,7 +68,7 @@ class WorkerProblems:
 
 
 def failed_task_problems(tasks: Iterable[FailedTask]) -> Iterator[Problem]:
-    """Reports the first TASKS_MAX tasks."""
+    """Report the first TASKS_MAX tasks."""
     for task in islice(tasks, TASKS_MAX):
         process = f"{task.process} of {{nodes}}"
         text = f"{task.task} failed {task.failures} times in {process}: {task.error}"

@@ -68,7 +68,7 @@ class OverrideApi(Component):
         return await self._previews.preview(change, target, violation)
 
     def apply(self, change: OverrideChange) -> OverrideList:
-        """Sets or removes an override, and returns all active ones.
+        """Set or remove an override, and return all active ones.
 
         Raises:
             ChangeRefused: The change is invalid, or breaks a safety rule without `break_glass`.
@@ -81,7 +81,7 @@ class OverrideApi(Component):
         return self._list()
 
     def check(self, change: OverrideChange) -> tuple[OverrideTarget, str]:
-        """Returns the normalized target, and the safety rule that the change would break, or "".
+        """Return the normalized target, and the safety rule that the change would break, or "".
 
         Raises:
             ChangeRefused: The change is invalid.

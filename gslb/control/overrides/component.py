@@ -75,7 +75,7 @@ class OverrideControl(Component):
 
     # ------------------------------------------------------------ changes
     def apply(self, change: OverrideChange, target: OverrideTarget, violation: str) -> None:
-        """Sets or removes an override, saves it, and makes a new Status.
+        """Set or remove an override, save it, and make a new Status.
 
         Args:
             change: The operator's request, which OverrideApi has checked.
@@ -139,7 +139,7 @@ class OverrideControl(Component):
         return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(self._context.unix_s(at_ms)))
 
     def delay_failback(self, recovered: Iterable[str]) -> bool:
-        """Drains what has recovered, if its `failback` says so. Returns whether anything was.
+        """Drain what has recovered, if its `failback` says so. Return whether anything was.
 
         Args:
             recovered: Regions, and `service@region` where only a service was down.
@@ -205,14 +205,14 @@ class OverrideControl(Component):
 
     # ------------------------------------------------------------ effects
     def regions(self) -> dict[str, tuple[State, str]]:
-        """Returns the forced states by region, each with the reason and its author."""
+        """Return the forced states by region, each with the reason and its author."""
         return {
             name: (STATES[override.action], override.text)
             for name, override in self._by_region().items()
         }
 
     def taken_out(self) -> set[str]:
-        """Returns the regions that are out on purpose: by an override, or as their nodes stop."""
+        """Return the regions that are out on purpose: by an override, or as their nodes stop."""
         names = {name for name, (state, _) in self.regions().items() if state is not State.UP}
         for name, region in self._publisher.status.regions.items():
             if region.state is State.DRAINING:
@@ -220,11 +220,11 @@ class OverrideControl(Component):
         return names
 
     def services(self) -> dict[str, RegionStatus]:
-        """Returns the forced states by `service@region`, as in `Status.services`."""
+        """Return the forced states by `service@region`, as in `Status.services`."""
         return forced_services(self.overrides, self._plans.plan, self._context.now_ms())
 
     def servers(self) -> dict[str, tuple[State, str]]:
-        """Returns the forced states of a region node's servers, by `pool/server id`."""
+        """Return the forced states of a region node's servers, by `pool/server id`."""
         overrides = self._by_server("states", self.overrides.states(self._context.now_ms()))
         return {
             str(key): (STATES[override.action], override.text)
@@ -232,7 +232,7 @@ class OverrideControl(Component):
         }
 
     def weights(self) -> dict[ServerKey, float]:
-        """Returns the factors that overrides apply to the weights of servers."""
+        """Return the factors that overrides apply to the weights of servers."""
         overrides = self._by_server("weights", self.overrides.weights(self._context.now_ms()))
         return {
             key: override.weight
@@ -244,7 +244,7 @@ class OverrideControl(Component):
         return overrides_by_region(self.overrides, self._plans.plan.regions, self._context.now_ms())
 
     def _by_server(self, kind: str, active: Iterable[Override]) -> Mapping[ServerKey, Override]:
-        """Matches overrides to servers. It caches by `kind`, since it runs four times a second."""
+        """Match overrides to servers. It caches by `kind`, since it runs four times a second."""
         plan = self._plans.plan
         of_servers = tuple(override for override in active if override.parsed_target.pool)
         inputs = (of_servers, plan.generation)
@@ -257,14 +257,14 @@ class OverrideControl(Component):
     def with_weights(
         self, regions: Mapping[str, RegionStatus], services: Mapping[str, RegionStatus]
     ) -> tuple[dict[str, RegionStatus], dict[str, RegionStatus]]:
-        """Returns `regions` and `services` with the shares of clients that overrides give them."""
+        """Return `regions` and `services` with the shares of clients that overrides give them."""
         weights = self.overrides.weights(self._context.now_ms())
         return apply_weights(weights, self._plans.plan, regions, services)
 
     def with_session_shares(
         self, regions: Mapping[str, RegionStatus]
     ) -> Mapping[str, RegionStatus]:
-        """Returns `regions` with the share of its sessions that each of them still serves."""
+        """Return `regions` with the share of its sessions that each of them still serves."""
         now_ms = self._context.now_ms()
         return apply_session_shares(self.overrides, self._plans.plan, regions, now_ms)
 
@@ -279,7 +279,7 @@ class OverrideControl(Component):
         return override.text
 
     def sessions(self) -> tuple[float, float | None]:
-        """Returns the share of its sessions that this region node serves, and for how many seconds.
+        """Return the share of its sessions that this region node serves, and for how many seconds.
 
         None means until they end.
         """
@@ -299,7 +299,7 @@ class OverrideControl(Component):
             yield from failback_pending(self.overrides.states(now_ms))
 
     def _overridden_failures(self, now_ms: int) -> list[tuple[Override, str, str]]:
-        """Returns the override, the name and the error of each region or server that fails."""
+        """Return the override, the name and the error of each region or server that fails."""
         errors = self._failing_checks()
         if not errors:
             return []

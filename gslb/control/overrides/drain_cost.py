@@ -56,7 +56,7 @@ def drain_cost(
     *,
     move_sessions: bool,
 ) -> list[LostLogins]:
-    """Returns who may have to log in again after a drain.
+    """Return who may have to log in again after a drain.
 
     Args:
         plan: The current Plan.
@@ -102,7 +102,7 @@ def drain_cost(
 def _moves(
     service: Service, units: Sequence[int], locator: Locator, status: Status, after: Status
 ) -> Iterator[tuple[int, str, Regions]]:
-    """Yields each client that gets other regions `after`: its unit, an old region, the new ones."""
+    """Yield each client that gets other regions `after`: its unit, an old region, the new ones."""
     networks = locate(locator, units)
     old_regions = regions_of(service, units, networks, status)
     new_regions = regions_of(service, units, networks, after)
@@ -112,7 +112,7 @@ def _moves(
 
 
 def _services(plan: Plan, drained: AbstractSet[str]) -> Iterator[Service]:
-    """Yields the services that lose a region, except region names, which follow them."""
+    """Yield the services that lose a region, except region names, which follow them."""
     for service in plan.services.values():
         if not service.home and any(
             service_key(service.name, region.name) in drained for region in service.regions
@@ -121,7 +121,7 @@ def _services(plan: Plan, drained: AbstractSet[str]) -> Iterator[Service]:
 
 
 def _sample(services: Iterable[Service]) -> list[tuple[Service, list[int]]]:
-    """Returns evenly spread clients for a few services that are steered differently."""
+    """Return evenly spread clients for a few services that are steered differently."""
     kinds = list({steered_by(service): service for service in services}.values())[:KINDS_MAX]
     return [(service, even_sample(sample_size(kinds))) for service in kinds]
 
@@ -129,7 +129,7 @@ def _sample(services: Iterable[Service]) -> list[tuple[Service, list[int]]]:
 def _logout_reason(
     region: Region, new: Iterable[Region], rules: Mapping[str, SessionRule], *, move_sessions: bool
 ) -> str:
-    """Returns why a client of `region` is logged out if it gets the regions `new`, or ""."""
+    """Return why a client of `region` is logged out if it gets the regions `new`, or ""."""
     rule = rules.get(region.name)
     name = region.name
     if rule is None:

@@ -40,7 +40,7 @@ class DrainCosts(Component):
         return DrainCost(await self.find(target, move_sessions=query.move_sessions == "yes"))
 
     async def find(self, target: OverrideTarget, *, move_sessions: bool) -> Sequence[LostLogins]:
-        """Returns who a drain of `target` would log out. Raises ChangeRefused or GeoError."""
+        """Return who a drain of `target` would log out. Raises ChangeRefused or GeoError."""
         plan = self._plans.plan
         rules = _rules(self._plans.config)
         status = with_own_region(plan, self._publisher.status)
@@ -62,7 +62,7 @@ class DrainCosts(Component):
 
 
 def _drained(plan: Plan, target: OverrideTarget) -> frozenset[str]:
-    """Returns what an override of this target drains, as `service@region`."""
+    """Return what an override of this target drains, as `service@region`."""
     pattern = str(target)
     pairs = {
         service_key(name, region.name): region.name
@@ -75,7 +75,7 @@ def _drained(plan: Plan, target: OverrideTarget) -> frozenset[str]:
 
 
 def _rules(config: Config) -> dict[str, SessionRule]:
-    """Returns how each `gslb region` handles sessions."""
+    """Return how each `gslb region` handles sessions."""
     rules = {}
     for name, balancer in config.balancers.items():
         sticky = {

@@ -44,7 +44,7 @@ class DrainProgress(Component):
         self._before: dict[str, int] = {}
 
     def update(self, reason: str, now: float, sessions_end_in_s: float | None) -> None:
-        """Records whether the node drains.
+        """Record whether the node drains.
 
         Args:
             reason: The reason; "" if it doesn't drain.
@@ -70,7 +70,7 @@ class DrainProgress(Component):
             del self._sessions[next(iter(self._sessions))]
 
     def _sessions_left(self, now: float) -> int:
-        """Counts the sessions that were used within ACTIVE_S; 0 if all had to leave."""
+        """Count the sessions that were used within ACTIVE_S; 0 if all had to leave."""
         while self._sessions:
             oldest = next(iter(self._sessions))
             if now - self._sessions[oldest] <= ACTIVE_S:
@@ -96,7 +96,7 @@ class DrainProgress(Component):
         return DrainStatus(self._progress(time.monotonic()))
 
     def _progress(self, now: float) -> DrainReport | None:
-        """Returns the progress of the drain; None if the node doesn't drain."""
+        """Return the progress of the drain; None if the node doesn't drain."""
         if self._since is None:
             return None
         plan = self._plans.plan
@@ -140,7 +140,7 @@ class DrainProgress(Component):
 
 
 def _is_node_drained(progress: DrainReport) -> bool:
-    """Returns whether this node has no clients or sessions left, and expects no more."""
+    """Return whether this node has no clients or sessions left, and expects no more."""
     return not (
         progress.clients_left
         or progress.sessions_left

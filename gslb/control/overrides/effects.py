@@ -10,7 +10,7 @@ from gslb.model import Plan, RegionStatus, ServerKey, service_key
 
 
 def server_keys(plan: Plan) -> list[ServerKey]:
-    """Returns the servers of a region node's Plan. An edge has none."""
+    """Return the servers of a region node's Plan. An edge has none."""
     if plan.balancer is None:
         return []
     pools = plan.balancer.pools.values()
@@ -20,7 +20,7 @@ def server_keys(plan: Plan) -> list[ServerKey]:
 def overrides_by_region(
     overrides: Overrides, regions: Iterable[str], now_ms: int
 ) -> dict[str, Override]:
-    """Returns the override that sets the state of each region, for those that have one."""
+    """Return the override that sets the state of each region, for those that have one."""
     by_region = {}
     for name in regions:
         override = overrides.of_region(name, now_ms)
@@ -32,7 +32,7 @@ def overrides_by_region(
 def overrides_by_server(
     active: Collection[Override], region: str, plan: Plan
 ) -> dict[ServerKey, Override]:
-    """Returns the override that applies to each server of `region`, for those that have one."""
+    """Return the override that applies to each server of `region`, for those that have one."""
     if not active:
         return {}
     by_server = {}
@@ -44,7 +44,7 @@ def overrides_by_server(
 
 
 def forced_services(overrides: Overrides, plan: Plan, now_ms: int) -> dict[str, RegionStatus]:
-    """Returns the states that overrides force, by `service@region` as in `Status.services`."""
+    """Return the states that overrides force, by `service@region` as in `Status.services`."""
     if not any(override.parsed_target.service for override in overrides.states(now_ms)):
         return {}  # this runs four times a second, and there may be thousands of pairs
     statuses = {}
@@ -66,7 +66,7 @@ def apply_weights(
     regions: Mapping[str, RegionStatus],
     services: Mapping[str, RegionStatus],
 ) -> tuple[dict[str, RegionStatus], dict[str, RegionStatus]]:
-    """Returns `regions` and `services` with their shares of clients scaled by `weights`."""
+    """Return `regions` and `services` with their shares of clients scaled by `weights`."""
     weights = [override for override in weights if not override.parsed_target.pool]
     new_regions = dict(regions)
     new_services = dict(services)
@@ -96,7 +96,7 @@ def _apply_weight(status: RegionStatus, override: Override | None) -> RegionStat
 def apply_session_shares(
     overrides: Overrides, plan: Plan, regions: Mapping[str, RegionStatus], now_ms: int
 ) -> Mapping[str, RegionStatus]:
-    """Returns `regions` with the share of its sessions that each draining region still serves."""
+    """Return `regions` with the share of its sessions that each draining region still serves."""
     if all(override.session_share(now_ms) == 1.0 for override in overrides.states(now_ms)):
         return regions
     shares = {

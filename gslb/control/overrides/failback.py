@@ -26,7 +26,7 @@ class FailbackDrain(NamedTuple):
 def failback_drains(
     recovered: str, plan: Plan, overrides: Overrides, now_ms: int
 ) -> Iterator[FailbackDrain]:
-    """Yields the drains for something that has recovered. None replaces an operator's override.
+    """Yield the drains for something that has recovered. None replaces an operator's override.
 
     Args:
         recovered: A region, or `service@region` if only this service was down there.
@@ -44,7 +44,7 @@ def failback_drains(
 
 
 def _delays(recovered: str, plan: Plan) -> dict[str, float]:
-    """Returns the `failback` of what has recovered; for a region, also those of its services."""
+    """Return the `failback` of what has recovered; for a region, also those of its services."""
     target = OverrideTarget.parse(recovered)
     if target.service:
         return {recovered: plan.services[target.service].failback_s}

@@ -61,7 +61,7 @@ class OverridePreviews:
     async def preview(
         self, change: OverrideChange, target: OverrideTarget, violation: str
     ) -> OverridePreview:
-        """Returns which clients would move where, the new loads, and who would be logged out.
+        """Return which clients would move where, the new loads, and who would be logged out.
 
         `target` and `violation` are the results of OverrideApi.check.
         """
@@ -97,7 +97,7 @@ class OverridePreviews:
     def _loads(
         self, before: Mapping[str, float], after: Mapping[str, float]
     ) -> list[RegionLoadChange]:
-        """Returns each region's share of the clients and its load."""
+        """Return each region's share of the clients and its load."""
         moments = self._cluster.recent_traffic()
         changes = []
         for name, region in self._plans.plan.regions.items():

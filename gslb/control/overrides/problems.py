@@ -16,7 +16,7 @@ _EFFECTS = {"drain": "is drained", "up": "is forced up", "down": "is forced down
 def forgotten_overrides(
     active: Iterable[Override], now_ms: int, unix_s: float
 ) -> Iterator[Problem]:
-    """Reports each target with overrides that have no expiry and are older than a day.
+    """Report each target with overrides that have no expiry and are older than a day.
 
     The drains of `failback` have a rule of their own: see `failback_pending`.
 
@@ -58,7 +58,7 @@ def _format_date(then_s: float, now_s: float) -> str:
 
 
 def forced_up(failing: Iterable[tuple[Override, str, str]]) -> Iterator[Problem]:
-    """Reports each override that keeps something up although its health check fails.
+    """Report each override that keeps something up although its health check fails.
 
     Args:
         failing: For each region or server that has an override and whose check fails: the
@@ -81,7 +81,7 @@ def forced_up(failing: Iterable[tuple[Override, str, str]]) -> Iterator[Problem]
 
 
 def failback_pending(active: Iterable[Override]) -> Iterator[Problem]:
-    """Reports what has recovered, and stays drained until an operator ends the drain."""
+    """Report what has recovered, and stays drained until an operator ends the drain."""
     for override in active:
         if override.author == FAILBACK and not override.expires_ms:
             target = override.target

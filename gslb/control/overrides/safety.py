@@ -39,7 +39,7 @@ class SafetyCheck:
     now_ms: int
 
     def violation(self, target: OverrideTarget, action: str) -> str:
-        """Returns the message of the first rule that this override would break; "" if none.
+        """Return the message of the first rule that this override would break; "" if none.
 
         Overrides of servers never break one.
 
@@ -82,7 +82,7 @@ class SafetyCheck:
         return ""
 
     def _empties_fence(self, proposed: Overrides, regions: Collection[str], service: str) -> bool:
-        """Returns whether `proposed` takes out the last of these regions.
+        """Return whether `proposed` takes out the last of these regions.
 
         A region is the last one if all others are down or taken out. If it is down itself, only
         those that are taken out count.
@@ -131,7 +131,7 @@ class SafetyCheck:
     def _unavailable(
         self, overrides: Overrides, regions: Iterable[str], service: str = ""
     ) -> dict[str, str]:
-        """Returns the regions that take no new clients (of `service`), each with the reason."""
+        """Return the regions that take no new clients (of `service`), each with the reason."""
         reasons = {}
         for name in regions:
             status = self.status.of(service, name)
@@ -146,7 +146,7 @@ class SafetyCheck:
         return len(self._unavailable(overrides, regions, service)) == len(regions)
 
     def _is_taken_out(self, overrides: Overrides, region: str, service: str) -> bool:
-        """Returns whether `overrides` keep new clients from a region, even if it is healthy."""
+        """Return whether `overrides` keep new clients from a region, even if it is healthy."""
         return bool(overrides.exclusion_reason(region, State.UP, self.now_ms, service))
 
     def _are_all_taken_out(

@@ -37,7 +37,7 @@ class OverrideValidator:
     remote_servers: Sequence[str] | None
 
     def validate(self, change: OverrideChange) -> OverrideTarget:
-        """Returns the target in its normal form, with an alias replaced by its service.
+        """Return the target in its normal form, with an alias replaced by its service.
 
         Raises:
             ChangeRefused: With status 400 if the change is invalid, or 404 if this node doesn't
@@ -88,7 +88,7 @@ class OverrideValidator:
         raise ChangeRefused(f"unknown target {pattern!r}; known: {shown}", 404, "target")
 
     def _servers(self, region: str) -> list[OverrideTarget]:
-        """Returns the servers of `region`, or all if it has none or is a pattern."""
+        """Return the servers of `region`, or all if it has none or is a pattern."""
         is_own = self.region and matches(region, self.region)
         if self.remote_servers is None and not is_own:
             message = (

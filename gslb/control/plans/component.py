@@ -131,7 +131,7 @@ class Plans(Component):
         self._set_plan(self._compile(self.config))
 
     async def run(self) -> None:
-        """Saves the configuration that the node has chosen at its start."""
+        """Save the configuration that the node has chosen at its start."""
         await asyncio.to_thread(self._save)
 
     @property
@@ -150,26 +150,26 @@ class Plans(Component):
         return keys
 
     def needs_restart_for(self, config: Config) -> list[str]:
-        """Returns the settings of `config` that a reload can't change."""
+        """Return the settings of `config` that a reload can't change."""
         return needs_restart(self._context.config, config, self._context.role, self._context.name)
 
     def servers(self) -> Iterable[ServerKey]:
-        """Returns every configured, discovered and registered server, once."""
+        """Return every configured, discovered and registered server, once."""
         pools = self.declared.values()
         declared = [ServerKey(pool.name, server.id) for pool in pools for server in pool.servers]
         return dict.fromkeys([*declared, *self.rows])
 
     async def in_thread(self, work: Callable[[], T]) -> T:
-        """Runs `work` in the thread that loads and compares configurations, one job at a time."""
+        """Run `work` in the thread that loads and compares configurations, one job at a time."""
         return await asyncio.get_running_loop().run_in_executor(self._executor, work)
 
     async def answers(self) -> AnswersResponse:
-        """Returns what a sample of clients gets with the current Plan. Raises GeoError."""
+        """Return what a sample of clients gets with the current Plan. Raises GeoError."""
         return await self.in_thread(partial(sample_answers, self.plan, self.recent.sample()))
 
     # ------------------------------------------------------------ building Plans
     def renew(self) -> None:
-        """Builds the next Plan of a region node after `rows`, `found` or `weights` has changed."""
+        """Build the next Plan of a region node after `rows`, `found` or `weights` has changed."""
         assert self.plan.balancer is not None
         generation = self._header[PLAN_GENERATION] + 1
         balancer = replace(self.plan.balancer, pools=self._configured_pools)
@@ -215,7 +215,7 @@ class Plans(Component):
         return compile_plan(config, generation=generation, geo=geo, region=None, edge=name)
 
     def _session_secrets(self, config: Config) -> list[bytes]:
-        """Returns the secrets of session cookies: the cluster's, or else this node's own.
+        """Return the secrets of session cookies: the cluster's, or else this node's own.
 
         The first one signs. When the cluster gets its first secret, the sessions that this node has
         signed stay valid.
@@ -230,7 +230,7 @@ class Plans(Component):
         return [self._own_secret]
 
     def _complete(self, plan: Plan) -> Plan:
-        """Adds discovered and registered servers, weights, and the slots of metrics to a Plan."""
+        """Add discovered and registered servers, weights, and the slots of metrics to a Plan."""
         if plan.balancer is not None:
             self._configured_pools = plan.balancer.pools
             self.declared = with_discovered(self._configured_pools, self.found)
@@ -255,7 +255,7 @@ class Plans(Component):
     def _merge_registry(
         self, balancer: Balancer, declared: Mapping[str, Pool]
     ) -> tuple[Balancer, list[str]]:
-        """Returns the balancer with the `declared` and the registered servers.
+        """Return the balancer with the `declared` and the registered servers.
 
         Servers at an address on which gslb itself listens are left out, and returned separately.
         """
@@ -266,7 +266,7 @@ class Plans(Component):
 
     # ------------------------------------------------------------ for the rollout
     async def read(self, saved: PackedTexts | None = None) -> tuple[Config, PackedTexts]:
-        """Loads the files on disk, or a `saved` copy, and returns the configuration and its texts.
+        """Load the files on disk, or a `saved` copy, and return the configuration and its texts.
 
         Raises:
             ConfigError: It is invalid, or doesn't contain this node.
@@ -289,11 +289,11 @@ class Plans(Component):
         return config, texts
 
     def compile_draft(self, config: Config) -> Plan:
-        """Compiles `config` for this node, without GeoIP and without changing any state."""
+        """Compile `config` for this node, without GeoIP and without changing any state."""
         return self._compile_for_node(config, generation=0, geo=None)
 
     async def draft(self, config: Config) -> Plan:
-        """Returns the Plan that `config` would give, as far as clients and servers are affected."""
+        """Return the Plan that `config` would give, as far as clients and servers are affected."""
         plan = await self.in_thread(partial(self.compile_draft, config))
         if plan.balancer is None:
             return plan
@@ -302,11 +302,11 @@ class Plans(Component):
         return replace(plan, balancer=balancer)
 
     async def open_databases(self, config: Config) -> None:
-        """Opens the GeoIP files of `config` as they are now, for the next Plan."""
+        """Open the GeoIP files of `config` as they are now, for the next Plan."""
         await asyncio.to_thread(self.geo.open, config.geo.database, config.geo.asn_database)
 
     async def apply(self, config: Config, accepted: Accepted) -> ReloadResult:
-        """Applies `config`, whose texts are in `accepted`, and returns the result of the reload."""
+        """Apply `config`, whose texts are in `accepted`, and return the result of the reload."""
         plan = self._compile(config)
         self.config = config
         self._set_plan(plan)
@@ -331,7 +331,7 @@ class Plans(Component):
         return ReloadResult(self.plan.generation, notes)
 
     async def use_new_databases(self) -> None:
-        """Builds a new Plan after `geo` has opened other databases."""
+        """Build a new Plan after `geo` has opened other databases."""
         self._set_plan(self._compile(self.config))
         self._mark_applied()
         await self.save_accepted(self.accepted)
@@ -342,11 +342,11 @@ class Plans(Component):
         self._replaced_before = self._context.scoreboard.replaced
 
     def processes_lost(self) -> bool:
-        """Returns whether a process has died or hung since the configuration was applied."""
+        """Return whether a process has died or hung since the configuration was applied."""
         return self._context.scoreboard.replaced > self._replaced_before
 
     async def save_accepted(self, accepted: Accepted) -> None:
-        """Stores `accepted` for the next control process, and on disk for the next start."""
+        """Store `accepted` for the next control process, and on disk for the next start."""
         changed = accepted != self.accepted
         self.accepted = accepted
         self._publisher.keep(ACCEPTED, (accepted, self.since_ms, self._replaced_before))

@@ -49,13 +49,13 @@ class GeoDatabaseCopy(Generic[D]):
         self.problem = ""
 
     def changed(self, path: str) -> bool:
-        """Returns whether the file has changed since it was opened, but not since the last call."""
+        """Return whether the file has changed since it was opened, but not since the last call."""
         before = self._seen
         self._seen = file_stamp(path)
         return self._seen == before and self._seen != self._opened
 
     def open(self, path: str | None, check: Check | None = None) -> None:
-        """Switches to the file at `path`, unless it can't be read. This may take seconds."""
+        """Switch to the file at `path`, unless it can't be read. This may take seconds."""
         if path is None:
             self.database = None
             self.source = None
@@ -74,7 +74,7 @@ class GeoDatabaseCopy(Generic[D]):
             log.error("%s; %s", error, self._describe_fallback())
 
     def resume(self, path: str | None) -> None:
-        """Opens the existing copy, if there is one, since the file may have been refused.
+        """Open the existing copy, if there is one, since the file may have been refused.
 
         `changed` then reports the file as changed.
         """
@@ -85,7 +85,7 @@ class GeoDatabaseCopy(Generic[D]):
         self.open(path)
 
     def _copied(self, path: str, check: Check | None) -> D:
-        """Opens the copy, after renewing it if the file has changed. Raises GeoError."""
+        """Open the copy, after renewing it if the file has changed. Raises GeoError."""
         copy = file_stamp(self._path)
         if copy and self._opened and copy[1:] == self._opened[1:]:
             with contextlib.suppress(GeoError):
@@ -130,12 +130,12 @@ class GeoDatabaseCopies:
         return "; ".join(filter(None, (self.locations.problem, self.asns.problem, self.refused)))
 
     def open(self, database: str | None, asn_database: str | None) -> None:
-        """Uses these files from now on, see GeoDatabaseCopy."""
+        """Use these files from now on, see GeoDatabaseCopy."""
         self.locations.open(database)
         self.asns.open(asn_database)
 
     def resume(self, database: str | None, asn_database: str | None) -> None:
-        """Uses what was in use before control was replaced, see GeoDatabaseCopy."""
+        """Use what was in use before control was replaced, see GeoDatabaseCopy."""
         self.locations.resume(database)
         self.asns.resume(asn_database)
 
@@ -149,7 +149,7 @@ class GeoDatabaseCopies:
     def open_changed(
         self, database: str | None, asn_database: str | None, check: Check | None = None
     ) -> bool:
-        """Opens the files that have changed and pass `check`. Returns whether any data is new."""
+        """Open the files that have changed and pass `check`. Return whether any data is new."""
         before = self.sources
         if database is not None and self.locations.changed(database):
             self.locations.open(database, check)
@@ -159,6 +159,6 @@ class GeoDatabaseCopies:
 
 
 def copied(directory: StateDirectory, database: str | None, asn_database: str | None) -> bool:
-    """Returns whether this state directory has copies of all of these files."""
+    """Return whether this state directory has copies of all of these files."""
     files = (database, FILES[Database]), (asn_database, FILES[AsnDatabase])
     return all(path is None or (directory.path / copy).is_file() for path, copy in files)

@@ -33,14 +33,14 @@ log = logging.getLogger("gslb.control")
 
 
 def sample_answers(plan: Plan, recent: Recent) -> AnswersResponse:
-    """Returns what a sample of clients gets with `plan`, for the admin API. Raises GeoError."""
+    """Return what a sample of clients gets with `plan`, for the admin API. Raises GeoError."""
     return answers(
         plan, locator_of(plan), sample_size(plan.services.values()), plan.services, recent
     ).to_response()
 
 
 def refuse_large_changes(old: Plan, config: Config, directory: Path, recent: Recent) -> None:
-    """Raises ConfigError if `config` changes so much for clients that it needs confirmation.
+    """Raise ConfigError if `config` changes so much for clients that it needs confirmation.
 
     The limit is that of the new configuration: an operator who raises it accepts more.
     """
@@ -66,7 +66,7 @@ def refuse_large_changes(old: Plan, config: Config, directory: Path, recent: Rec
 
 
 def compare_config(old: Plan, config: Config, recent: Recent) -> Comparison:
-    """Returns what `config` changes for clients. Raises GeoError."""
+    """Return what `config` changes for clients. Raises GeoError."""
     new = compile_plan(config, generation=old.generation, region=None, geo=None)
     new = replace(
         new,
@@ -93,7 +93,7 @@ def refuse_at_start(old: Config, new: Config, directory: Path, state: StateDirec
 
 
 def has_unproven_names(old: Config, new: Config) -> bool:
-    """Returns whether `new` has host names that must be resolved first.
+    """Return whether `new` has host names that must be resolved first.
 
     A reload waits for that; a start doesn't.
     """
@@ -104,7 +104,7 @@ def has_unproven_names(old: Config, new: Config) -> bool:
 
 
 def refuse_database(old: Plan, moves_max: float, recent: Recent, database: GeoFile[Any]) -> None:
-    """Raises GeoError if a GeoIP database that was replaced would move too many clients."""
+    """Raise GeoError if a GeoIP database that was replaced would move too many clients."""
     source = GeoSource(str(database.path), database.stamp)
     new = replace(old, geo=source) if isinstance(database, Database) else replace(old, asn=source)
     comparison = compare_plans(old, locator_of(old), new, locator_of(new), recent)
@@ -118,7 +118,7 @@ def refuse_database(old: Plan, moves_max: float, recent: Recent, database: GeoFi
 def _source(
     kind: type[Database | AsnDatabase], path: str | None, used: GeoSource | None
 ) -> GeoSource | None:
-    """Returns the database that a reload would use.
+    """Return the database that a reload would use.
 
     That is the file at `path`, or `used` if the file is the same or can't be read.
     """
@@ -134,7 +134,7 @@ def _source(
 
 
 def locator_of(plan: Plan) -> Locator:
-    """Opens a separate Locator, for use in a thread. Raises GeoError."""
+    """Open a separate Locator, for use in a thread. Raises GeoError."""
     geo = Database(plan.geo.path, mapped=plan.geo.mapped) if plan.geo is not None else None
     asn = AsnDatabase(plan.asn.path, mapped=plan.asn.mapped) if plan.asn is not None else None
     return Locator(geo, plan.services, plan.corrections, asn)

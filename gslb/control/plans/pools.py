@@ -23,7 +23,7 @@ Rows = Mapping[ServerKey, Registration]
 def with_discovered(
     pools: Mapping[str, Pool], discovered: Mapping[str, Sequence[Server]]
 ) -> dict[str, Pool]:
-    """Returns `pools` with the servers discovered by DNS. A pool without any is the same object.
+    """Return `pools` with the servers discovered by DNS. A pool without any is the same object.
 
     A configured server takes precedence over a discovered one with the same id, or the same host
     and port.
@@ -46,7 +46,7 @@ def _add_servers(pool: Pool, servers: Sequence[Server]) -> Pool:
 
 
 def merge(pools: Mapping[str, Pool], rows: Iterable[Registration]) -> dict[str, Pool]:
-    """Returns `pools` changed by the rows of the registry. A pool without any is the same object.
+    """Return `pools` changed by the rows of the registry. A pool without any is the same object.
 
     A row with the id of a configured server changes that server. A row with a host of its own adds
     a server. Other rows have no effect.
@@ -61,7 +61,7 @@ def merge(pools: Mapping[str, Pool], rows: Iterable[Registration]) -> dict[str, 
 
 
 def _merge_pool(pool: Pool, rows: dict[str, Registration]) -> Pool:
-    """Lists the configured servers in their order, then the registered ones, the oldest first."""
+    """List the configured servers in their order, then the registered ones, the oldest first."""
     servers = [_apply_row(server, rows.pop(server.id, None), pool) for server in pool.servers]
     servers += [
         _apply_row(Server(row.server_id, row.host, row.port), row, pool)
@@ -72,7 +72,7 @@ def _merge_pool(pool: Pool, rows: dict[str, Registration]) -> Pool:
 
 
 def _apply_row(server: Server, row: Registration | None, pool: Pool) -> Server | None:
-    """Returns the server as its row changes it; None if the row deactivates it."""
+    """Return the server as its row changes it; None if the row deactivates it."""
     if row is None:
         return server
     if row.status == INACTIVE:
@@ -88,7 +88,7 @@ def _apply_row(server: Server, row: Registration | None, pool: Pool) -> Server |
 
 
 def with_weights(pools: Mapping[str, Pool], factors: Mapping[ServerKey, float]) -> dict[str, Pool]:
-    """Returns `pools` with scaled weights: the factor 0.5 halves a server's share of its pool.
+    """Return `pools` with scaled weights: the factor 0.5 halves a server's share of its pool.
 
     Weights are integers, so all servers of an affected pool get theirs in hundredths.
     """
@@ -109,7 +109,7 @@ def _scale_weights(pool: Pool, factors: Mapping[ServerKey, float]) -> Pool:
 
 
 def own_check(row: Registration, of_pool: HealthCheck | None) -> HealthCheck | None:
-    """Returns the health check of a row that has its own; None if it uses that of its pool.
+    """Return the health check of a row that has its own; None if it uses that of its pool.
 
     `health_check_url` makes it an HTTP check. Without one, `protocol: tcp` makes it a TCP check.
     `timeout_ms` applies to either kind.
@@ -130,7 +130,7 @@ def own_check(row: Registration, of_pool: HealthCheck | None) -> HealthCheck | N
 
 
 def split_check_url(text: str) -> tuple[str, str]:
-    """Splits `/health` or `http://10.0.0.5:8081/health` into a base URL and a path.
+    """Split `/health` or `http://10.0.0.5:8081/health` into a base URL and a path.
 
     The base URL is "" for the server's own address.
 

@@ -24,7 +24,7 @@ NICENESS = 10
 
 
 async def build(plan: Plan) -> bytes:
-    """Returns the image of the tables for all services of `plan`. Raises NodeError."""
+    """Return the image of the tables for all services of `plan`. Raises NodeError."""
     # Not in a session of its own, where the kernel's autogroups would cancel its niceness.
     process = await asyncio.create_subprocess_exec(
         # -P: import nothing from the current folder, in which others may write

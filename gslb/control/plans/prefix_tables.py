@@ -44,7 +44,7 @@ class PrefixTables(Component):
         self._newest: tuple[str, Mapping[bytes, ClassTable]] = ("", {})  # and their stamp
 
     def configure(self, plan: Plan) -> None:
-        """Builds the tables of `plan` in the background, and cancels an unfinished build."""
+        """Build the tables of `plan` in the background, and cancel an unfinished build."""
         if self._building is not None:
             self._building.cancel()
         if self._plans.locator.complete:

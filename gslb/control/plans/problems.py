@@ -10,13 +10,13 @@ from gslb.steering.restrictions import fences
 
 
 def restart_needed(node: str, keys: Sequence[str]) -> Problem:
-    """Returns the problem of a node on which a reload couldn't change the settings `keys`."""
+    """Return the problem of a node on which a reload couldn't change the settings `keys`."""
     text = f"{node} needs a restart: it still uses the old {', '.join(keys)}"
     return Problem("restart_needed", node, text, command="gslb restart")
 
 
 def geo_database_unusable(error: str, services: Iterable[Service], *, geo_missing: bool) -> Problem:
-    """Returns the problem of a new GeoIP database that can't be used.
+    """Return the problem of a new GeoIP database that can't be used.
 
     It pages if there is no older database either (`geo_missing`), and a service has a fence.
     """

@@ -42,7 +42,7 @@ class RecentNetworkCollector(Component):
 
 
 def saved_clients(directory: StateDirectory) -> RecentClients:
-    """Returns the networks that were saved before the restart."""
+    """Return the networks that were saved before the restart."""
     clients = [RecentClients()]
     directory.restore(
         "recent-networks", lambda saved: clients.append(RecentClients.from_json(saved))

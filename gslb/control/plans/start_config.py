@@ -43,7 +43,7 @@ class Starter:
     node: NodeOptions
 
     def choose(self, inherited: Inherited) -> StartConfig:
-        """Chooses the files if they change little or are the first; else the last configuration.
+        """Choose the files if they change little or are the first; else the last configuration.
 
         Raises:
             ConfigError, UnknownName, StateError: The node can't start.
@@ -72,7 +72,7 @@ class Starter:
         return StartConfig(config, directory, accepted.using(texts.pack()))
 
     def _fall_back(self, error: ConfigError | UnknownName, inherited: Inherited) -> StartConfig:
-        """Falls back to the last configuration. Raises `error` if there is none."""
+        """Fall back to the last configuration. Raises `error` if there is none."""
         usable = getattr(error, "usable", None)
         state = self.node.command_line.state_directory
         if state is None and isinstance(usable, Config):
@@ -87,7 +87,7 @@ class Starter:
         return StartConfig(config, directory, accepted, is_fallback=True)
 
     def _read_again(self, accepted: Accepted) -> Config | None:
-        """Loads the last configuration; returns None if it can't be used any more."""
+        """Load the last configuration; return None if it can't be used any more."""
         try:
             return self.node.read(accepted.current)[0]
         except (ConfigError, UnknownName, ValueError) as error:
@@ -106,7 +106,7 @@ class Starter:
         return f"{self.node.name}-{self.node.node_id}"
 
     def _take_over_state(self, config: Config, inherited: Inherited) -> None:
-        """Takes over the state directory that this node had before its region was renamed."""
+        """Take over the state directory that this node had before its region was renamed."""
         was = config.region_of(self.node.name).was if self.node.role == "region" else None
         old = Path(config.state.directory) / f"{was}-{self.node.node_id}"
         if (
@@ -126,7 +126,7 @@ class Starter:
 
 
 def _needs_confirmation(old: Config, new: Config, node: NodeOptions, state: StateDirectory) -> bool:
-    """Returns whether a reload may refuse `new`.
+    """Return whether a reload may refuse `new`.
 
     A child process compares the configurations, because the supervisor must stay small.
     """

@@ -12,7 +12,7 @@ class CounterChanges:
         self._counters: dict[str, tuple[int, float]] = {}
 
     def changed_within(self, name: str, value: int, window_s: float, now: float) -> bool:
-        """Records the value of a counter, and returns whether it changed in the last `window_s`."""
+        """Record the value of a counter, and return whether it changed in the last `window_s`."""
         previous, changed_at = self._counters.get(name, (0, -math.inf))
         if value != previous:
             changed_at = now

@@ -88,7 +88,7 @@ class Quotas(Component):
                 self._connect(*settings)
 
     def _redis_url(self) -> str:
-        """Returns the URL of the Redis that counts this region's shared limits; "" for none."""
+        """Return the URL of the Redis that counts this region's shared limits; "" for none."""
         config = self._plans.config
         balancer = config.balancers.get(self._context.region)
         if balancer is not None and balancer.limits_redis:
@@ -105,7 +105,7 @@ class Quotas(Component):
             log.error("limits are not shared: %s", error)
 
     def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
-        """Counts the nodes of this region, which share its limits."""
+        """Count the nodes of this region, which share its limits."""
         senders = [
             report.node
             for report in reports
@@ -126,7 +126,7 @@ class Quotas(Component):
 
     # ------------------------------------------------------------ requests
     def _receive_requests(self, slot: int, message: QuotaRequests) -> None:
-        """Replies to a worker at once with the local grants. Those from Redis follow later."""
+        """Reply to a worker at once with the local grants. Those from Redis follow later."""
         now = time.monotonic()
         grants = []
         for request in message.requests:
@@ -145,12 +145,12 @@ class Quotas(Component):
             self._task = run_once("quotas by Redis", self._grant_by_redis())
 
     def _grant_locally(self, request: QuotaRequest, now: float) -> QuotaGrant:
-        """Grants a quota from this node's own counters."""
+        """Grant a quota from this node's own counters."""
         self._count(request.limit, "node")
         return self._bounds[request.limit].grant(request, now)
 
     async def _grant_by_redis(self) -> None:
-        """Grants quotas until the queue is empty."""
+        """Grant quotas until the queue is empty."""
         try:
             while self._queue:
                 batch = [self._queue.popleft() for _ in range(min(len(self._queue), BATCH_MAX))]
@@ -173,7 +173,7 @@ class Quotas(Component):
             self._task = None
 
     async def _query_redis(self, requests: Sequence[QuotaRequest]) -> Sequence[tuple[int, float]]:
-        """Returns the tokens and the delay for each request; nothing if Redis is unavailable."""
+        """Return the tokens and the delay for each request; nothing if Redis is unavailable."""
         redis = self._redis
         charges = self._charges
         self._charges = []
@@ -192,7 +192,7 @@ class Quotas(Component):
         return quotas[: len(requests)]
 
     def _bounded_grant(self, request: QuotaRequest, tokens: int, delay_s: float) -> QuotaGrant:
-        """Turns a quota from Redis into a grant within this node's bounds.
+        """Turn a quota from Redis into a grant within this node's bounds.
 
         Tokens that Redis has not counted are charged there with the next batch.
         """
@@ -220,7 +220,7 @@ class Quotas(Component):
 
     # ------------------------------------------------------------ status and metrics
     def describe(self) -> QuotasStatus:
-        """Returns the scope of each limit, and whether it is currently shared."""
+        """Return the scope of each limit, and whether it is currently shared."""
         limits = {
             name: RateLimitStatus(limit.scope, self._is_shared(limit))
             for name, limit in self._limits.items()

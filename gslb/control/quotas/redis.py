@@ -83,7 +83,7 @@ class RedisQuotas(RedisEndpoint):
     """The shared limits of one region in one Redis."""
 
     def __init__(self, url: str, cluster: str, region: str) -> None:
-        """Raises StateError for an invalid URL."""
+        """Raise StateError for an invalid URL."""
         super().__init__(url, cluster, TIMEOUT_S)
         self._region = region
         self._script = self._client.register_script(_GRANT)
@@ -91,7 +91,7 @@ class RedisQuotas(RedisEndpoint):
     async def grant(
         self, requests: Sequence[tuple[RateLimit, QuotaRequest]]
     ) -> list[tuple[int, float]]:
-        """Requests quotas in one round trip.
+        """Request quotas in one round trip.
 
         Anybody who can write to this Redis can change the counters, so component.py limits the
         effect of the results.
@@ -126,7 +126,7 @@ class RedisQuotas(RedisEndpoint):
         return quotas
 
     def _key(self, limit: RateLimit, key: bytes) -> bytes:
-        """Returns the Redis key. It has a hash of the settings, so a changed limit starts anew."""
+        """Return the Redis key. It has a hash of the settings, so a changed limit starts anew."""
         settings = repr(
             (limit.count, limit.period_s, limit.burst, limit.algorithm, limit.key, limit.prefix)
         )

@@ -84,7 +84,7 @@ def evaluate_canary(
     reports: Mapping[str, NodeConfiguration] | None,
     now_ms: int,
 ) -> CanaryDecision:
-    """Decides what a node does with a new configuration.
+    """Decide what a node does with a new configuration.
 
     Args:
         canary: The canary of this configuration.
@@ -129,7 +129,7 @@ def _before_canary(
     reports: Mapping[str, NodeConfiguration],
     now_ms: int,
 ) -> CanaryDecision:
-    """Decides while the canary node `first` hasn't applied the configuration. It may wait, too."""
+    """Decide while the canary node `first` hasn't applied the configuration. It may wait, too."""
     its_decision = evaluate_canary(canary, first, order, reports, now_ms)
     if its_decision.step is CanaryStep.REFUSE:
         return its_decision
@@ -152,7 +152,7 @@ def evaluate_file_canary(
     reports: Mapping[str, NodeConfiguration] | None,
     now_ms: int,
 ) -> CanaryDecision:
-    """Decides what an edge does with a file that each edge finds itself, such as a GeoIP database.
+    """Decide what an edge does with a file that each edge finds itself, such as a GeoIP database.
 
     The arguments are those of `evaluate_canary`.
     """
@@ -170,7 +170,7 @@ def evaluate_file_canary(
 
 
 def canary_node_for(node: str, order: Sequence[str], running: Collection[str] | None) -> str:
-    """Returns the canary node that `node` follows; `node` itself if it goes first.
+    """Return the canary node that `node` follows; `node` itself if it goes first.
 
     Args:
         node: The name of a node.

@@ -11,7 +11,7 @@ from gslb.control.plans.plan_comparison import refuse_large_changes
 
 
 async def check_clients(plans: Plans, config: Config, directory: Path) -> None:
-    """Compares `config` with the current Plan, in a thread.
+    """Compare `config` with the current Plan, in a thread.
 
     Raises:
         ConfigError: It changes too much for clients, or takes the certificate from one of their

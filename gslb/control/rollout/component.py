@@ -100,7 +100,7 @@ class Reloads(Component):
         self._rollback: Rollback | None = None  # from another node, and not carried out yet
 
     async def prepare(self) -> None:
-        """Watches the servers as after a reload, if the node starts with a new configuration."""
+        """Watch the servers as after a reload, if the node starts with a new configuration."""
         if (
             Accepted.saved(self._context.directory).current.version
             != self.plans.accepted.current.version
@@ -108,7 +108,7 @@ class Reloads(Component):
             self._precheck.watch(self.plans.config.reload.canary)
 
     async def run(self) -> None:
-        """Follows rollbacks at other nodes, ends canaries, and watches the servers."""
+        """Follow rollbacks at other nodes, end canaries, and watch the servers."""
         while True:
             await asyncio.sleep(CHECK_INTERVAL_S)
             self._versions.check_store()
@@ -120,7 +120,7 @@ class Reloads(Component):
                 await self._roll_back_if_servers_lost()
 
     def access(self) -> AdminAccess:
-        """Returns who may use the admin API. This doesn't wait for a canary: no client sees it."""
+        """Return who may use the admin API. This doesn't wait for a canary: no client sees it."""
         config = self.plans.config if self._pending is None else self._pending.config
         return config.admin
 
@@ -130,7 +130,7 @@ class Reloads(Component):
 
     # ------------------------------------------------------------ reloads
     async def reload(self, request: ReloadRequest | None = None) -> ReloadResult:
-        """Reads the files as they are now or later, and applies them or starts their canary.
+        """Read the files as they are now or later, and apply them or start their canary.
 
         The options of `request` apply to all callers that share this reload.
 
@@ -144,7 +144,7 @@ class Reloads(Component):
         return await asyncio.shield(self._next)
 
     def missed(self) -> bool:
-        """Returns whether a new control process must reload.
+        """Return whether a new control process must reload.
 
         That is the case if a configuration is pending, or if no control process has handled the
         last SIGHUP. Each SIGHUP counts only once, since it may be what ended the last process.
@@ -158,7 +158,7 @@ class Reloads(Component):
         return has_new_hup or bool(self.plans.accepted.pending)
 
     async def _reload_next(self) -> ReloadResult:
-        """Reloads after the running reload has ended."""
+        """Reload after the running reload has ended."""
         async with self.plans.reading:
             self._next = None  # from here on, this reload may miss changes of the files
             requests = self._requests
@@ -196,7 +196,7 @@ class Reloads(Component):
         return await self._apply(config, texts, confirmed=confirmed)
 
     async def _run_prechecks(self, config: Config, texts: PackedTexts, *, is_new: bool) -> None:
-        """Raises ConfigError if this configuration needs an operator's confirmation."""
+        """Raise ConfigError if this configuration needs an operator's confirmation."""
         accepted = self.plans.accepted
         if decisions.is_rolled_back(accepted, texts.version):
             raise ConfigError([decisions.rolled_back_error(self._directory, accepted.rollback)])
@@ -205,7 +205,7 @@ class Reloads(Component):
             await self._check_servers(config, texts)
 
     async def _apply(self, config: Config, texts: PackedTexts, *, confirmed: bool) -> ReloadResult:
-        """Makes `config` the active configuration. Raises ConfigError for unresolvable names."""
+        """Make `config` the active configuration. Raises ConfigError for unresolvable names."""
         if problems := await self._regions.names.resolve_new(config):
             raise ConfigError(problems)
         self._pending = None
@@ -237,7 +237,7 @@ class Reloads(Component):
     async def _reload_with_canary(
         self, config: Config, texts: PackedTexts, *, confirmed: bool
     ) -> ReloadResult:
-        """Applies a new configuration if it is this node's turn, and else keeps it pending."""
+        """Apply a new configuration if it is this node's turn, or else keep it pending."""
         if self._pending is not None and self._pending.texts.version == texts.version:
             canary = self._pending.canary
         else:
@@ -267,7 +267,7 @@ class Reloads(Component):
         return replace(result, canary=f"it is the canary until {until}, then {names} can follow")
 
     async def _await_canary_report(self, config: Config, canary: Canary) -> CanaryDecision:
-        """Evaluates a canary, and waits up to REPORT_WAIT_MAX_S for it to begin.
+        """Evaluate a canary, and wait up to REPORT_WAIT_MAX_S for it to begin.
 
         If the canary node doesn't seem to use the configuration, or has refused it before, its next
         report may show that it does.
@@ -298,7 +298,7 @@ class Reloads(Component):
         await self.plans.save_accepted(replace(self.plans.accepted, pending=pending.texts.version))
 
     async def _check_pending(self, pending: _Pending) -> None:
-        """Applies the pending configuration if its canary has passed; refuses it if that failed."""
+        """Apply the pending configuration if its canary has passed; refuse it if that failed."""
         decision = self._evaluate_canary(pending.config, pending.canary)
         if decision.step is CanaryStep.WAIT:
             canary = replace(
@@ -319,7 +319,7 @@ class Reloads(Component):
 
     # ------------------------------------------------------------ rollbacks
     async def roll_back(self, author: str = "") -> ReloadResult:
-        """Returns to the previous configuration, here and at all nodes with the same version.
+        """Return to the previous configuration, here and at all nodes with the same version.
 
         If a configuration is pending, it is dropped instead. A second rollback changes nothing, and
         the files on disk are never changed.
@@ -336,7 +336,7 @@ class Reloads(Component):
             return await self._apply_rollback(rollback)
 
     async def _follow_rollback(self, rollback: Rollback) -> None:
-        """Carries out a rollback that an operator has requested at another node."""
+        """Carry out a rollback that an operator has requested at another node."""
         self._rollback = None
         accepted = self.plans.accepted
         if decisions.must_roll_back(accepted, self._pending_version, rollback):
@@ -349,7 +349,7 @@ class Reloads(Component):
         await self.plans.save_accepted(replace(accepted, rollback=rollback))
 
     async def _apply_rollback(self, rollback: Rollback) -> ReloadResult:
-        """Drops the pending configuration, or rolls back the active one. Raises ConfigError."""
+        """Drop the pending configuration, or roll back the active one. Raises ConfigError."""
         author = rollback.author or "an operator"
         text = f"{author} rolls back the configuration {rollback.version}"
         emit(log, "configuration", self._directory, "rolled back", text, author=rollback.author)
@@ -362,7 +362,7 @@ class Reloads(Component):
         return await self._restore_previous(accepted)
 
     async def _restore_previous(self, accepted: Accepted) -> ReloadResult:
-        """Applies `accepted.previous`. Raises ConfigError if it can't be loaded any more."""
+        """Apply `accepted.previous`. Raises ConfigError if it can't be loaded any more."""
         self._precheck.watch(0.0)
         config, texts = await self.plans.read(accepted.previous)
         # A name that can't be resolved doesn't stop a rollback: its last addresses are still known.
@@ -374,7 +374,7 @@ class Reloads(Component):
 
     # ------------------------------------------------------------ clients without servers
     async def _check_servers(self, config: Config, texts: PackedTexts) -> None:
-        """Raises ConfigError if clients would lose their last server, or did with this version."""
+        """Raise ConfigError if clients would lose their last server, or did with this version."""
         accepted = self.plans.accepted
         if texts.version == accepted.auto_rolled_back:
             problems = [decisions.servers_lost_error(self._directory)]
@@ -405,7 +405,7 @@ class Reloads(Component):
 
     # ------------------------------------------------------------ among nodes
     def _canary_problems(self) -> Iterator[str]:
-        """Yields why other nodes must not follow this one to the active configuration."""
+        """Yield why other nodes must not follow this one to the active configuration."""
         is_isolated = self._context.role == "edge" and self._regions.health.isolated
         yield from decisions.canary_problems(
             process_lost=self.plans.processes_lost(),

@@ -53,14 +53,14 @@ class ConfigVersions:
             del self._nodes[name]
 
     def check_store(self) -> None:
-        """Records since when the shared store has been reachable."""
+        """Record since when the shared store has been reachable."""
         if not any(endpoint.up and endpoint.is_shared for endpoint in self._endpoints()):
             self._store_since = None
         elif self._store_since is None:
             self._store_since = time.monotonic()
 
     def running(self) -> dict[str, NodeConfiguration] | None:
-        """Returns the configuration of each running node.
+        """Return the configuration of each running node.
 
         The result is None while the store is unreachable, and for SETTLED_S afterwards.
         """
@@ -75,7 +75,7 @@ class ConfigVersions:
         }
 
     def followers(self, order: Sequence[str]) -> list[str]:
-        """Returns the nodes that follow this one in the rollout of a new configuration.
+        """Return the nodes that follow this one in the rollout of a new configuration.
 
         Args:
             order: The edges or the regions, in the order of the configuration.

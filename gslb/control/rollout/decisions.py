@@ -31,12 +31,12 @@ class ReloadRequest:
 
 # ---------------------------------------------------------------- reloads
 def canary_order(config: Config, role: str) -> tuple[str, ...]:
-    """Returns the edges, or the regions that have nodes, in the order of the configuration."""
+    """Return the edges, or the regions that have nodes, in the order of the configuration."""
     return tuple(config.edges if role == "edge" else config.balancers)
 
 
 def needs_canary(config: Config, role: str, *, has_shared_store: bool) -> bool:
-    """Returns whether a new configuration goes through a canary.
+    """Return whether a new configuration goes through a canary.
 
     Edges always use one: without a shared store, they follow the first edge by the clock.
     """
@@ -44,14 +44,14 @@ def needs_canary(config: Config, role: str, *, has_shared_store: bool) -> bool:
 
 
 def is_rolled_back(accepted: Accepted, version: str) -> bool:
-    """Returns whether an operator has rolled back this version, and it is no longer in use."""
+    """Return whether an operator has rolled back this version, and it is no longer in use."""
     return version != accepted.current.version and version == accepted.rollback.version
 
 
 def after_reload(
     accepted: Accepted, texts: PackedTexts, now_ms: int, *, confirmed: bool
 ) -> Accepted:
-    """Returns `accepted` with `texts` in use. A confirmation lifts an earlier rollback of them."""
+    """Return `accepted` with `texts` in use. A confirmation lifts an earlier rollback of them."""
     accepted = accepted.using(texts)
     if confirmed and accepted.rollback.version == texts.version:
         accepted = replace(accepted, rollback=new_rollback(accepted, "", "", now_ms))
@@ -63,7 +63,7 @@ def after_reload(
 def canary_problems(
     *, process_lost: bool, workers: Iterable[str], servers: str, became_isolated: bool
 ) -> Iterator[str]:
-    """Yields why other nodes must not follow this one to its configuration, the worst first.
+    """Yield why other nodes must not follow this one to its configuration, the worst first.
 
     Args:
         process_lost: A process has died or hung since the configuration was applied.
@@ -82,14 +82,14 @@ def canary_problems(
 
 # ---------------------------------------------------------------- rollbacks
 def new_rollback(accepted: Accepted, version: str, author: str, now_ms: int) -> Rollback:
-    """Returns a rollback that is newer than the last one, even if the clock was set back."""
+    """Return a rollback that is newer than the last one, even if the clock was set back."""
     return Rollback(version, max(now_ms, accepted.rollback.at_ms + 1), author)
 
 
 def requested_rollback(
     accepted: Accepted, pending: str, author: str, now_ms: int
 ) -> Rollback | None:
-    """Returns the rollback that an operator requests; None if there is no previous version.
+    """Return the rollback that an operator requests; None if there is no previous version.
 
     A second rollback repeats the first one.
 
@@ -111,7 +111,7 @@ def requested_rollback(
 
 
 def must_roll_back(accepted: Accepted, pending: str, rollback: Rollback) -> bool:
-    """Returns whether a rollback from another node is about the active or the pending version."""
+    """Return whether a rollback from another node is about the active or the pending version."""
     if pending and pending == rollback.version:
         return True
     return accepted.current.version == rollback.version and bool(accepted.previous.version)
@@ -119,19 +119,19 @@ def must_roll_back(accepted: Accepted, pending: str, rollback: Rollback) -> bool
 
 # ---------------------------------------------------------------- errors
 def rolled_back_error(directory: str, rollback: Rollback) -> ConfigProblem:
-    """Returns the error for a configuration that an operator has rolled back."""
+    """Return the error for a configuration that an operator has rolled back."""
     author = rollback.author or "an operator"
     text = f"{author} has rolled back this configuration with `gslb reload --rollback`"
     return ConfigProblem(directory, 0, "", text, "change it, or run `gslb reload --accept`")
 
 
 def servers_lost_error(directory: str) -> ConfigProblem:
-    """Returns the error for a configuration with which clients have lost their servers before."""
+    """Return the error for a configuration with which clients have lost their servers before."""
     text = "this node has rolled back this configuration, because its servers were down with it"
     return ConfigProblem(directory, 0, "", text, "change it, or run `gslb reload --accept`")
 
 
 def no_previous_error(directory: str) -> ConfigProblem:
-    """Returns the error for a rollback without a previous configuration."""
+    """Return the error for a rollback without a previous configuration."""
     remedy = "restore the previous files, and run `gslb reload --accept`"
     return ConfigProblem(directory, 0, "", "this node has no previous configuration", remedy)

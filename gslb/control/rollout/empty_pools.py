@@ -10,7 +10,7 @@ from gslb.model import Plan
 def lost_pools(
     old: Plan, new: Plan, dead: Collection[str], failing: Collection[str]
 ) -> tuple[str, ...]:
-    """Returns the pools whose clients lose their last server from `old` to `new`.
+    """Return the pools whose clients lose their last server from `old` to `new`.
 
     A route that had no server before can't lose one. Routes count as the same if they match the
     same requests, whatever their pools are.
@@ -32,7 +32,7 @@ def lost_pools(
 
 
 def _users(plan: Plan) -> dict[Hashable, tuple[str, ...]]:
-    """Returns the pools of each route and TCP listener. Of equal routes, the first one counts."""
+    """Return the pools of each route and TCP listener. Of equal routes, the first one counts."""
     assert plan.balancer is not None
     routes: dict[Hashable, tuple[str, ...]] = {
         (route.hosts, route.path, route.pattern, route.methods, route.conditions): route.pools

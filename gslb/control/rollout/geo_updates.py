@@ -58,7 +58,7 @@ class GeoUpdates(Component):
         return evaluate_file_canary(canary, context.node, order, reports, context.now_ms())
 
     async def _apply(self) -> None:
-        """Opens the changed databases and makes a new Plan, unless too many clients would move."""
+        """Open the changed databases and make a new Plan, unless too many clients would move."""
         plans = self._plans
         paths = plans.config.geo
         moves_max = plans.config.reload.moves_max

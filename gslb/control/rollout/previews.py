@@ -36,11 +36,11 @@ class ReloadPreviews:
         self._lock = asyncio.Lock()
 
     async def reload(self, *, accept: bool) -> ReloadPreview:
-        """Previews a reload of the files on disk. `accept`: see ReloadRequest."""
+        """Preview a reload of the files on disk. `accept`: see ReloadRequest."""
         return await self._preview(None, accept=accept)
 
     async def rollback(self, pending: str) -> ReloadPreview:
-        """Previews a rollback.
+        """Preview a rollback.
 
         Args:
             pending: What a pending configuration waits for; "" if there is none. A rollback only
@@ -78,7 +78,7 @@ class ReloadPreviews:
         return [*notes, *islice(comparison.texts(), CHANGES_MAX)]
 
     async def _refusals(self, config: Config, texts: PackedTexts) -> Sequence[ConfigProblem]:
-        """Returns why a reload would refuse this configuration, or raises it as a ConfigError."""
+        """Return why a reload would refuse this configuration, or raise it as a ConfigError."""
         accepted = self._plans.accepted
         if is_rolled_back(accepted, texts.version):
             return [rolled_back_error(str(self._directory), accepted.rollback)]

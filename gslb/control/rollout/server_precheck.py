@@ -65,7 +65,7 @@ class ServerPreCheck:
         self._compared: Collection[str] = ()
 
     async def check(self, config: Config) -> list[ConfigProblem]:
-        """Returns why clients would lose their last server with `config`; [] if they wouldn't.
+        """Return why clients would lose their last server with `config`; [] if they wouldn't.
 
         At an edge, it checks that no region that is up would go down. Only what changes is probed,
         so most reloads wait for nothing.
@@ -85,7 +85,7 @@ class ServerPreCheck:
         return await self._lost(old, dead, new, failing | await self._failing(changed))
 
     async def _lost_regions(self, config: Config) -> list[ConfigProblem]:
-        """Finds regions that are up, but fail with the probes of `config`, as after a typo."""
+        """Find regions that are up, but fail with the probes of `config`, as after a typo."""
         before = self._plans.config.regions
         states = self._publisher.status.regions
         changed = [
@@ -124,12 +124,12 @@ class ServerPreCheck:
         )
 
     async def _probe_twice(self, target: ProbeTarget) -> ProbeResult:
-        """Probes a target, and once more if that fails."""
+        """Probe a target, and once more if that fails."""
         first = await self._prober.probe(target)
         return first if first.ok else await self._prober.probe(target)
 
     def _load_keys(self, settings: Collection[ServerTls]) -> None:
-        """Gives the prober the certificates and CAs that only the new configuration has."""
+        """Give the prober the certificates and CAs that only the new configuration has."""
         needed = _keys(settings)
         loaded = self._prober.keys
         if (
@@ -144,7 +144,7 @@ class ServerPreCheck:
 
     # ------------------------------------------------------------ after a reload
     def watch(self, for_s: float, *, confirmed: bool = False) -> None:
-        """Starts to watch the servers, just before a new configuration is applied.
+        """Start to watch the servers, just before a new configuration is applied.
 
         Args:
             for_s: How long `lost_servers` compares it with the previous one.
@@ -156,12 +156,12 @@ class ServerPreCheck:
         self._served = {pool.name for pool in _pools(self._plans.plan)} - self._dead()
 
     def problem(self) -> str:
-        """Returns what other nodes must know before they apply the same configuration, or ""."""
+        """Return what other nodes must know before they apply the same configuration, or ""."""
         down = set(self._served) & self._dead()
         return f"clients of {', '.join(sorted(down)[:LISTED_MAX])} have no server" if down else ""
 
     async def lost_servers(self) -> list[ConfigProblem]:
-        """Returns why clients have lost their last server with the new configuration.
+        """Return why clients have lost their last server with the new configuration.
 
         The result is empty if the previous configuration has no server for them either, since then
         the change is not to blame.
@@ -186,7 +186,7 @@ class ServerPreCheck:
     async def _lost(
         self, old: Plan, dead: Collection[str], new: Plan, failing: Mapping[str, str]
     ) -> list[ConfigProblem]:
-        """Reports the pools that leave clients without a server in `new`, but not in `old`.
+        """Report the pools that leave clients without a server in `new`, but not in `old`.
 
         `dead` and `failing` are the pools of `old` and of `new` that are known to have no server.
         The servers of `old` are probed again, since they may really have died meanwhile.
@@ -207,7 +207,7 @@ class ServerPreCheck:
         ]
 
     async def _failing(self, pools: Iterable[Pool]) -> dict[str, str]:
-        """Probes pools, and returns those in which too few servers pass, with the last error."""
+        """Probe pools, and return those in which too few servers pass, with the last error."""
         checked = [_with_check(pool) for pool in pools]
         failing = {pool.name: "it has no servers" for pool in checked}
         missing = {
@@ -256,7 +256,7 @@ class ServerPreCheck:
         return failing
 
     def _dead(self) -> set[str]:
-        """Returns the active pools that have no usable server, or too few."""
+        """Return the active pools that have no usable server, or too few."""
         states = self._publisher.status.servers
         affected = {ServerKey.parse(key).pool for key in states}
         dead = set()
@@ -270,7 +270,7 @@ class ServerPreCheck:
 
 
 async def _with_discovered(pool: Pool) -> Pool:
-    """Returns the pool; if it has no servers yet, with those that DNS has for it."""
+    """Return the pool; if it has no servers yet, with those that DNS has for it."""
     if pool.servers or pool.discovery is None:
         return pool
     with contextlib.suppress(NoReply):
@@ -283,12 +283,12 @@ def _pools(plan: Plan) -> Collection[Pool]:
 
 
 def _check_inputs(pool: Pool) -> Hashable:
-    """Returns all that decides whether the servers of a pool pass their checks."""
+    """Return all that decides whether the servers of a pool pass their checks."""
     return pool.name, frozenset(_usable_servers(pool)), pool.health, pool.tls, pool.proxy_protocol
 
 
 def _usable_servers(pool: Pool) -> Iterable[Server]:
-    """Yields the servers that can get requests, reduced to what matters for their checks."""
+    """Yield the servers that can get requests, reduced to what matters for their checks."""
     return (
         Server(server.id, server.host, server.port, protocol=server.protocol, health=server.health)
         for server in pool.servers
@@ -297,7 +297,7 @@ def _usable_servers(pool: Pool) -> Iterable[Server]:
 
 
 def _with_check(pool: Pool) -> Pool:
-    """Returns the pool with the servers that can get requests, and at least a TCP check."""
+    """Return the pool with the servers that can get requests, and at least a TCP check."""
     return replace(
         pool,
         health=pool.health or HealthCheck(CHECKS.get("tcp")()),
@@ -306,19 +306,19 @@ def _with_check(pool: Pool) -> Pool:
 
 
 def _needed(pool: Pool) -> int:
-    """Returns how many servers must be up for clients to be served."""
+    """Return how many servers must be up for clients to be served."""
     if pool.panic == "fail":
         return max(1, math.ceil(pool.panic_threshold * len(pool.servers)))
     return 1
 
 
 def _probe_settings(region: RegionFile) -> tuple[object, ...]:
-    """Returns the settings that decide where and how a region is probed."""
+    """Return the settings that decide where and how a region is probed."""
     return region.url, region.addresses, region.targets, region.check
 
 
 def _keys(settings: Collection[ServerTls]) -> TlsSecrets:
-    """Loads the certificates and CAs of these settings. If one can't be read, its checks fail."""
+    """Load the certificates and CAs of these settings. If one can't be read, its checks fail."""
     if not any(tls.pair or tls.ca for tls in settings):
         return TlsSecrets()
     from gslb.http.tls.loader import read_authorities, read_pair  # noqa: PLC0415 - 17 MB that others do not need

@@ -130,7 +130,7 @@ class ServersApi(Component):
         return self._registry.preview(key, self._registry.removal(key))
 
     def _action_handlers(self, changes: PartialSettings) -> tuple[Function, Function]:
-        """Returns the handler that applies `changes` to a server, and the one for a dry run."""
+        """Return the handler that applies `changes` to a server, and the one for a dry run."""
 
         async def apply(pool: str, server_id: str) -> ServerDetails:
             key = ServerKey(pool, server_id)
@@ -145,5 +145,5 @@ class ServersApi(Component):
 
 
 def no_servers() -> ChangeRefused:
-    """Returns the error with which an edge answers requests about servers."""
+    """Return the error with which an edge answers requests about servers."""
     return ChangeRefused("an edge has no servers: send the request to a region's node", 404)

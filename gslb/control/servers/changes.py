@@ -27,7 +27,7 @@ def register_server(
     settings: PartialSettings,
     now: float,
 ) -> Registration | None:
-    """Registers a server, or updates its registration. The operation is idempotent.
+    """Register a server, or update its registration. The operation is idempotent.
 
     Args:
         pools: The pools, with their configured and discovered servers.
@@ -65,7 +65,7 @@ def register_server(
 def change_server(
     pools: Mapping[str, Pool], rows: Rows, key: ServerKey, settings: PartialSettings, now: float
 ) -> Registration | None:
-    """Changes the settings of a server. The arguments and result are as for `register_server`.
+    """Change the settings of a server. The arguments and result are as for `register_server`.
 
     Raises:
         ChangeRefused: If the server doesn't exist, or the registry is full.
@@ -84,7 +84,7 @@ def change_server(
 
 
 def remove_server(pools: Mapping[str, Pool], rows: Rows, key: ServerKey) -> Registration:
-    """Returns the row to delete in order to remove a server.
+    """Return the row to delete in order to remove a server.
 
     Raises:
         ChangeRefused: If the server doesn't exist, or is configured or discovered.
@@ -99,12 +99,12 @@ def remove_server(pools: Mapping[str, Pool], rows: Rows, key: ServerKey) -> Regi
 
 
 def not_found(key: ServerKey) -> ChangeRefused:
-    """Returns the error for a server that doesn't exist."""
+    """Return the error for a server that doesn't exist."""
     return ChangeRefused(f"there is no server {key.server!r} in pool {key.pool!r}", 404)
 
 
 def _get_or_create_row(rows: Rows, key: ServerKey) -> Registration:
-    """Returns the current row, or a new one. Raises ChangeRefused if the registry is full."""
+    """Return the current row, or a new one. Raises ChangeRefused if the registry is full."""
     if key not in rows and len(rows) >= ROWS_MAX:
         raise ChangeRefused(f"the registry is full: {ROWS_MAX} servers; remove some first", 409)
     return rows.get(key) or Registration(*key)
@@ -116,7 +116,7 @@ def _with_settings(row: Registration, settings: PartialSettings) -> Registration
 
 
 def _with_timestamps(old: Registration | None, new: Registration, now: float) -> Registration:
-    """Returns `new` with updated timestamps, or `old` itself if nothing has changed."""
+    """Return `new` with updated timestamps, or `old` itself if nothing has changed."""
     if old is None:
         return replace(new, created_at=now, updated_at=now)
     return old if new == old else replace(new, updated_at=now)

@@ -104,7 +104,7 @@ class ServerRegistry(Component):
 
     # ------------------------------------------------------------ lifecycle
     async def prepare(self) -> None:
-        """Loads the rows for the first Plan, waiting at most LOAD_S."""
+        """Load the rows for the first Plan, waiting at most LOAD_S."""
         self._opening = run_once("opening the registry", self._open())
         await asyncio.wait({self._opening}, timeout=LOAD_S)
         if self.rows is not self._plans.rows:
@@ -112,7 +112,7 @@ class ServerRegistry(Component):
             self._plans.renew()
 
     async def run(self) -> None:
-        """Samples the counters, and reopens the database after a failure, until it is cancelled."""
+        """Sample the counters, and reopen the database after a failure, until it is cancelled."""
         while True:
             self.traffic.sample()
             if not self._table.is_open and (self._opening is None or self._opening.done()):
@@ -124,7 +124,7 @@ class ServerRegistry(Component):
             await asyncio.sleep(TICK_S)
 
     async def stop(self) -> None:
-        """Closes the database after the current write, waiting at most CLOSE_S."""
+        """Close the database after the current write, waiting at most CLOSE_S."""
         if self._timer is not None:
             self._timer.cancel()
         with contextlib.suppress(TimeoutError):
@@ -141,7 +141,7 @@ class ServerRegistry(Component):
         return await asyncio.get_running_loop().run_in_executor(self._thread, lambda: work(*args))
 
     async def _open(self) -> None:
-        """Opens the database and reads its rows. A corrupt file is set aside and replaced."""
+        """Open the database and read its rows. A corrupt file is set aside and replaced."""
         async with self._lock:
             try:
                 rows = await self._in_thread(self._table.open)
@@ -159,7 +159,7 @@ class ServerRegistry(Component):
                 self.rows = usable
 
     def _is_invalid(self, row: Registration) -> bool:
-        """Validates a row. An invalid row stays in the database, and is listed in `/status`."""
+        """Validate a row. An invalid row stays in the database, and is listed in `/status`."""
         problem = validation_error(row)
         if problem:
             self._invalid.append(f"{row.key}: {problem}")
@@ -171,7 +171,7 @@ class ServerRegistry(Component):
         return bool(problem)
 
     async def _replace_file(self, error: DatabaseUnavailable) -> None:
-        """Renames a corrupt file, and creates a new one from the rows in memory.
+        """Rename a corrupt file, and create a new one from the rows in memory.
 
         Raises:
             DatabaseUnavailable: If that fails too.
@@ -215,7 +215,7 @@ class ServerRegistry(Component):
     async def register(
         self, key: ServerKey, host: str, port: int, changes: PartialSettings
     ) -> bool:
-        """Adds or updates a server, and returns whether it is new.
+        """Add or update a server, and return whether it is new.
 
         Raises:
             ChangeRefused: If the registration is invalid, or exceeds a limit.
@@ -226,7 +226,7 @@ class ServerRegistry(Component):
         return is_new
 
     async def change(self, key: ServerKey, changes: PartialSettings) -> None:
-        """Changes the settings of a server.
+        """Change the settings of a server.
 
         Raises:
             ChangeRefused: If the server doesn't exist, or the registry is full.
@@ -235,7 +235,7 @@ class ServerRegistry(Component):
         await self._change(key, self.modification(key, changes))
 
     async def remove(self, key: ServerKey) -> None:
-        """Removes a registered server. Its active requests are allowed to finish.
+        """Remove a registered server. Its active requests are allowed to finish.
 
         Raises:
             ChangeRefused: If the server doesn't exist, or is configured or discovered.
@@ -247,7 +247,7 @@ class ServerRegistry(Component):
     def registration(
         self, key: ServerKey, host: str, port: int, changes: PartialSettings
     ) -> PendingChange:
-        """Returns a pending change that registers a server.
+        """Return a pending change that registers a server.
 
         Raises:
             ChangeRefused: If the address is this node's own, or there are too many servers.
@@ -261,11 +261,11 @@ class ServerRegistry(Component):
         return lambda now: register_server(pools, self.rows, key, host, port, changes, now)
 
     def modification(self, key: ServerKey, changes: PartialSettings) -> PendingChange:
-        """Returns a pending change to the settings of a server."""
+        """Return a pending change to the settings of a server."""
         return lambda now: change_server(self._plans.declared, self.rows, key, changes, now)
 
     def removal(self, key: ServerKey) -> PendingChange:
-        """Returns a pending change that removes a server."""
+        """Return a pending change that removes a server."""
 
         def decide(_now: float) -> None:
             remove_server(self._plans.declared, self.rows, key)  # raises if it can't be removed
@@ -273,7 +273,7 @@ class ServerRegistry(Component):
         return decide
 
     def preview(self, key: ServerKey, decide: PendingChange) -> ServerPreview:
-        """Returns the effect of a pending change, without applying it.
+        """Return the effect of a pending change, without applying it.
 
         Raises:
             ChangeRefused: If the change would be refused.
@@ -287,7 +287,7 @@ class ServerRegistry(Component):
         return preview_change(find_server(pools, self.rows, key), find_server(pools, rows, key))
 
     async def _change(self, key: ServerKey, decide: PendingChange) -> None:
-        """Applies one change at a time. Cancelling the caller doesn't interrupt a commit."""
+        """Apply one change at a time. Cancelling the caller doesn't interrupt a commit."""
         try:
             async with asyncio.timeout(WAIT_S):
                 await self._lock.acquire()
@@ -297,7 +297,7 @@ class ServerRegistry(Component):
         await asyncio.shield(asyncio.create_task(self._commit(key, decide)))
 
     async def _commit(self, key: ServerKey, decide: PendingChange) -> None:
-        """Computes, saves and applies a change, and releases the lock that the caller acquired."""
+        """Compute, save and apply a change, and release the lock that the caller acquired."""
         try:
             new = decide(self._context.unix_s())
             if new is not self.rows.get(key):
@@ -313,7 +313,7 @@ class ServerRegistry(Component):
             self._lock.release()
 
     async def _write(self, key: ServerKey, row: Registration | None) -> None:
-        """Saves or deletes a row. If it raises DatabaseUnavailable, nothing has changed."""
+        """Save or delete a row. If it raises DatabaseUnavailable, nothing has changed."""
         if not self._table.is_open:
             raise DatabaseUnavailable(self.reason)
         try:
@@ -332,7 +332,7 @@ class ServerRegistry(Component):
         self._succeeded()
 
     def _plan_soon(self) -> None:
-        """Schedules a new Plan, no earlier than PLAN_INTERVAL_S after the last one."""
+        """Schedule a new Plan, no earlier than PLAN_INTERVAL_S after the last one."""
         if self._timer is None:
             wait_s = max(0.0, self._planned_at + PLAN_INTERVAL_S - time.monotonic())
             self._timer = asyncio.get_running_loop().call_later(wait_s, self._plan)
@@ -348,7 +348,7 @@ class ServerRegistry(Component):
 
     # ------------------------------------------------------------ traffic
     async def _record(self) -> None:
-        """Saves a sample of each server with new traffic."""
+        """Save a sample of each server with new traffic."""
         settings = self._plans.config.balancer_of(self._context.name).registry
         self._record_at = time.monotonic() + settings.metrics_interval
         now = self._context.unix_s()
@@ -369,7 +369,7 @@ class ServerRegistry(Component):
 
     # ------------------------------------------------------------ status and metrics
     def active_servers(self) -> dict[str, int]:
-        """Returns the number of servers that accept new requests, by pool."""
+        """Return the number of servers that accept new requests, by pool."""
         states = self._publisher.status.servers
         counts = dict.fromkeys(self._balancer.pools, 0)
         for name, pool in self._balancer.pools.items():
@@ -380,11 +380,11 @@ class ServerRegistry(Component):
         return counts
 
     def summary(self) -> TrafficSummary:
-        """Returns the traffic of the region and of each pool (control/traffic/summary.py)."""
+        """Return the traffic of the region and of each pool (control/traffic/summary.py)."""
         return self.traffic.summary(self.active_servers())
 
     def servers(self) -> Iterator[ServerDetails]:
-        """Yields the settings, state and counters of every declared or registered server.
+        """Yield the settings, state and counters of every declared or registered server.
 
         The set of servers is fixed at the time of the call.
         """
@@ -393,7 +393,7 @@ class ServerRegistry(Component):
         return (self._describe_server(listing, states) for listing in listings)
 
     def server(self, key: ServerKey) -> ServerDetails:
-        """Returns one entry of `servers`. Raises ChangeRefused if the server doesn't exist."""
+        """Return one entry of `servers`. Raises ChangeRefused if the server doesn't exist."""
         listing = find_server(self._plans.declared, self.rows, key)
         if listing is None:
             raise not_found(key)
@@ -430,7 +430,7 @@ class ServerRegistry(Component):
         )
 
     async def history(self, key: ServerKey) -> list[ServerMetricsSample]:
-        """Returns the most recent samples of a server, newest first.
+        """Return the most recent samples of a server, newest first.
 
         Raises:
             ChangeRefused: If the server doesn't exist.
@@ -459,7 +459,7 @@ class ServerRegistry(Component):
             put("gslb_server_response_seconds_total", stats.seconds, **labels)
 
     def describe(self) -> RegistryStatus:
-        """Returns the state of the database, and the servers that have a row in it."""
+        """Return the state of the database, and the servers that have a row in it."""
         servers = {
             str(listing.key): RegistryEntry(listing.origin, listing.note, listing.differs)
             for listing in list_servers(self._plans.declared, self.rows)

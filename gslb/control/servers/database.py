@@ -106,7 +106,7 @@ class ServerTable(SqliteFile):
     upgrades: ClassVar = {1: _UPGRADE_FROM_1}
 
     def open(self) -> tuple[Registration, ...]:
-        """Opens or creates the file, and returns all rows.
+        """Open or create the file, and return all rows.
 
         Raises:
             DatabaseUnavailable: If that fails. Its `corrupt` is set if the file is damaged.
@@ -121,7 +121,7 @@ class ServerTable(SqliteFile):
 
     # ------------------------------------------------------------ servers
     def put(self, rows: Iterable[Registration]) -> None:
-        """Inserts rows, or replaces those with the same keys, in one transaction."""
+        """Insert rows, or replace those with the same keys, in one transaction."""
         with self._changing() as connection:
             connection.executemany(_PUT, map(astuple, rows))
 
@@ -133,7 +133,7 @@ class ServerTable(SqliteFile):
 
     # ------------------------------------------------------------ metrics
     def record(self, samples: Iterable[ServerMetrics], oldest: float, rows_max: int) -> None:
-        """Adds samples, and deletes old ones.
+        """Add samples, and delete old ones.
 
         Args:
             samples: The new samples.
@@ -150,7 +150,7 @@ class ServerTable(SqliteFile):
             )
 
     def history(self, pool: str, server_id: str, limit: int) -> list[ServerMetrics]:
-        """Returns the most recent samples of a server, newest first, and at most HISTORY_MAX."""
+        """Return the most recent samples of a server, newest first, and at most HISTORY_MAX."""
         with self._reading() as connection:
             rows = connection.execute(
                 _HISTORY, (pool, server_id, min(limit, HISTORY_MAX))

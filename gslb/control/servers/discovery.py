@@ -75,12 +75,12 @@ class ServerDiscovery(Component):
 
     # ------------------------------------------------------------ lifecycle
     async def prepare(self) -> None:
-        """Puts the saved servers into the first Plan."""
+        """Put the saved servers into the first Plan."""
         self._plans.found = self.found
         self._plans.renew()
 
     def configure(self, plan: Plan) -> None:
-        """Starts and stops resolving names. Pools whose rule is unchanged are unaffected."""
+        """Start and stop resolving names. Pools whose rule is unchanged are unaffected."""
         pools = plan.balancer.pools if plan.balancer is not None else {}
         rules = {name: pool.discovery for name, pool in pools.items() if pool.discovery is not None}
         previous = self.known
@@ -188,7 +188,7 @@ class ServerDiscovery(Component):
 
 
 async def resolve(rule: Discovery) -> tuple[tuple[Server, ...], float]:
-    """Resolves the name of a discovery rule.
+    """Resolve the name of a discovery rule.
 
     Returns:
         The servers, and their TTL in seconds.

@@ -19,7 +19,7 @@ WEIGHT_MAX = 10_000
 
 
 def servers_at_addresses(addresses: Iterable[str], port: int) -> tuple[Server, ...]:
-    """Returns the servers for the A or AAAA records of a name."""
+    """Return the servers for the A or AAAA records of a name."""
     unique = sorted(set(addresses))[:SERVERS_MAX]
     return tuple(Server(host_port(host, port), host, port) for host in unique)
 
@@ -27,7 +27,7 @@ def servers_at_addresses(addresses: Iterable[str], port: int) -> tuple[Server, .
 def servers_at_targets(
     targets: Sequence[DnsTarget], addresses: Mapping[str, Sequence[str]]
 ) -> tuple[Server, ...]:
-    """Returns the servers for SRV records.
+    """Return the servers for SRV records.
 
     If other records have a weight, weight 0 means a very small share (RFC 2782). It then counts
     as 1, and the other weights are multiplied by 10.

@@ -56,7 +56,7 @@ class ServerChange(StrictModel):
     ] = None
 
     def changes(self) -> PartialSettings:
-        """Returns the settings that the request contains, including explicit nulls."""
+        """Return the settings that the request contains, including explicit nulls."""
         return {name: getattr(self, name) for name in CHANGEABLE if name in self.model_fields_set}
 
 
@@ -75,7 +75,7 @@ class NewServer(ServerChange):
 
 
 def validation_error(row: Registration) -> str:
-    """Returns why a row of the registry is invalid; "" if it is valid."""
+    """Return why a row of the registry is invalid; "" if it is valid."""
     settings = {name: getattr(row, name) for name in CHANGEABLE}
     model = ServerChange if row.host is None else NewServer
     if row.host is not None:

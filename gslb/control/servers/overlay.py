@@ -71,7 +71,7 @@ class ServerListing:
 
 
 def preview_change(before: ServerListing | None, after: ServerListing | None) -> ServerPreview:
-    """Compares a server before and after a change. None means that it doesn't exist."""
+    """Compare a server before and after a change. None means that it doesn't exist."""
     old = None if before is None else json_fields(before.effective)
     new = None if after is None else json_fields(after.effective)
     if old is None or new is None:
@@ -83,7 +83,7 @@ def preview_change(before: ServerListing | None, after: ServerListing | None) ->
 
 
 def list_servers(pools: Mapping[str, Pool], rows: Rows) -> Iterator[ServerListing]:
-    """Yields the configured servers, followed by the remaining rows of the registry."""
+    """Yield the configured servers, followed by the remaining rows of the registry."""
     remaining = dict(rows)
     for pool in pools.values():
         for server in pool.servers:
@@ -95,7 +95,7 @@ def list_servers(pools: Mapping[str, Pool], rows: Rows) -> Iterator[ServerListin
 
 
 def find_server(pools: Mapping[str, Pool], rows: Rows, key: ServerKey) -> ServerListing | None:
-    """Returns a server; None if it is neither configured nor registered."""
+    """Return a server; None if it is neither configured nor registered."""
     pool = pools.get(key.pool)
     server = declared_server(pools, key)
     row = rows.get(key)
@@ -105,7 +105,7 @@ def find_server(pools: Mapping[str, Pool], rows: Rows, key: ServerKey) -> Server
 
 
 def declared_server(pools: Mapping[str, Pool], key: ServerKey) -> Server | None:
-    """Returns the configured or discovered server with this key, if there is one."""
+    """Return the configured or discovered server with this key, if there is one."""
     pool = pools.get(key.pool)
     if pool is None:
         return None
@@ -143,7 +143,7 @@ def _row_listing(pool: Pool | None, row: Registration) -> ServerListing:
 
 
 def _effective_settings(declared: ServerSettings, row: Registration | None) -> ServerSettings:
-    """Returns the settings with the changes of a row."""
+    """Return the settings with the changes of a row."""
     if row is None:
         return declared
     changes = {name: value for name in CHANGEABLE if (value := getattr(row, name)) is not None}
@@ -151,7 +151,7 @@ def _effective_settings(declared: ServerSettings, row: Registration | None) -> S
 
 
 def _declared_settings(server: Server, health: HealthCheck | None) -> ServerSettings:
-    """Returns the configured settings of a server, under the names that the registry uses."""
+    """Return the configured settings of a server, under the names that the registry uses."""
     return ServerSettings(
         host=server.host,
         port=server.port,

@@ -62,12 +62,12 @@ class Traffic:
         self._services: dict[str, dict[str, int]] = {}  # by service and result
 
     def of(self, key: ServerKey) -> ServerStats:
-        """Returns the counters of one server since the node started."""
+        """Return the counters of one server since the node started."""
         first = self._plans.series.servers.get(str(key))
         return NOTHING if first is None else stats_of(self._scoreboard.counters, first)
 
     def servers(self) -> dict[str, PoolCounters]:
-        """Returns the counters of all servers in the Plan, by pool."""
+        """Return the counters of all servers in the Plan, by pool."""
         pools: dict[str, dict[str, int]] = {}
         for key, first in self._plans.series.servers.items():
             pool, server = ServerKey.parse(key)
@@ -76,12 +76,12 @@ class Traffic:
         return {pool: pool_counters(rows, firsts) for pool, firsts in pools.items()}
 
     def copy(self) -> Sequence[Cells]:
-        """Returns a snapshot of all servers' counters, for `response_times`."""
+        """Return a snapshot of all servers' counters, for `response_times`."""
         end = max(self._plans.series.servers.values(), default=0) + SERVER_CELLS
         return [memoryview(row.cells[:end].tobytes()).cast("q") for row in self._scoreboard.workers]
 
     def response_times(self, key: ServerKey, before: Sequence[Cells]) -> list[int]:
-        """Returns the histogram of a server's response times since a snapshot.
+        """Return the histogram of a server's response times since a snapshot.
 
         Args:
             key: The server.
@@ -101,7 +101,7 @@ class Traffic:
 
     # ------------------------------------------------------------ the window
     def sample(self) -> None:
-        """Samples the counters of all pools, at most once in SAMPLE_INTERVAL_S."""
+        """Sample the counters of all pools, at most once in SAMPLE_INTERVAL_S."""
         now = time.monotonic()
         samples = self._samples
         if samples and now < samples[-1].at + SAMPLE_INTERVAL_S:
@@ -111,17 +111,17 @@ class Traffic:
         samples.append(self.measure(now))
 
     def recent(self) -> tuple[TrafficSample, TrafficSample, dict[str, PoolCounters]]:
-        """Returns the first and the last sample of the window, and the result of `servers`."""
+        """Return the first and the last sample of the window, and the result of `servers`."""
         self.sample()
         return self._samples[0], self._samples[-1], self.servers()
 
     def summary(self, active: Mapping[str, int]) -> TrafficSummary:
-        """Summarizes the last WINDOW_S. `active` is the number of servers in use, by pool."""
+        """Summarize the last WINDOW_S. `active` is the number of servers in use, by pool."""
         self.sample()
         return summary(self._samples[0], self.measure(time.monotonic()), active)
 
     def measure(self, now: float) -> TrafficSample:
-        """Returns the counters of every pool, summed over the workers."""
+        """Return the counters of every pool, summed over the workers."""
         if self._plan is not self._plans.plan:
             self._plan = self._plans.plan
             self._find_cells()
@@ -154,7 +154,7 @@ class Traffic:
         return TrafficSample(now, pools, total(self._removed), services)
 
     def _find_cells(self) -> None:
-        """Finds the cells of the Plan's pools, and of pools that have been removed."""
+        """Find the cells of the Plan's pools, and of pools that have been removed."""
         balancer = self._plans.plan.balancer
         series = self._plans.series
         assert balancer is not None
@@ -179,7 +179,7 @@ class Traffic:
 
     # ------------------------------------------------------------ history
     def unsaved(self, at: float) -> tuple[list[ServerMetrics], Callable[[], None]]:
-        """Collects the samples to save at the Unix time `at`.
+        """Collect the samples to save at the Unix time `at`.
 
         Returns:
             A sample for each server whose counters have changed since they were last saved, and

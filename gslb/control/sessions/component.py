@@ -109,7 +109,7 @@ class SessionSync(Component):
     def _open(
         self, urls: Sequence[str], signer: Signer, *, is_dedicated: bool
     ) -> SessionStore | None:
-        """Opens the store; returns None if a URL is invalid.
+        """Open the store; return None if a URL is invalid.
 
         Args:
             urls: The Redis servers.
@@ -133,7 +133,7 @@ class SessionSync(Component):
             return None
 
     def _update_tables(self, plan: Plan) -> None:
-        """Makes a table for each sticky pool of a Plan.
+        """Make a table for each sticky pool of a Plan.
 
         As in the workers, a pool keeps its sessions unless its `sticky` settings have changed.
         """
@@ -152,7 +152,7 @@ class SessionSync(Component):
 
     # ------------------------------------------------------------ new workers
     def _initial_sessions(self) -> list[Sessions]:
-        """Returns the most recently renewed sessions, for a new worker."""
+        """Return the most recently renewed sessions, for a new worker."""
         newest = self._newest().items()
         return [
             Sessions(name, tuple((key, server) for key, server, _ in rows[::-1]))
@@ -160,7 +160,7 @@ class SessionSync(Component):
         ]
 
     def _newest(self) -> dict[str, list[tuple[bytes, str, int]]]:
-        """Returns the most recently renewed sessions of each pool that has any.
+        """Return the most recently renewed sessions of each pool that has any.
 
         A session is a key, a server, and the Unix time of its renewal. The newest comes first.
         """
@@ -173,7 +173,7 @@ class SessionSync(Component):
         return newest
 
     def _save(self) -> None:
-        """Saves the sessions for the next control process."""
+        """Save the sessions for the next control process."""
         if newest := self._newest():
             pools = {
                 name: [(key.hex(), server) for key, server, _ in rows[::-1]]
@@ -184,7 +184,7 @@ class SessionSync(Component):
             self._directory.save("sessions", json_fields(saved))
 
     def _restore(self, document: JsonObject) -> None:
-        """Restores the sessions that the previous control process has saved.
+        """Restore the sessions that the previous control process has saved.
 
         The saved copy is then cleared, because it soon becomes outdated.
         """
@@ -229,7 +229,7 @@ class SessionSync(Component):
         return SessionRecord(pool, key.hex(), region, server, at, at + table.sticky.kept_s)
 
     def _all_records(self) -> list[SessionRecord]:
-        """Returns the records of this node's sessions, for a Redis that has lost them."""
+        """Return the records of this node's sessions, for a Redis that has lost them."""
         return [
             self._record(name, self._tables[name], *row)
             for name, rows in self._newest().items()
@@ -238,14 +238,14 @@ class SessionSync(Component):
 
     # ------------------------------------------------------------ lookups
     def _queue_lookup(self, slot: int, message: WantSessions) -> None:
-        """Queues a worker's lookup. Keys that arrive during a query go into the next batch."""
+        """Queue a worker's lookup. Keys that arrive during a query go into the next batch."""
         if len(self._lookups) + len(message.keys) <= WANTED_MAX:
             self._lookups.extend((slot, message.pool, key) for key in message.keys)
             if self._reading is None:
                 self._reading = run_once("the search for sessions", self._read())
 
     async def _read(self) -> None:
-        """Answers the queued lookups, one batch of keys at a time."""
+        """Answer the queued lookups, one batch of keys at a time."""
         try:
             while self._lookups:
                 batch = [self._lookups.popleft() for _ in range(min(len(self._lookups), READ_MAX))]
@@ -263,14 +263,14 @@ class SessionSync(Component):
     async def _read_records(
         self, names: Sequence[tuple[str, str]]
     ) -> Sequence[SessionRecord | None]:
-        """Returns the record for each pool and key; all are None if Redis is unavailable."""
+        """Return the record for each pool and key; all are None if Redis is unavailable."""
         if self._store is not None:
             with contextlib.suppress(StoreUnavailable):
                 return await self._store.read(names, int(self._unix_s()))
         return [None] * len(names)
 
     def _locate(self, pool: str, key: bytes, record: SessionRecord | None) -> tuple[str, str]:
-        """Finds a session in this node's table or in its record, whichever is newer.
+        """Find a session in this node's table or in its record, whichever is newer.
 
         Returns:
             `(region, "")` if it is in another region, `("", server)` if it is in this region, and

@@ -97,7 +97,7 @@ class RedisSessions(RedisEndpoint):
         self._read = self._client.register_script(_READ)
 
     async def write(self, records: Sequence[SessionRecord]) -> None:
-        """Writes a batch in one round trip. Raises StoreUnavailable."""
+        """Write a batch in one round trip. Raises StoreUnavailable."""
         keys = [self._index]
         arguments = [str(self._records_max).encode()]
         for record in records:
@@ -115,7 +115,7 @@ class RedisSessions(RedisEndpoint):
         await self._with_timeout(self._write(keys, arguments))
 
     async def read(self, names: Sequence[tuple[str, str]], now: int) -> list[SessionRecord | None]:
-        """Reads records in one round trip.
+        """Read records in one round trip.
 
         Args:
             names: The pool and the key of each record.
@@ -141,7 +141,7 @@ class RedisSessions(RedisEndpoint):
 
 
 def decode(data: bytes, pool: str, key: str, signer: Signer, now: int) -> SessionRecord | None:
-    """Decodes the record stored for a pool and key; returns None if it is expired or invalid."""
+    """Decode the record stored for a pool and key; return None if it is expired or invalid."""
     if not data or (signer.required and not signer.is_signed(f"{SESSIONS}:{pool}:{key}", data)):
         return None
     try:

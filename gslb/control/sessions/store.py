@@ -45,7 +45,7 @@ class SessionEndpoint:
         self._restored_at = -math.inf
 
     def add(self, records: Iterable[SessionRecord], *, newest: bool = True) -> None:
-        """Queues records for writing.
+        """Queue records for writing.
 
         Args:
             records: The records.
@@ -61,7 +61,7 @@ class SessionEndpoint:
             self._waiting.popitem(last=False)
 
     async def run(self) -> None:
-        """Writes the records, and tests the connection, until it is cancelled."""
+        """Write the records, and test the connection, until it is cancelled."""
         tested_at = -math.inf
         while True:
             if (self._waiting and self._up) or time.monotonic() - tested_at >= TEST_INTERVAL_S:
@@ -70,7 +70,7 @@ class SessionEndpoint:
             await asyncio.sleep(WRITE_INTERVAL_S)
 
     async def _exchange(self) -> None:
-        """Writes a batch if Redis answered last time, then reads from it as a test.
+        """Write a batch if Redis answered last time, then read from it as a test.
 
         A batch that fails is queued again.
         """
@@ -128,12 +128,12 @@ class SessionStore:
         ]
 
     def write(self, records: Sequence[SessionRecord]) -> None:
-        """Queues records for every Redis; never waits."""
+        """Queue records for every Redis, without waiting."""
         for endpoint in self._endpoints:
             endpoint.add(records)
 
     async def read(self, names: Sequence[tuple[str, str]], now: int) -> list[SessionRecord | None]:
-        """Reads from the fastest Redis, like `RedisSessions.read`. Raises StoreUnavailable."""
+        """Read from the fastest Redis, like `RedisSessions.read`. Raises StoreUnavailable."""
         nearest = min(self._endpoints, key=lambda endpoint: endpoint.round_trip_s)
         return await nearest.redis.read(names, now)
 

@@ -111,7 +111,7 @@ class ReportSync(Component):
         return payload
 
     def _drop_optional_fields(self, payload: dict[str, object]) -> None:
-        """Removes dynamic DNS records from a report that the store would refuse for its size."""
+        """Remove dynamic DNS records from a report that the store would refuse for its size."""
         is_too_large = False
         for name in OPTIONAL_FIELDS:
             if name not in payload:

@@ -74,7 +74,7 @@ class StoreProblems:
         own_key_problem: str,
         now: float,
     ) -> Iterator[Problem]:
-        """Reports endpoints that can't be used, and recent values with a wrong signature.
+        """Report endpoints that can't be used, and recent values with a wrong signature.
 
         Args:
             endpoints: The health of each endpoint.
@@ -96,7 +96,7 @@ class StoreProblems:
 
 
 def duplicate_name(node: str) -> Problem:
-    """Returns the problem of a node whose name another node uses, too."""
+    """Return the problem of a node whose name another node uses, too."""
     text = (
         f"two nodes are named {node}, and overwrite each other's reports: "
         "give one of them a different --node-id"

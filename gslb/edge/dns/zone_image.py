@@ -84,7 +84,7 @@ class ZoneImage:
     __slots__ = ("_data", "_flags", "_mask", "_table", "depth", "has_cuts", "names")
 
     def __init__(self, data: bytes | memoryview) -> None:
-        """Raises ValueError if `data` is not an image of this version."""
+        """Raise ValueError if `data` is not an image of this version."""
         self._data = memoryview(data)
         if len(data) < _HEADER.size:
             raise ValueError("not a zone image")

@@ -178,7 +178,7 @@ class Zones:
     """All zones of a Plan."""
 
     def __init__(self, zones: Iterable[Zone], services: Iterable[Service]) -> None:
-        """Raises ValueError for an image that can't be read."""
+        """Raise ValueError for an image that can't be read."""
         origins = {wire_name(zone.origin): zone for zone in zones}
         steered: dict[bytes, dict[bytes, Service]] = {origin: {} for origin in origins}
         for service in services:

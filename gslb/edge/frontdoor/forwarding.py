@@ -64,7 +64,7 @@ class ForwardingProxy(Proxy):
         default_buffer_bytes: int,
         clients: ClientConnections,
     ) -> None:
-        """Needs a running event loop. Proxy and `steer` describe the arguments."""
+        """Need a running event loop. Proxy and `steer` describe the arguments."""
         self.limit = ForwardLimit(world.plan.forwarding.max_rate)
         self.world = World(world.plan, Status())
         self._down: set[str] = set()  # the regions that are down, but not by an override
@@ -79,7 +79,7 @@ class ForwardingProxy(Proxy):
         self.steer(world, redirects, counters)
 
     def steer(self, world: World, redirects: Redirects, counters: Counters) -> None:
-        """Uses this World from now on, with the decisions in `redirects`."""
+        """Use this World from now on, with the decisions in `redirects`."""
         old = self.world.plan
         new = world.plan
         self.world = world
@@ -124,7 +124,7 @@ class ForwardingProxy(Proxy):
                 pool.state.trust(name)
 
     def _leave_regions(self, down: Collection[str]) -> None:
-        """Ends what waits for regions that went down. If their network is lost, nothing else would.
+        """End what waits for regions that went down. If their network is lost, nothing else would.
 
         Requests that may be sent twice go to another region. The others may still get their
         response, since a region is also down while it only lacks servers. For them, the kernel
@@ -213,7 +213,7 @@ class ForwardingStream(Stream):
     def dispatch(
         self, target: bytes, data: bytes, end: int, specials: Sequence[Field] = ()
     ) -> None:
-        """Sends the request to the region of its client. See `Stream.dispatch`."""
+        """Send the request to the region of its client. See `Stream.dispatch`."""
         request = self.request
         proxy = self._proxy
         runtime = self._runtime
@@ -241,7 +241,7 @@ class ForwardingStream(Stream):
 
     # ------------------------------------------------------------ forward or redirect
     def _admit(self, target: bytes, data: bytes, end: int, specials: Sequence[Field]) -> bool:
-        """Returns True if the request is to be forwarded. Otherwise answers it."""
+        """Return True if the request is to be forwarded. Otherwise answers it."""
         request = self.request
         proxy = self._proxy
         self._begin_log(target, specials)
@@ -277,7 +277,7 @@ class ForwardingStream(Stream):
         return not self._redirect_if_harmless(target, data, end)
 
     def _redirect_if_harmless(self, target: bytes, data: bytes, end: int) -> bool:
-        """Redirects a request over the limit if it survives that. Returns whether it did."""
+        """Redirect a request over the limit if it survives that. Return whether it did."""
         proxy = self._proxy
         choice = self._choose_region(target, data, end) if survives_redirect(data, end) else None
         if choice is None or choice.leads_back(self._service, self._schemes):
@@ -294,7 +294,7 @@ class ForwardingStream(Stream):
         return (b"http", b"https") if peer.trusted else (peer.scheme,)
 
     def _redirect(self, choice: PreparedRedirect | None, target: bytes, reason: str) -> None:
-        """Answers with a redirect, and logs `reason`. Raises HttpError if it can't be used."""
+        """Answer with a redirect, and log `reason`. Raises HttpError if it can't be used."""
         choice = checked(choice, self._service, self._schemes)
         safe = self.request.method in SAFE
         start = b"%b%b\r\nDate: %b\r\n" % (
@@ -312,7 +312,7 @@ class ForwardingStream(Stream):
 
     # ------------------------------------------------------------ choosing the region
     def _choose_region(self, target: bytes, data: bytes, end: int) -> PreparedRedirect | None:
-        """Returns the region to which a redirect would lead."""
+        """Return the region to which a redirect would lead."""
         redirects = self._proxy.redirects
         service = self._service.service
         runtime = self._runtime
@@ -332,7 +332,7 @@ class ForwardingStream(Stream):
         return choice and choice.next_in_rotation()
 
     def _choose_without(self, regions: Collection[str]) -> PreparedRedirect | None:
-        """Returns the region that the client would get if these were down, or None."""
+        """Return the region that the client would get if these were down, or None."""
         return self._proxy.redirects.find_without(
             regions, self._service.service, self._client_address, self._runtime.now
         )
@@ -351,7 +351,7 @@ class ForwardingStream(Stream):
         request.try_next(pool, server)
 
     def next_region(self) -> PreparedRedirect | None:
-        """Returns the region for the next try; None also if a reload has replaced the pool."""
+        """Return the region for the next try; None also if a reload has replaced the pool."""
         pool = self._proxy.pools.get(Forwarding.pool_of(self._service.service))
         if pool is not self.request.pool or len(self._regions) >= REGIONS_TRIED_MAX:
             return None
@@ -364,7 +364,7 @@ class ForwardingStream(Stream):
         return choice is not None and pool is not None and choice.region not in pool.state.suspects
 
     def fail(self, reason: str) -> None:
-        """Tries the next region if the request is unsent or repeatable, or else sends the error.
+        """Try the next region if the request is unsent or repeatable, or else send the error.
 
         A request that crashes nodes must not go from region to region: see LOSSES_MAX.
         """
@@ -396,12 +396,12 @@ class ForwardingStream(Stream):
 
 
 def _with_balancer(plan: Plan) -> Plan:
-    """Returns the Plan in the form that a Proxy expects."""
+    """Return the Plan in the form that a Proxy expects."""
     return replace(plan, balancer=plan.forwarding.balancer)
 
 
 def end_if_silent(transport: asyncio.Transport) -> None:
-    """Lets the kernel probe a connection's peer, and close it after SILENT_S without an answer."""
+    """Let the kernel probe a connection's peer, and close it after SILENT_S without an answer."""
     if not transport.is_closing():
         set_socket_option(transport, socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         options = {

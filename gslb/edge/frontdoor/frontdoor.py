@@ -51,7 +51,7 @@ class FrontDoor(RedirectServer):
         default_buffer_bytes: int = MEMORY_DEFAULT_BYTES,
         clients: ClientConnections | None = None,
     ) -> None:
-        """Needs a running event loop. Proxy describes the keyword arguments."""
+        """Need a running event loop. Proxy describes the keyword arguments."""
         super().__init__(clock, wall_clock, clients)
         self.redirects = Redirects(world, locator, counters)
         self.proxy = ForwardingProxy(
@@ -67,7 +67,7 @@ class FrontDoor(RedirectServer):
         self.swap(world, locator, counters)
 
     def swap(self, world: World, locator: Locator, counters: Counters) -> None:
-        """Uses this World from the next request on, also for open connections."""
+        """Use this World from the next request on, also for open connections."""
         self.world = world
         self.counters = counters
         self.cells = counters.cells
@@ -103,7 +103,7 @@ class FrontDoor(RedirectServer):
         self.cells[self._active_cell] = len(self.connections)
 
     def drain(self, *, handover: bool = False, grace_s: float = 0.0) -> None:
-        """Closes each connection after its next response. `Proxy.drain` describes the arguments."""
+        """Close each connection after its next response. `Proxy.drain` describes the arguments."""
         super().drain()
         self.proxy.drain(grace_s, handover=handover)
 
@@ -131,7 +131,7 @@ class FrontDoorConnection(RedirectConnection):
 
     # ------------------------------------------------------------ the hot path
     def data_received(self, data: bytes) -> None:
-        """Redirects one complete plain GET or HEAD. All other requests are parsed."""
+        """Redirect one complete plain GET or HEAD. All other requests are parsed."""
         if self.phase or self.closing:
             super().data_received(data)
             return
@@ -164,7 +164,7 @@ class FrontDoorConnection(RedirectConnection):
         self._parse(data)
 
     def _find_plain(self, host: bytes) -> PreparedRedirect | None:
-        """Caches the redirect for plain requests with this host.
+        """Cache the redirect for plain requests with this host.
 
         Returns:
             None if the requests need `respond`, which also produces the errors.
@@ -225,7 +225,7 @@ class FrontDoorConnection(RedirectConnection):
     def _find(
         self, service_host: ServiceHost, client: Address, redirect: PreparedRedirect | None = None
     ) -> PreparedRedirect:
-        """Returns `redirect`, or else the engine's. Raises HttpError if it can't be used."""
+        """Return `redirect`, or else the engine's. Raises HttpError if it can't be used."""
         runtime = self.runtime
         redirect = redirect or runtime.redirects.find(service_host.service, client, runtime.clock())
         # A trusted proxy in front of us may have terminated TLS.

@@ -111,14 +111,14 @@ class PreparedRedirect:
         self._position = 0
 
     def next_in_rotation(self) -> PreparedRedirect:
-        """Returns the next redirect of the rotation, or this one if there is none."""
+        """Return the next redirect of the rotation, or this one if there is none."""
         if not self.rotation:
             return self
         self._position = (self._position + 1) % len(self.rotation)
         return self.rotation[self._position]
 
     def start(self, requested: ServiceHost, *, safe: bool) -> bytes:
-        """Returns the response up to the target. `safe` is true for a GET or a HEAD."""
+        """Return the response up to the target. `safe` is true for a GET or a HEAD."""
         start = self.start_302 if safe else self.start_307
         return start.replace(b"://*", b"://" + requested.below, 1) if self.is_pattern else start
 
@@ -143,7 +143,7 @@ class PreparedRedirect:
 def checked(
     redirect: PreparedRedirect | None, requested: ServiceHost, schemes: Sequence[bytes]
 ) -> PreparedRedirect:
-    """Returns the redirect if it can be used.
+    """Return the redirect if it can be used.
 
     Raises:
         HttpError: 503 if there is no redirect, and 508 if it `leads_back`.
@@ -194,7 +194,7 @@ class Redirects:
         )
 
     def service_host(self, host: bytes) -> ServiceHost | None:
-        """Returns the service that a valid Host names, in any case and with any port, or None."""
+        """Return the service that a valid Host names, in any case and with any port, or None."""
         service_host = self._hosts.get(host)
         if service_host is None:
             name = host_name(host.decode("ascii").lower())
@@ -214,7 +214,7 @@ class Redirects:
         return service_host
 
     def requested(self, method: bytes, host: bytes, target: bytes) -> ServiceHost | None:
-        """Returns the service of a request, or None if it is for the edge's self-report.
+        """Return the service of a request, or None if it is for the edge's self-report.
 
         Raises:
             HttpError: If the host is unknown, or the target is not a path.
@@ -227,7 +227,7 @@ class Redirects:
         return service_host
 
     def find(self, service: str, client: Address, now: float) -> PreparedRedirect | None:
-        """Returns the redirect for a client of a service; None if no region of it has a URL."""
+        """Return the redirect for a client of a service; None if no region of it has a URL."""
         return self._decisions.find(service, client, now)
 
     def find_without(
@@ -254,7 +254,7 @@ class Redirects:
     def find_by_session(
         self, service: str, request: Request, client: Address, now: int
     ) -> PreparedRedirect | None:
-        """Returns the redirect to the region of the request's session; None without a session.
+        """Return the redirect to the region of the request's session; None without a session.
 
         `now` is in Unix seconds.
         """
@@ -285,7 +285,7 @@ class Redirects:
 
 
 def _with_regions_down(status: Status, down: frozenset[str]) -> Status:
-    """Returns the Status as it would be if these regions were down."""
+    """Return the Status as it would be if these regions were down."""
     regions = {**status.regions, **dict.fromkeys(down, RegionStatus(State.DOWN))}
     services = {
         key: service_status
@@ -302,7 +302,7 @@ def _with_regions_down(status: Status, down: frozenset[str]) -> Status:
 def _prepare(
     owner: object, counters: Counters, services: Mapping[str, Service], decision: Decision
 ) -> PreparedRedirect | None:
-    """Returns the redirect to the first region, with the decision's alternatives as rotation."""
+    """Return the redirect to the first region, with the decision's alternatives as rotation."""
     if not decision.regions:
         return None
     rankings = decision.alternatives or (decision.regions,)
@@ -332,7 +332,7 @@ def _redirect(
 
 
 def origin(url: bytes) -> bytes:
-    """Returns `scheme://host:port` in lower case and always with the port, for comparisons."""
+    """Return `scheme://host:port` in lower case and always with the port, for comparisons."""
     parts = urlsplit(url.lower())
     host, colon, port = parts.netloc.rpartition(b":")
     if not colon or not port.isdigit():
@@ -342,7 +342,7 @@ def origin(url: bytes) -> bytes:
 
 
 def edge_self_report(world: World, *, draining: bool) -> bytes:
-    """Returns the body of `/.well-known/gslb` at an edge."""
+    """Return the body of `/.well-known/gslb` at an edge."""
     report = {
         "role": "edge",
         "state": "draining" if draining or world.status.draining else "up",

@@ -126,7 +126,7 @@ class Http2Codec:
 
     # ------------------------------------------------------------ bytes
     def receive(self, data: bytes, heads_max: int = NUMBER_MAX) -> Sequence[object]:
-        """Decodes `data`, and returns its events.
+        """Decode `data`, and return its events.
 
         After `heads_max` heads, it keeps the rest for the next call and sets `has_more`. If the
         peer has violated the protocol, `is_over` is true after the next `take`.
@@ -143,7 +143,7 @@ class Http2Codec:
         return self.events()
 
     def _reject(self, frame: BadFrame) -> bool:
-        """Sends the error for a frame, if it is one. Returns whether to hide it from nghttp2."""
+        """Send the error for a frame, if it is one. Return whether to hide it from nghttp2."""
         stream = frame.stream
         if frame.increment and self.send_window_bytes(stream) + frame.increment <= NUMBER_MAX:
             return False
@@ -157,7 +157,7 @@ class Http2Codec:
         return bool(frame.increment)
 
     def take(self) -> bytes:
-        """Returns the bytes to send."""
+        """Return the bytes to send."""
         resets = self._resets
         self._resets = b""
         try:
@@ -194,7 +194,7 @@ class Http2Codec:
         return max(1, min(announced, SERVER_STREAMS_MAX))
 
     def send_window_bytes(self, stream: int) -> int:
-        """Returns how much may be sent on a stream; 0 if it is closed."""
+        """Return how much may be sent on a stream; 0 if it is closed."""
         try:
             return self._connection.stream_remote_window_size(stream)
         except NGH2Error:
@@ -210,14 +210,14 @@ class Http2Codec:
 
     # ------------------------------------------------------------ streams
     def send_request(self, fields: Fields, *, end: bool) -> int:
-        """Opens a stream to a server, and returns its id; 0 if the connection takes no more."""
+        """Open a stream to a server, and return its id; 0 if the connection takes no more."""
         try:
             return self._connection.send_request(fields, end_stream=end)
         except NGH2Error:
             return 0
 
     def send_response(self, stream: int, fields: Fields, body: bytes) -> None:
-        """Sends a whole response."""
+        """Send a whole response."""
         try:
             self._connection.send_response(stream, fields)
             self._connection.send_data(stream, body, end_stream=True)
@@ -237,17 +237,17 @@ class Http2Codec:
             self._connection.send_data(stream, data, end_stream=end)
 
     def send_trailers(self, stream: int, fields: Fields) -> None:
-        """Ends a stream, after its data."""
+        """End a stream, after its data."""
         with suppress(NGH2Error):
             self._connection.send_trailers(stream, fields)
 
     def acknowledge(self, size: int, stream: int) -> None:
-        """Lets the peer send `size` more bytes."""
+        """Let the peer send `size` more bytes."""
         with suppress(NGH2Error):
             self._connection.acknowledge_received_data(size, stream)
 
     def grow_window(self, stream: int, size_bytes: int) -> None:
-        """Gives a stream a larger receive window."""
+        """Give a stream a larger receive window."""
         with suppress(NGH2Error):
             self._connection.set_local_window_size(size_bytes, stream_id=stream)
 
@@ -257,11 +257,11 @@ class Http2Codec:
 
     # ------------------------------------------------------------ closing
     def announce_end(self) -> None:
-        """Asks the client to open no more streams. Those in flight are served (RFC 9113 §6.8)."""
+        """Ask the client to open no more streams. Those in flight are served (RFC 9113 §6.8)."""
         with suppress(NGH2Error):
             self._connection.send_shutdown_notice()
 
     def end(self) -> None:
-        """Serves no new streams from now on."""
+        """Serve no new streams from now on."""
         with suppress(NGH2Error):
             self._connection.send_goaway(NO_ERROR)

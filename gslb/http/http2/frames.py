@@ -62,7 +62,7 @@ class BadFrame(NamedTuple):
 
 
 def reset_frame(stream: int, error: int) -> bytes:
-    """Returns a RST_STREAM frame."""
+    """Return a RST_STREAM frame."""
     return _HEADER.pack(4 << 8 | _RST_STREAM, 0, stream) + error.to_bytes(4)
 
 
@@ -110,7 +110,7 @@ class ClientFrames:
         self._forgotten = 0  # any stream up to this one may be open
 
     def read(self, data: bytes, heads_max: int) -> tuple[bytes, list[BadFrame], bool]:
-        """Scans frames, and keeps what it doesn't return for the next call.
+        """Scan frames, and keep what it doesn't return for the next call.
 
         It stops after `heads_max` HEADERS frames, or before an incomplete frame.
 

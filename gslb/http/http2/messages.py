@@ -44,12 +44,12 @@ class Head(NamedTuple):
 
 
 def read_response(data: bytes) -> Head:
-    """Translates the response head at the start of `data`."""
+    """Translate the response head at the start of `data`."""
     return _read(data, int(data[9:12]), [(b":status", data[9:12])], UNTIL_CLOSE)
 
 
 def read_request(data: bytes, scheme: bytes) -> Head:
-    """Translates the request head at the start of `data`."""
+    """Translate the request head at the start of `data`."""
     method, target, _ = data[: data.index(b"\r")].split(b" ")
     return _read(data, 0, [(b":method", method), (b":scheme", scheme), (b":path", target)], 0)
 
@@ -72,12 +72,12 @@ def _read(data: bytes, status: int, fields: list[tuple[bytes, bytes]], length: i
 
 
 def read_fields(data: bytes, end: int) -> Fields:
-    """Returns the fields of the lines up to `end`, without the first line."""
+    """Return the fields of the lines up to `end`, without the first line."""
     return [(name.lower(), value.rstrip(b" \t")) for name, value in _LINE(data, 0, end)]
 
 
 def write_head(first_line: bytes, lines: Sequence[bytes]) -> bytes:
-    """Joins lines to a head. Returns b"" if a field contains a line break.
+    """Join lines to a head. Return b"" if a field contains a line break.
 
     nghttp2 has already refused such fields.
     """
@@ -86,10 +86,10 @@ def write_head(first_line: bytes, lines: Sequence[bytes]) -> bytes:
 
 
 def write_lines(fields: Fields) -> list[bytes]:
-    """Returns the field lines, without the pseudo-header fields."""
+    """Return the field lines, without the pseudo-header fields."""
     return [b"%b: %b\r\n" % (name, value) for name, value in fields if name[:1] != b":"]
 
 
 def status_line(status: bytes) -> bytes:
-    """Returns the first line of a response."""
+    """Return the first line of a response."""
     return b"HTTP/1.1 %b %b" % (status, _PHRASES.get(status, b""))

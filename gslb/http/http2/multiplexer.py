@@ -80,11 +80,11 @@ class Multiplexer(asyncio.Protocol, ABC):
 
     @abstractmethod
     def _take_other(self, event: object) -> None:
-        """Handles an event that only a client or only a server gets."""
+        """Handle an event that only a client or only a server gets."""
 
     @abstractmethod
     def remove(self, transport: StreamTransport) -> None:
-        """Removes a transport that has closed."""
+        """Remove a transport that has closed."""
 
     # ------------------------------------------------------------ receiving
     def data_received(self, data: bytes) -> None:
@@ -120,7 +120,7 @@ class Multiplexer(asyncio.Protocol, ABC):
 
     # ------------------------------------------------------------ the steps of a turn
     def flush_soon(self) -> None:
-        """Decodes, delivers and writes at the end of this turn of the loop."""
+        """Decode, deliver and write at the end of this turn of the loop."""
         if not self._is_scheduled:
             self._is_scheduled = True
             if not self._due:
@@ -129,7 +129,7 @@ class Multiplexer(asyncio.Protocol, ABC):
 
     @staticmethod
     def _flush(scheduled: list[Multiplexer]) -> None:
-        """Runs each step for all connections before the next one, so its code stays in CPU caches.
+        """Run each step for all connections before the next one, so its code stays in CPU caches.
 
         With 64 connections of one stream each, this saves a quarter of the CPU time.
         """
@@ -221,7 +221,7 @@ class Multiplexer(asyncio.Protocol, ABC):
         self.flush_soon()
 
     def close(self) -> None:
-        """Ends the connection, with a GOAWAY that names the last stream that was taken."""
+        """End the connection, with a GOAWAY that names the last stream that was taken."""
         if self.is_closed:
             return
         if not self.transport.is_closing():
@@ -236,7 +236,7 @@ class Multiplexer(asyncio.Protocol, ABC):
 
 
 def _each(step: Callable[[Multiplexer], None], connections: list[Multiplexer]) -> None:
-    """Runs a step for all connections. An error ends only its own, as in a callback of the loop."""
+    """Run a step for all connections. An error ends only its own, as in a callback of the loop."""
     remaining = iter(connections)
     while connections:
         # One context for all, because it costs as much as a short step.

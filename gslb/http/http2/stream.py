@@ -100,7 +100,7 @@ class StreamTransport(asyncio.Transport, ABC):
 
     @abstractmethod
     def _write_head(self, data: bytes) -> bytes:
-        """Sends the head at the start of `data`, calls `_begin_body`, and returns the rest."""
+        """Send the head at the start of `data`, call `_begin_body`, and return the rest."""
 
     @abstractmethod
     def stream_closed(self, error: int) -> None:
@@ -108,7 +108,7 @@ class StreamTransport(asyncio.Transport, ABC):
 
     # ------------------------------------------------------------ receiving
     def receive(self, data: bytes, *, end: bool) -> None:
-        """Takes a part of the body. `deliver` gives the protocol the parts of one turn together."""
+        """Take a part of the body. `deliver` gives the protocol the parts of one turn together."""
         self._unacknowledged += len(data)
         if self._expected >= 0:
             # nghttp2 checks this, too.
@@ -122,13 +122,13 @@ class StreamTransport(asyncio.Transport, ABC):
         self.connection.ready[self] = None
 
     def receive_trailers(self, fields: Fields) -> None:
-        """Takes the end of the message. HTTP/1.1 has trailers only after chunks."""
+        """Take the end of the message. HTTP/1.1 has trailers only after chunks."""
         if self._expected == CHUNKED:
             self._last_chunk = write_head(b"0", write_lines(fields))
         self.receive(b"", end=True)
 
     def deliver(self) -> None:
-        """Gives the protocol what was received, as HTTP/1.1, unless it is paused."""
+        """Give the protocol what was received, as HTTP/1.1, unless it is paused."""
         if self._paused and not self._closing:
             return
         later_bytes = 0
@@ -165,7 +165,7 @@ class StreamTransport(asyncio.Transport, ABC):
         self._is_read = True
 
     def _open_window(self, delivered_bytes: int) -> None:
-        """Lets the peer send as much again, or more if the window limits its speed."""
+        """Let the peer send as much again, or more if the window limits its speed."""
         connection = self.connection
         self._acknowledge(delivered_bytes)
         if self._is_ended or self._closing:
@@ -186,14 +186,14 @@ class StreamTransport(asyncio.Transport, ABC):
             self._window = None
 
     def get_read_buffer_size(self) -> int:
-        """Returns the bytes that were received, and that the protocol doesn't have yet."""
+        """Return the bytes that were received, and that the protocol doesn't have yet."""
         return len(self._head) + len(self._payload) + len(self._last_chunk)
 
     def pause_reading(self) -> None:
         self._paused = True
 
     def resume_reading(self) -> None:
-        """Resumes later in the turn, like a socket: the protocol may have buffered older data."""
+        """Resume later in the turn, like a socket: the protocol may have buffered older data."""
         self._paused = False
         self.connection.ready[self] = None
         self.connection.flush_soon()
@@ -203,7 +203,7 @@ class StreamTransport(asyncio.Transport, ABC):
 
     # ------------------------------------------------------------ sending
     def write(self, data: Any) -> None:
-        """Sends a message, or a part of it. A head must be written as a whole."""
+        """Send a message, or a part of it. A head must be written as a whole."""
         if self._closing or not data:
             return
         self.connection.flush_soon()
@@ -259,7 +259,7 @@ class StreamTransport(asyncio.Transport, ABC):
         self._is_sent = True
 
     def check_queue(self) -> None:
-        """Resumes the protocol's writing if the connection has sent enough of the queue."""
+        """Resume the protocol's writing if the connection has sent enough of the queue."""
         if self.get_write_buffer_size() <= QUEUED_BYTES_MAX // 2:
             self.connection.watched.discard(self)
             self._resume_writing()
@@ -271,7 +271,7 @@ class StreamTransport(asyncio.Transport, ABC):
 
     # ------------------------------------------------------------ closing
     def _leave_stream(self, error: int = CANCEL) -> None:
-        """Forgets the current stream, and resets it if it is still open."""
+        """Forget the current stream, and reset it if it is still open."""
         connection = self.connection
         # Data that nobody will read must not narrow the connection's window forever.
         if self._unacknowledged:
@@ -290,7 +290,7 @@ class StreamTransport(asyncio.Transport, ABC):
     def _lose(
         self, error: int = CANCEL, exc: Exception | None = None, *, soon: bool = False
     ) -> None:
-        """Ends the stream and this transport.
+        """End the stream and this transport.
 
         Args:
             error: The code of the RST_STREAM, if the stream is still open.
@@ -338,7 +338,7 @@ class StreamTransport(asyncio.Transport, ABC):
         return self._closing
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
-        """Returns information about the transport.
+        """Return information about the transport.
 
         `http2` is the connection, and `send_window` the bytes that the peer allows on this stream.
         There is no `ssl_object`, because TLS ends at the connection.
@@ -352,7 +352,7 @@ class StreamTransport(asyncio.Transport, ABC):
         return self.connection.transport.get_extra_info(name, default)
 
     def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
-        """Does nothing: the limit is QUEUED_BYTES_MAX."""
+        """Do nothing: the limit is QUEUED_BYTES_MAX."""
 
     def get_write_buffer_size(self) -> int:
         return self.connection.codec.queued_bytes(self.stream) if self.stream else 0

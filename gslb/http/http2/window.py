@@ -40,7 +40,7 @@ class Windows:
         self._growth_bytes = 0
 
     def delivered(self, window: StreamWindow, size_bytes: int, now: float) -> bool:
-        """Notes that a stream's consumer has taken data. Returns whether its window has grown.
+        """Note that a stream's consumer has taken data. Return whether its window has grown.
 
         It grows if half of it was taken within two round trips. A slow peer or consumer needs
         longer.
@@ -60,5 +60,5 @@ class Windows:
         return growth_bytes > 0
 
     def release(self, window: StreamWindow) -> None:
-        """Returns the growth of a stream that receives nothing more, so that others may grow."""
+        """Return the growth of a stream that receives nothing more, so that others may grow."""
         self._growth_bytes -= window.size_bytes - STREAM_WINDOW_BYTES

@@ -34,7 +34,7 @@ class AddressWatcher:
         self._next_check_at = 0.0
 
     def check(self, now: float, workers: Mapping[int, socket.socket]) -> None:
-        """Looks for new addresses. `workers` has the channels to the running workers, by index."""
+        """Look for new addresses. `workers` has the channels to the running workers, by index."""
         if now < self._next_check_at or not self._context.dns_listen:
             return
         self._next_check_at = now + LOOK_S
@@ -50,7 +50,7 @@ class AddressWatcher:
         self._problem = problem
 
     def _open(self, host: str, port: int, workers: Mapping[int, socket.socket]) -> None:
-        """Opens the sockets of one address, for current and later workers. Raises NodeError."""
+        """Open the sockets of one address, for current and later workers. Raises NodeError."""
         if len(self._addresses) >= ADDRESSES_MAX:
             raise NodeError(
                 f"{host} is over the limit of {ADDRESSES_MAX} addresses: name those to listen on"

@@ -41,7 +41,7 @@ class OldWorkers:
         self._heartbeats: dict[int, StallTimer] = {}
 
     def check(self, now: float, *, relieved: bool) -> None:
-        """Reaps exited workers. Once the new ones serve (`relieved`), the others drain."""
+        """Reap exited workers. Once the new ones serve (`relieved`), the others drain."""
         self._reap()
         if relieved:
             self._start_draining(now)
@@ -80,12 +80,12 @@ class OldWorkers:
         )
 
     def stop(self) -> None:
-        """Tells them to drain and stop, as the whole node does."""
+        """Tell them to drain and stop, as the whole node does."""
         self._signal(signal.SIGTERM, self.pids)
         self._signal(signal.SIGCONT, self.pids)
 
     def await_end(self, deadline: float) -> None:
-        """Returns when all have ended; kills them at the deadline."""
+        """Return when all have ended; kill them at the deadline."""
         while self.pids:
             self._reap()
             if self.pids and time.monotonic() > deadline:

@@ -33,7 +33,7 @@ class InPlaceRestart:
         self.refused = 0
 
     def start(self, now: float) -> None:
-        """Starts the dry run, unless one is running."""
+        """Start the dry run, unless one is running."""
         if self._dry_run is not None:
             return
         log.info("restarting in place: a dry run of the new program starts")
@@ -69,14 +69,14 @@ class InPlaceRestart:
         return code == 0
 
     def abandon(self) -> None:
-        """Stops a dry run, since the node stops."""
+        """Stop a dry run, since the node stops."""
         if self._dry_run is not None:
             self._dry_run.kill()
             self._dry_run.wait()
             self._dry_run = None
 
     def execute(self, old_workers: list[int]) -> None:
-        """Becomes the new program; returns only if that fails."""
+        """Become the new program; return only if that fails."""
         for descriptor in handover.descriptors(self._context):
             os.set_inheritable(descriptor, True)
         sys.stdout.flush()

@@ -27,7 +27,7 @@ log = logging.getLogger("gslb.parent")
 async def serve(
     context: NodeContext, stop: asyncio.Event, on_ready: Callable[[Control], None] | None = None
 ) -> None:
-    """Runs a node in the current event loop, which other nodes may share.
+    """Run a node in the current event loop, which other nodes may share.
 
     Args:
         context: The node, with `workers: 0`.
@@ -64,7 +64,7 @@ async def _serve(
 
 
 def run_embedded(context: NodeContext) -> int:
-    """Runs until INT or TERM; HUP reloads. Returns the exit code."""
+    """Run until INT or TERM; HUP reloads. Return the exit code."""
 
     async def main() -> None:
         stop = asyncio.Event()

@@ -123,7 +123,7 @@ class Supervisor:
         )
 
     def run(self) -> int:
-        """Runs until a signal stops the node. Returns 0 if every child exited cleanly."""
+        """Run until a signal stops the node. Return 0 if every child exited cleanly."""
         signal.pthread_sigmask(signal.SIG_BLOCK, _SIGNALS)
         for child in self.children:
             self._start(child)
@@ -153,7 +153,7 @@ class Supervisor:
             self._send_events()
 
     def _send_events(self) -> None:
-        """Sends control the events since its start. It has inherited the older ones."""
+        """Send control the events since its start. It has inherited the older ones."""
         control = self.children[0]
         if not control.pid:
             return
@@ -166,7 +166,7 @@ class Supervisor:
 
     # ------------------------------------------------------------ starting
     def _start(self, child: Child) -> None:
-        """Forks one child, and gives it and its peers their new links."""
+        """Fork one child, and give it and its peers their new links."""
         ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         if child.channel is not None:
             child.channel.close()
@@ -195,7 +195,7 @@ class Supervisor:
             self._connect(child)
 
     def _run_child(self, child: Child, channel: socket.socket, parent_pid: int) -> int:
-        """Runs in the forked process; returns its exit code."""
+        """Run in the forked process; return its exit code."""
         end_with_parent()
         ctypes.CDLL(None).prctl(_PR_SET_NAME, child.row.name.encode())
         if os.getppid() != parent_pid:
@@ -221,7 +221,7 @@ class Supervisor:
             sys.stderr.flush()
 
     def _connect(self, worker: Child) -> None:
-        """Makes a new link between control and `worker`, and sends each its end."""
+        """Make a new link between control and `worker`, and send each its end."""
         pair = [child for child in (self.children[0], worker) if child.pid]
         if len(pair) < 2:
             return
@@ -241,7 +241,7 @@ class Supervisor:
 
     # ------------------------------------------------------------ watching
     def _reap(self, now: float) -> None:
-        """Collects children that have ended, and schedules their replacement."""
+        """Collect children that have ended, and schedule their replacement."""
         for child in self.children:
             if not child.pid:
                 continue
@@ -267,7 +267,7 @@ class Supervisor:
                 child.hung = False
 
     def _take_published(self) -> None:
-        """Takes the files that control has published, even if it has just died."""
+        """Take the files that control has published, even if it has just died."""
         channel = self.children[0].channel
         while channel is not None:
             try:
@@ -279,7 +279,7 @@ class Supervisor:
             self.context.published[kind.decode()] = SealedMemory(files[0])
 
     def _watch(self, now: float) -> None:
-        """Kills children that hang, and starts those that are due."""
+        """Kill children that hang, and start those that are due."""
         self._take_published()
         for child in self.children:
             if not child.pid:
@@ -310,7 +310,7 @@ class Supervisor:
         child.hung = True
 
     def _catch_up(self, worker: Child, now: float) -> None:
-        """Gives a lagging worker a new link, and replaces one that never begins to serve."""
+        """Give a lagging worker a new link, and replace one that never begins to serve."""
         lag = behind(self.children[0].row, worker.row)
         # `now` is always new: nothing is awaited
         spent_s = worker.catching_up.look(worker.pid, lag or now, now)
@@ -326,7 +326,7 @@ class Supervisor:
             self._connect(worker)
 
     def _wants_link(self, worker: Child) -> bool:
-        """Returns whether `worker` has lost its link. If control is down, its start makes one."""
+        """Return whether `worker` has lost its link. If control is down, its start makes one."""
         assert worker.channel is not None
         try:
             return bool(worker.channel.recv(16, socket.MSG_DONTWAIT))
@@ -338,7 +338,7 @@ class Supervisor:
 
     # ------------------------------------------------------------ restarting
     def _restart(self, now: float) -> None:
-        """Continues a restart in place, and stops the old workers of a completed one."""
+        """Continue a restart in place, and stop the old workers of a completed one."""
         serving = [
             child.pid and child.row.header[READY]
             for child in self.children
@@ -361,7 +361,7 @@ class Supervisor:
 
     # ------------------------------------------------------------ stopping
     def _stop(self, reason: signal.struct_siginfo) -> int:
-        """Stops the workers, which drain, and then control. A second signal kills them."""
+        """Stop the workers, which drain, and then control. A second signal kills them."""
         deadline = time.monotonic() + STOP_GRACE_S
         worst = 0
         self.restart.abandon()
@@ -394,7 +394,7 @@ class Supervisor:
     def _await_end(
         self, child: Child, deadline: float, signals: Collection[signal.Signals] = _SIGNALS
     ) -> int:
-        """Waits for `child`, and returns its exit code.
+        """Wait for `child`, and return its exit code.
 
         It is killed at the deadline, or if TERM or INT is among `signals` and arrives again.
         """
@@ -415,7 +415,7 @@ class Supervisor:
 
 
 def _sender(reason: signal.struct_siginfo) -> str:
-    """Returns the user or the service manager that sent a signal.
+    """Return the user or the service manager that sent a signal.
 
     The result is "" if it came from a terminal, or from outside a container.
     """

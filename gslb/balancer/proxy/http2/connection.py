@@ -157,7 +157,7 @@ class ServerConnection(Multiplexer):
 
     # ------------------------------------------------------------ the end
     def retire(self) -> None:
-        """Takes no new requests, and closes after the current ones."""
+        """Take no new requests, and close after the current ones."""
         self._stop_sharing()
         idle = [transport for transport in self.transports if not transport.stream]
         for transport in idle:
@@ -178,7 +178,7 @@ class ServerConnection(Multiplexer):
             self.give_up(ConnectionAbortedError())
 
     def connect_failed(self, error: Exception) -> None:
-        """Gives up a connection that could not be opened.
+        """Give up a connection that could not be opened.
 
         It may already have a transport. uvloop has closed that, but `is_closing` denies it and
         `write` raises.
@@ -187,7 +187,7 @@ class ServerConnection(Multiplexer):
         self.give_up(error)
 
     def give_up(self, error: Exception) -> None:
-        """Closes the connection, which may not be open yet. Those waiting for it get `error`."""
+        """Close the connection, which may not be open yet. Those waiting for it get `error`."""
         self._stop_sharing()
         if not self.opened.done():
             self.opened.set_result(error)
@@ -242,12 +242,12 @@ class ResponseStream(StreamTransport):
         return data[head.end :]
 
     def _send_body(self, data: bytes, trailers: bytes, *, end: bool) -> None:
-        """Drops trailers on a shared connection (see `protocols.py`). gRPC calls have none."""
+        """Drop trailers on a shared connection (see `protocols.py`). gRPC calls have none."""
         super()._send_body(data, b"" if self.connection.is_shared else trailers, end=end)
 
     # ------------------------------------------------------------ responses
     def receive_head(self, fields: Fields, *, end: bool) -> None:
-        """Takes the head of an interim or a final response."""
+        """Take the head of an interim or a final response."""
         values = dict(fields)
         status = values[b":status"]
         length = parse_length(values.get(b"content-length", b""))
@@ -282,7 +282,7 @@ class ResponseStream(StreamTransport):
         super().receive_trailers(fields)
 
     def _end_reading(self) -> None:
-        """Frees the stream: the Upstream may send its next request once it has the response."""
+        """Free the stream: the Upstream may send its next request once it has the response."""
         self._is_read = True
         self._leave_stream(NO_ERROR)
         self._resume_writing()
@@ -315,7 +315,7 @@ async def open_stream(
     runtime: Runtime,
     connect: Callable[[asyncio.Protocol], Awaitable[object]],
 ) -> None:
-    """Gives `upstream` a transport, on a new connection if no other one has room.
+    """Give `upstream` a transport, on a new connection if no other one has room.
 
     The caller limits the time.
 
@@ -361,7 +361,7 @@ async def open_stream(
 
 
 def _find_shared(connections: ServerConnections, fresh_until: float) -> ServerConnection | None:
-    """Returns a connection that has room, and whose `keep_until` is not before `fresh_until`."""
+    """Return a connection that has room, and whose `keep_until` is not before `fresh_until`."""
     for connection in cast("list[ServerConnection]", connections.shared):
         if connection.has_room and connection.keep_until >= fresh_until:
             return connection
@@ -371,7 +371,7 @@ def _find_shared(connections: ServerConnections, fresh_until: float) -> ServerCo
 async def _connect(
     connection: ServerConnection, connect: Callable[[asyncio.Protocol], Awaitable[object]]
 ) -> None:
-    """Opens the connection. If that fails, all who wait for it get the same error."""
+    """Open the connection. If that fails, all who wait for it get the same error."""
     try:
         await connect(connection)
     except OSError as error:

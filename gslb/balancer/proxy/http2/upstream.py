@@ -21,7 +21,7 @@ class Http2Upstream(ReportingUpstream):
             super().data_received(data)
 
     def _final(self, request: ResponseReceiver, data: bytes, head: ResponseHead) -> None:
-        """Retries a gRPC call that has failed without a message, by its equivalent HTTP status."""
+        """Retry a gRPC call that has failed without a message, by its equivalent HTTP status."""
         if head.length or not request.retries_status(self.transport.outcome):
             super()._final(request, data, head)
 
@@ -33,7 +33,7 @@ class Http2Upstream(ReportingUpstream):
         super()._body_done(request, extra)
 
     def unread(self) -> bytes:
-        """Returns nothing: the data in the socket belongs to other streams."""
+        """Return nothing: the data in the socket belongs to other streams."""
         return b""
 
     def connection_lost(self, exc: Exception | None) -> None:

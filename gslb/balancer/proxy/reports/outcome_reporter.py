@@ -71,14 +71,14 @@ ERROR_LABELS = {
 
 
 def answered_as(line: bytes) -> str:
-    """Returns the kind of failure of a response with this status line; "" for a success."""
+    """Return the kind of failure of a response with this status line; "" for a success."""
     if line[9] != _FAILURE or line[9:12] in _CLIENT_STATUSES:
         return ""
     return GATEWAY if line[9:12] in GATEWAY_STATUSES else SERVER_ERROR
 
 
 def blamed(reason: str, size: int, *, unfinished: bool, is_late: bool, is_paced: bool) -> str:
-    """Returns `reason`, or "" if the client may be the cause, so that the server isn't blamed.
+    """Return `reason`, or "" if the client may be the cause, so that the server isn't blamed.
 
     Many servers close the connection if a request is too large, or if its client sends or reads too
     slowly.
@@ -119,7 +119,7 @@ class OutcomeRecorder:
         self.probes: deque[tuple[str, int, int, float]] = deque()
 
     def update(self, breakers: Mapping[str, BreakerState], now: float) -> None:
-        """Takes a new Plan or Status, after the pool's state."""
+        """Take a new Plan or Status, after the pool's state."""
         del now
         pool = self._state.pool
         self._guarded = pool.guarded
@@ -128,7 +128,7 @@ class OutcomeRecorder:
 
     # ------------------------------------------------------------ outcomes
     def answered(self, server: Server, line: bytes, began: float) -> None:
-        """Records a try that got a complete response.
+        """Record a try that got a complete response.
 
         Args:
             server: The server of the try.
@@ -151,7 +151,7 @@ class OutcomeRecorder:
             self._reporter.wake()
 
     def ended(self, server: Server, reason: str, began: float) -> None:
-        """Records a try without a complete response.
+        """Record a try without a complete response.
 
         Args:
             server: The server of the try.
@@ -179,13 +179,13 @@ class OutcomeRecorder:
         self._reporter.wake()
 
     def forget(self, server_ids: Sequence[str]) -> None:
-        """Forgets the failures of servers that are used again without control's decision."""
+        """Forget the failures of servers that are used again without control's decision."""
         for server_id in server_ids:
             self.tally.forget(server_id)
 
     # ------------------------------------------------------------ probes
     def lease(self, server_id: str, epoch: int, lease: int, now: float) -> None:
-        """Takes a lease: one of the next requests goes to this half-open server."""
+        """Take a lease: one of the next requests goes to this half-open server."""
         if len(self.probes) < PROBES_HELD_MAX:
             self.probes.append((server_id, epoch, lease, now + PROBE_START_S))
             self._on_probes()
@@ -209,7 +209,7 @@ class OutcomeRecorder:
         self._reporter.wake()
 
     def sweep(self, now: float) -> None:
-        """Returns the leases that no request has used in time."""
+        """Return the leases that no request has used in time."""
         while self.probes and self.probes[0][3] <= now:
             server_id, epoch, lease, _ = self.probes.popleft()
             self._return_lease(server_id, epoch, lease)
@@ -231,7 +231,7 @@ class OutcomeReporter:
         self._reported_at = 0.0
 
     def route_breakers(self, routes: Sequence[Route]) -> list[RouteBreaker | None]:
-        """Returns the breakers of the routes. A breaker is kept if its rule has not changed."""
+        """Return the breakers of the routes. A breaker is kept if its rule has not changed."""
         breakers: list[RouteBreaker | None] = []
         for name, route in zip(names_of(routes), routes, strict=True):
             previous = self._recorders.get(name)
@@ -249,7 +249,7 @@ class OutcomeReporter:
         routes: Iterable[RouteBreaker | None],
         breakers: Mapping[str, BreakerState],
     ) -> None:
-        """Takes the pools and the route breakers of a new Plan."""
+        """Take the pools and the route breakers of a new Plan."""
         self._recorders = {
             **{breaker.name: breaker for breaker in routes if breaker is not None},
             **recorders,
@@ -268,7 +268,7 @@ class OutcomeReporter:
 
     # ------------------------------------------------------------ reports
     def wake(self) -> None:
-        """Reports at once, or REPORT_INTERVAL_S after the last report."""
+        """Report at once, or REPORT_INTERVAL_S after the last report."""
         if self._timer is None:
             wait_s = max(0.0, self._reported_at + REPORT_INTERVAL_S - self.clock())
             self._timer = self._loop.call_later(wait_s, self._report)
@@ -280,7 +280,7 @@ class OutcomeReporter:
             self._report()
 
     def _report(self) -> None:
-        """Reports all new outcomes.
+        """Report all new outcomes.
 
         A lost report does no harm: a breaker depends on no single result, and leases expire.
         """

@@ -81,7 +81,7 @@ class SessionLookups:
         }
 
     def look_up(self, pool: str, key: bytes) -> Lookup | None:
-        """Starts to look a session up by the hash of its key.
+        """Start to look a session up by the hash of its key.
 
         Returns:
             What the request can `wait` for, or None if it should not wait.
@@ -104,7 +104,7 @@ class SessionLookups:
         return lookup
 
     def wait(self, lookup: Lookup, request: PausableRequest, resume: Callable[[], None]) -> None:
-        """Calls `resume` after the answer or after WAIT_MAX_S, unless the request has ended."""
+        """Call `resume` after the answer or after WAIT_MAX_S, unless the request has ended."""
         request.pause(math.inf)  # `_expire` ends it
         self._waiting += 1
         lookup.waiting.append((request, request.attempt, resume))
@@ -124,14 +124,14 @@ class SessionLookups:
         self._runtime.loop.call_later(READ_S, self._expire, lookups)
 
     def _expire(self, lookups: Sequence[Lookup]) -> None:
-        """Lets the algorithm decide for the lookups that got no answer in time."""
+        """Let the algorithm decide for the lookups that got no answer in time."""
         if self._end(lookups, "late"):
             self._late += 1
             if self._late >= LATE_MAX and not self._testing:
                 self._test()
 
     def _test(self) -> None:
-        """Looks up keys that nobody has, until an answer is in time."""
+        """Look up keys that nobody has, until an answer is in time."""
         pool = next(iter(self._tables()), None)
         self._testing = pool is not None and self._late >= LATE_MAX
         if pool is None:
@@ -142,7 +142,7 @@ class SessionLookups:
             self._start_lookup(pool, b"%d" % self._tests)
 
     def _end(self, lookups: Sequence[Lookup], result: str) -> bool:
-        """Stops waiting for these answers. Returns whether any was missing."""
+        """Stop waiting for these answers. Return whether any was missing."""
         missing = [lookup for lookup in lookups if self._lookups.get(lookup.name) is lookup]
         for lookup in missing:
             del self._lookups[lookup.name]
@@ -150,7 +150,7 @@ class SessionLookups:
         return bool(missing)
 
     def take(self, pool: str, entries: Sequence[tuple[bytes, str, str]]) -> None:
-        """Takes control's answer: the key, the region and the server's id of each session."""
+        """Take control's answer: the key, the region and the server's id of each session."""
         now_s = int(self._runtime.wall_clock())
         table = self._tables().get(pool)
         for key, region, server_id in entries:
@@ -192,7 +192,7 @@ class SessionSender:
         self._due = False
 
     def send_soon(self) -> None:
-        """Sends the new and changed sessions after GATHER_S, in one batch."""
+        """Send the new and changed sessions after GATHER_S, in one batch."""
         self._send_in(GATHER_S)
 
     def _send_in(self, seconds: float) -> None:
@@ -209,7 +209,7 @@ class SessionSender:
                 self._send_in(RESEND_S)
 
     def take(self, pool: str, entries: Sequence[tuple[bytes, str]]) -> None:
-        """Takes sessions of another worker."""
+        """Take sessions of another worker."""
         table = self._tables().get(pool)
         if table is not None:
             now_s = int(self._wall_clock())
@@ -217,7 +217,7 @@ class SessionSender:
                 table.remember(key, server_id, now_s)
 
     def take_first(self, pool: str, entries: Sequence[tuple[bytes, str]]) -> None:
-        """Takes what control knew when this worker started. Some sessions may have moved since."""
+        """Take what control knew when this worker started. Some sessions may have moved since."""
         self.take(pool, entries)
         if (table := self._tables().get(pool)) is not None:
             table.mark_stale(int(self._wall_clock()))
@@ -233,12 +233,12 @@ class UsedSessionSender:
         self._since = 0.0  # when `_sent` was last cleared
 
     def add(self, session: bytes) -> None:
-        """Notes that a request of the session with this id is served."""
+        """Note that a request of the session with this id is served."""
         if session not in self._sent and len(self._sent) + len(self._new) < SESSIONS_MAX:
             self._new.add(session)
 
     def sweep(self, now: float) -> None:
-        """Reports the new sessions. `now` is in monotonic seconds."""
+        """Report the new sessions. `now` is in monotonic seconds."""
         if now - self._since > REPORT_S:
             self._sent.clear()
             self._since = now

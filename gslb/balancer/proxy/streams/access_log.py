@@ -45,7 +45,7 @@ class StreamLogger:
         server: Server | None,
         extras: RequestExtras | None,
     ) -> None:
-        """Logs a request that got a complete response from a server. This is on the hot path."""
+        """Log a request that got a complete response from a server. This is on the hot path."""
         request = self._request
         runtime = request.runtime
         log = runtime.access_log
@@ -82,7 +82,7 @@ class StreamLogger:
         return Details(request_id, "", len(retries.tried), retries.tried_at - request.started)
 
     def note_cancellation(self, reason: str, server: Server, upstream: Upstream | None) -> None:
-        """Remembers how the request at `server` has ended, for `log_closed`."""
+        """Remember how the request at `server` has ended, for `log_closed`."""
         self.tried = (server.id,)
         if upstream is not None and self._request.phase == STREAMING:
             self._cancellation = reason, int(upstream.status_line[9:12]), True
@@ -90,7 +90,7 @@ class StreamLogger:
             self._cancellation = reason, CLIENT_CLOSED, False
 
     def log_closed(self, request_id: bytes) -> None:
-        """Logs a request whose client connection was closed before the end of the response."""
+        """Log a request whose client connection was closed before the end of the response."""
         request = self._request
         reason, status, has_begun = self._cancellation
         if not has_begun:
@@ -106,7 +106,7 @@ class StreamLogger:
         *,
         sample: bool = False,
     ) -> None:
-        """Logs a request that got no complete response from a server.
+        """Log a request that got no complete response from a server.
 
         Args:
             request_id: The id that the client has seen.

@@ -19,7 +19,7 @@ class CheckRequest(UpstreamRequest):
     is_check = True
 
     def response_done(self, status_line: bytes) -> None:
-        """Ends the request like that of a client, without counting it."""
+        """End the request like that of a client, without counting it."""
         pool = self.pool
         server = self.server
         seconds = self.runtime.clock() - self.started
@@ -34,7 +34,7 @@ class CheckRequest(UpstreamRequest):
 
 
 def recognise_check(request: UpstreamRequest, writer: ResponseWriter, head: RequestHead) -> None:
-    """Makes `request` a CheckRequest if its head says so. It is then the last of its connection.
+    """Make `request` a CheckRequest if its head says so. It is then the last of its connection.
 
     It changes the class instead of setting a flag because `response_done` is on the hot path: the
     requests of clients pay nothing for this.

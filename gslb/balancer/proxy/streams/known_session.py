@@ -57,7 +57,7 @@ class KnownSession:
         self.number = 0
 
     def send(self, entry: RouteEntry, request: UpstreamRequest, now: int) -> bool:
-        """Sends a request with the same Cookie line to the session's server. False for others."""
+        """Send a request with the same Cookie line to the session's server. False for others."""
         if entry is not self._entry or now >= self._until:
             return False
         message = request.message
@@ -80,7 +80,7 @@ class KnownSession:
         return True
 
     def routed(self, host: str, forwarded: bytes, address: bytes) -> RoutedRequest:
-        """Returns what the rules would have decided for the last request, after a failure."""
+        """Return what the rules would have decided for the last request, after a failure."""
         method, target, _ = self.message.split(b" ", 2)
         head = self.message[: self.message.index(b"\r\n\r\n") + 4]
         routed = RoutedRequest(self._entry, Request(method, host, target, head, address), forwarded)
@@ -90,7 +90,7 @@ class KnownSession:
 
 
 def known_session(entry: RouteEntry, routed: RoutedRequest, now: int) -> KnownSession | None:
-    """Returns what to cache of a sent request; None if its session is missing or has changed."""
+    """Return what to cache of a sent request; None if its session is missing or has changed."""
     rule = entry.pool.stickiness
     lookup = routed.session
     head = routed.received.head

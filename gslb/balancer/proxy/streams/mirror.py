@@ -43,7 +43,7 @@ class Mirrors:
         self._tasks: set[asyncio.Task[None]] = set()
 
     def configure(self, counters: Counters) -> None:
-        """Finds the cells of its metrics, which change with the Plan."""
+        """Find the cells of its metrics, which change with the Plan."""
         self._cells = counters.cells
         self._results = {
             result: counters.index("gslb_http_mirrored_requests_total", result=result)
@@ -51,11 +51,11 @@ class Mirrors:
         }
 
     def count(self, result: str) -> None:
-        """Counts the result of a copy: one of `metrics.MIRRORED`."""
+        """Count the result of a copy: one of `metrics.MIRRORED`."""
         self._cells[self._results[result]] += 1
 
     def send(self, pool: ProxyPool, request: bytes, now: float) -> None:
-        """Sends a complete request to a server of `pool`, unless too many copies are in flight."""
+        """Send a complete request to a server of `pool`, unless too many copies are in flight."""
         if len(self._tasks) >= IN_FLIGHT_MAX:
             self.count("busy")
             return
@@ -112,7 +112,7 @@ class MirroredRequest:
     def add(
         self, pieces: Iterable[bytes | memoryview], complete: bool, now: float
     ) -> MirroredRequest | None:
-        """Adds a part of the request, and sends the copy if it is `complete`.
+        """Add a part of the request, and send the copy if it is `complete`.
 
         Returns:
             This object while it needs more of the body, otherwise None.
@@ -130,7 +130,7 @@ class MirroredRequest:
 
 
 async def _discard(reader: asyncio.StreamReader, data: bytes) -> None:
-    """Reads the response that begins with `data`, so that the server can send all of it.
+    """Read the response that begins with `data`, so that the server can send all of it.
 
     Raises:
         HttpError: If the response is invalid.

@@ -93,7 +93,7 @@ class UnfinishedRequest:
 
     # ------------------------------------------------------------ buffering the body
     def buffer_body(self, head: bytes, *, continues: bool) -> None:
-        """Starts to buffer the body.
+        """Start to buffer the body.
 
         Args:
             head: The head as the client sent it.
@@ -123,14 +123,14 @@ class UnfinishedRequest:
         self.collect(())
 
     def _begin_grpc_stream(self, number: int, upload: Upload) -> None:
-        """Treats a call that is still incomplete as a stream, whose client may await the server."""
+        """Treat a call that is still incomplete as a stream, whose client may await the server."""
         request = self._request
         is_current = self._connection.phase == BUSY and request.number == number
         if is_current and request.phase == COLLECTING:
             self._end_buffering(upload)
 
     def collect(self, pieces: Sequence[bytes | memoryview]) -> None:
-        """Buffers a part of the body, and dispatches the request if no more is to be buffered."""
+        """Buffer a part of the body, and dispatch the request if no more is to be buffered."""
         request = self._request
         runtime = request.runtime
         upload = self.upload
@@ -144,7 +144,7 @@ class UnfinishedRequest:
         request.deadline = min(runtime.idle_deadline, ends_at, upload.streams_at)
 
     def expire(self) -> None:
-        """Handles the deadline while buffering: streams a chunked body, or times the client out."""
+        """Handle the deadline while buffering: stream a chunked body, or time the client out."""
         request = self._request
         runtime = request.runtime
         upload = self.upload
@@ -157,7 +157,7 @@ class UnfinishedRequest:
             request.time_out_client(BuiltinLimit.TOTAL_TIMEOUT)
 
     def _end_buffering(self, upload: Upload) -> None:
-        """Dispatches the request with what is buffered."""
+        """Dispatch the request with what is buffered."""
         request = self._request
         runtime = request.runtime
         if request.body_left == CHUNKED and upload.is_too_large and runtime.balancer.region:
@@ -176,7 +176,7 @@ class UnfinishedRequest:
 
     # ------------------------------------------------------------ server slots
     def dispatch_with_slot(self) -> None:
-        """Dispatches a request that will keep its server for as long as its client likes.
+        """Dispatch a request that will keep its server for as long as its client likes.
 
         If the client holds too many of the pool's slots, the request waits or is refused.
         """
@@ -212,7 +212,7 @@ class UnfinishedRequest:
             self._shed("client_limited")
 
     def _take_slot(self, key: SlotKey) -> None:
-        """Takes over the slot that another request of the client has released."""
+        """Take over the slot that another request of the client has released."""
         self._held_slot = key
         # Not at once: the other request is still being finished.
         self._request.runtime.loop.call_soon(self._dispatch_after_wait, self._request.attempt)
@@ -228,7 +228,7 @@ class UnfinishedRequest:
 
     # ------------------------------------------------------------ releasing
     def release(self) -> None:
-        """Returns the memory and the slot that the request holds. May be called again."""
+        """Return the memory and the slot that the request holds. May be called again."""
         if self.upload is not None:
             self.upload.release()
             self._request.collected_s = 0.0
@@ -242,6 +242,6 @@ class UnfinishedRequest:
 
 
 def remove_chunking(request: UpstreamRequest) -> None:
-    """Gives a request whose chunked body is complete a Content-Length, unless it is a gRPC call."""
+    """Give a request whose chunked body is complete a Content-Length, unless it is a gRPC call."""
     if not grpc.is_call(request.message):
         request.message = with_content_length(request.message)

@@ -42,7 +42,7 @@ class Forwarder:
     def __init__(
         self, pools: Callable[[], Mapping[str, ProxyPool]], clients: ClientConnections
     ) -> None:
-        """Needs a running event loop.
+        """Need a running event loop.
 
         Args:
             pools: Returns the worker's current pools.
@@ -62,7 +62,7 @@ class Forwarder:
         self._timer = self.loop.call_later(SWEEP_INTERVAL_S, self._sweep)
 
     def swap(self, plan: Plan, counters: Counters) -> None:
-        """Uses a Plan for new connections from now on."""
+        """Use a Plan for new connections from now on."""
         self._counters = counters
         self.limit_log.configure(counters, at_edge=False)
         if plan.balancer is not None:
@@ -73,7 +73,7 @@ class Forwarder:
                 self.listeners[listener.address].update(listener)
 
     def open(self, sock: socket.socket, listener: Listener, head_s: float) -> TcpListener:
-        """Accepts connections on `sock`. `head_s` limits the wait for a PROXY header."""
+        """Accept connections on `sock`. `head_s` limits the wait for a PROXY header."""
         tcp_listener = TcpListener(self, sock, listener, head_s)
         self.listeners[listener.address] = tcp_listener
         return tcp_listener
@@ -83,7 +83,7 @@ class Forwarder:
             self._counters.cells[self._counters.index(name, **labels)] += amount
 
     def connected(self, pool: str, seconds: float) -> None:
-        """Counts a connection that got a server after `seconds`."""
+        """Count a connection that got a server after `seconds`."""
         self.count("gslb_tcp_connections_total", 1, pool=pool, result="ok")
         if self._counters is not None:
             self._counters.observe(
@@ -91,7 +91,7 @@ class Forwarder:
             )
 
     def _sweep(self) -> None:
-        """Ends idle connections, and counts bytes and connections."""
+        """End idle connections, and count bytes and connections."""
         self._timer = self.loop.call_later(SWEEP_INTERVAL_S, self._sweep)
         now = self.clock()
         pool_names = self._counted | {listener.pool_name for listener in self.listeners.values()}
@@ -152,7 +152,7 @@ class TcpListener:
             surplus.abort()
 
     def close(self) -> None:
-        """Accepts no new connections."""
+        """Accept no new connections."""
         self._listening.close()
 
 
@@ -219,7 +219,7 @@ class TcpSession:
         self._ended()
 
     async def _connect(self, server: Server, timeout_s: float) -> tuple[socket.socket | None, str]:
-        """Connects to a server and sends the PROXY header.
+        """Connect to a server and send the PROXY header.
 
         Returns:
             The socket and "", or None and a reason from `own_responses.ERRORS`.
@@ -259,7 +259,7 @@ class TcpSession:
         return None, reason
 
     def _header(self) -> bytes:
-        """Returns the PROXY header for the server; b"" if it expects none."""
+        """Return the PROXY header for the server; b"" if it expects none."""
         version = self._pool.state.pool.proxy_protocol
         if not version:
             return b""
@@ -291,7 +291,7 @@ class TcpSession:
 
     # ------------------------------------------------------------ sweeping and closing
     def sweep(self, now: float) -> None:
-        """Counts the bytes; ends the connection if it was idle for too long."""
+        """Count the bytes; end the connection if it was idle for too long."""
         relay = self._relay
         if relay is None:
             return
@@ -323,7 +323,7 @@ class TcpSession:
         self._ended()
 
     def _ended(self) -> None:
-        """Cleans up after both sides have closed, or after no server could be connected."""
+        """Clean up after both sides have closed, or after no server could be connected."""
         forwarder = self._forwarder
         pool = self._pool
         server = self._server
@@ -342,5 +342,5 @@ class TcpSession:
 
 
 def _host_and_port(name: tuple[str, int] | str) -> tuple[str, int]:
-    """Returns the host and port of a socket's name. A Unix socket has none."""
+    """Return the host and port of a socket's name. A Unix socket has none."""
     return name[:2] if isinstance(name, tuple) else _NO_ADDRESS

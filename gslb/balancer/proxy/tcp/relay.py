@@ -93,7 +93,7 @@ class RelayDirection:
             return 0
 
     def _open_pipe(self) -> None:
-        """Opens a pipe, unless descriptors or pipe memory are scarce. Then recv and send stay.
+        """Open a pipe, unless descriptors or pipe memory are scarce. Then recv and send stay.
 
         The kernel assigns the lowest free descriptors, so their numbers show how many are in use.
         """
@@ -144,7 +144,7 @@ class RelayDirection:
 
     # ------------------------------------------------------------ closing
     def _end(self) -> None:
-        """Passes the source's EOF on. Nothing is pending, or the source would not be read."""
+        """Pass the source's EOF on. Nothing is pending, or the source would not be read."""
         self._loop.remove_reader(self._source.fileno())
         self.ended = True
         with contextlib.suppress(OSError):  # the sink is closed, too
@@ -152,7 +152,7 @@ class RelayDirection:
         self._relay.half_ended()
 
     def close(self) -> None:
-        """Frees everything but the sockets."""
+        """Free everything but the sockets."""
         self._loop.remove_reader(self._source.fileno())
         self._loop.remove_writer(self._sink.fileno())
         if self._pipe is not None:
@@ -183,12 +183,12 @@ class Relay:
         self.sent = RelayDirection(self, server, client)
 
     def half_ended(self) -> None:
-        """Closes the relay if both directions have ended."""
+        """Close the relay if both directions have ended."""
         if self.received.ended and self.sent.ended:
             self._close()
 
     def abort(self) -> None:
-        """Closes both sockets with a RST, so that neither side takes this for a normal end."""
+        """Close both sockets with a RST, so that neither side takes this for a normal end."""
         for sock in (self.client, self.server):
             with contextlib.suppress(OSError):
                 sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET)

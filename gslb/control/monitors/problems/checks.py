@@ -21,7 +21,7 @@ def servers_down(
     fails_over: bool = False,
     fenced: bool = False,
 ) -> Problem:
-    """Returns one problem for all servers of a pool that are down.
+    """Return one problem for all servers of a pool that are down.
 
     A crash with several different errors thus causes no flood of alerts. The problem begins with
     the oldest current failure, so a rolling deployment doesn't look like one long outage.
@@ -65,7 +65,7 @@ def servers_down(
 
 
 def region_capacity_short(region: str, healthy: float, threshold: float) -> Iterator[Problem]:
-    """Reports if the `healthy` share of a region's servers, by weight, is below `threshold`."""
+    """Report if the `healthy` share of a region's servers, by weight, is below `threshold`."""
     if healthy < threshold:
         text = f"{healthy:.0%} of the servers of {region} can be used, by their weights"
         yield Problem("capacity_short", region, text, command=f"gslb servers --region {region}")

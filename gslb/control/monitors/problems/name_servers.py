@@ -36,7 +36,7 @@ class NameServerView(NamedTuple):
 def silent_name_servers(
     zone: str, views: Mapping[str, Mapping[NameServerAddress, NameServerView]]
 ) -> Iterator[Problem]:
-    """Reports the name servers that most observers, or only some, can't reach.
+    """Report the name servers that most observers, or only some, can't reach.
 
     Args:
         zone: The zone to name in the suggested command.
@@ -69,7 +69,7 @@ def silent_name_servers(
 
 
 def _is_silent(views: Mapping[str, NameServerView]) -> bool:
-    """Returns whether most edges and regions get no answer. `views` are by observer.
+    """Return whether most edges and regions get no answer. `views` are by observer.
 
     A region has one vote, by the majority of its nodes, because whoever has its key can invent any
     number of nodes.
@@ -85,7 +85,7 @@ def _is_majority(votes: Sequence[bool]) -> bool:
 
 
 def _component(server: NameServerAddress, views: Iterable[NameServerView]) -> str:
-    """Returns the node behind a name server, or its host name if the address is anycast."""
+    """Return the node behind a name server, or its host name if the address is anycast."""
     nodes = {view.node for view in views}
     return nodes.pop() if len(nodes) == 1 and "" not in nodes else server.host
 
@@ -93,7 +93,7 @@ def _component(server: NameServerAddress, views: Iterable[NameServerView]) -> st
 def _silent_problem(
     zone: str, component: str, errors: Mapping[NameServerAddress, str], answering: int
 ) -> Problem:
-    """Returns the problem for one name server; `answering` others still answer over UDP."""
+    """Return the problem for one name server; `answering` others still answer over UDP."""
     transports = {server.transport for server in errors}
     over = "" if len(transports) > 1 else f" over {min(transports)}"
     addresses = ", ".join(sorted({server.address for server in errors}))

@@ -12,7 +12,7 @@ from gslb.model.problems import Problem
 def observers_differ(
     region: str, views: Mapping[str, State], reasons: Mapping[str, str]
 ) -> Problem:
-    """Returns the problem for a region that only some observers can reach.
+    """Return the problem for a region that only some observers can reach.
 
     Args:
         region: The name of the region, or of another target.

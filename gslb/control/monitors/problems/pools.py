@@ -28,7 +28,7 @@ def pool_problems(
     common_source: Callable[[str], str],
     common_fault: Callable[[str], str],
 ) -> Iterator[Problem]:
-    """Reports the pools that exceed the rules `error_rate` and `latency`.
+    """Report the pools that exceed the rules `error_rate` and `latency`.
 
     Args:
         region: The region of this node.
@@ -80,7 +80,7 @@ def _exceeds_latency(traffic: RequestStatistics, window_s: float, rules: RulesSe
 
 
 def is_significant(bad_requests: float, rate: float, rate_min: float) -> bool:
-    """Returns whether too many requests failed or were slow to blame a single client.
+    """Return whether too many requests failed or were slow to blame a single client.
 
     In a quiet night, one batch job or one user who reloads a broken page sends a large share of
     the requests.

@@ -26,7 +26,7 @@ class RegionLosses:
         *,
         is_starting: bool,
     ) -> list[Problem]:
-        """Returns one problem for each region that is down without an override.
+        """Return one problem for each region that is down without an override.
 
         Args:
             services: All services, to describe the effect on their clients.
@@ -51,7 +51,7 @@ class RegionLosses:
 
 
 def effect_of_loss(region: str, services: Collection[Service], status: Status) -> str:
-    """Describes what happens to the clients of a region that is down."""
+    """Describe what happens to the clients of a region that is down."""
     affected = [
         service
         for service in services
@@ -94,7 +94,7 @@ def _has_region_left(service: Service, status: Status) -> bool:
 
 
 def held_regions(reasons: Mapping[str, str]) -> Iterator[Problem]:
-    """Reports regions that keep their state because too many fail at once."""
+    """Report regions that keep their state because too many fail at once."""
     for name, reason in reasons.items():
         yield Problem(
             "region_held",
@@ -108,7 +108,7 @@ def held_regions(reasons: Mapping[str, str]) -> Iterator[Problem]:
 def cluster_capacity_short(
     regions: Mapping[str, Region], status: Status, threshold: float
 ) -> Iterator[Problem]:
-    """Reports if less than the share `threshold` of the regions' capacity can take clients.
+    """Report if less than the share `threshold` of the regions' capacity can take clients.
 
     Regions without a state, and those that were taken out on purpose, don't count. If a region has
     no configured capacity, all regions count equally.
@@ -133,7 +133,7 @@ def cluster_capacity_short(
 
 
 def addresses_down(targets_by_region: Mapping[str, Targets]) -> Iterator[Problem]:
-    """Reports addresses that are down while other addresses of their region serve."""
+    """Report addresses that are down while other addresses of their region serve."""
     for region, targets in targets_by_region.items():
         for address, reason in targets.excluded().items():
             if targets.trackers[address].state is State.DOWN:  # not if its node drains
@@ -148,7 +148,7 @@ def addresses_down(targets_by_region: Mapping[str, Targets]) -> Iterator[Problem
 def missing_evidence(
     health: RegionHealth, status: Status, *, is_edge: bool, is_starting: bool
 ) -> Iterator[Problem]:
-    """Reports that this node reaches no region, or uses the last known state of one."""
+    """Report that this node reaches no region, or uses the last known state of one."""
     # If a region node observes only one other region, that region is lost, and the edges report it.
     if health.isolated and (is_edge or len(health.observations) > 1):
         text = f"no region can be reached from {{nodes}}; {health.failures()}"

@@ -11,7 +11,7 @@ from gslb.steering.restrictions import fenced_groups
 
 
 def fences_down(services: Iterable[Service], status: Status) -> Iterator[Problem]:
-    """Reports each fence whose regions are all down, once for all services that have it."""
+    """Report each fence whose regions are all down, once for all services that have it."""
     # By the regions of a fence: the services, and the client locations.
     affected: dict[frozenset[str], tuple[set[str], set[str]]] = {}
     for service in services:
@@ -37,7 +37,7 @@ def fences_down(services: Iterable[Service], status: Status) -> Iterator[Problem
 
 
 def unclear_leaders(leaders: Mapping[str, Leadership]) -> Iterator[Problem]:
-    """Reports each `leader` service whose check doesn't pass at exactly its leader."""
+    """Report each `leader` service whose check doesn't pass at exactly its leader."""
     for service, leader in leaders.items():
         if leader.passing == [leader.region]:
             continue

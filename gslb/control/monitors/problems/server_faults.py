@@ -70,14 +70,14 @@ class ServerFault:
 
 
 def figure(value: float) -> str:
-    """Formats a number with two significant digits."""
+    """Format a number with two significant digits."""
     return f"{float(f'{value:.2g}'):g}"
 
 
 def slow_servers(
     pool: str, window: PoolWindow, times: Callable[[], Iterable[int]]
 ) -> Iterator[ServerFault]:
-    """Yields the servers that are slower than their peers. For `times`, see `PoolWindow.slow`."""
+    """Yield the servers that are slower than their peers. For `times`, see `PoolWindow.slow`."""
     for outlier in window.slow(times):
         yield ServerFault(
             pool,
@@ -89,7 +89,7 @@ def slow_servers(
 
 
 def failing_servers(pool: Pool, window: PoolWindow, failures: Failures) -> Iterator[ServerFault]:
-    """Yields the servers that fail more requests than their peers, overall or on one path.
+    """Yield the servers that fail more requests than their peers, overall or on one path.
 
     Args:
         pool: The pool.
@@ -136,7 +136,7 @@ def failing_servers(pool: Pool, window: PoolWindow, failures: Failures) -> Itera
 def _failure_fault(
     pool: Pool, outlier: Outlier, failures: Failures, unserved: int, total: int
 ) -> ServerFault | None:
-    """Returns the fault of one server; None if its clients may be the cause.
+    """Return the fault of one server; None if its clients may be the cause.
 
     Args:
         pool: The server's pool.
@@ -183,17 +183,17 @@ def _failure_fault(
 
 
 def _has_affinity(pool: Pool) -> bool:
-    """Returns whether a client stays on one server."""
+    """Return whether a client stays on one server."""
     return pool.sticky is not None or getattr(pool.algorithm, "key", None) is not None
 
 
 def _first_segment(path: str) -> str:
-    """Returns the first segment of a path, with its leading slash."""
+    """Return the first segment of a path, with its leading slash."""
     return "/".join(path.split("/")[:2])
 
 
 def _effective_clients(clients: Mapping[str, int]) -> float:
-    """Returns the effective number of clients, given the number of failures of each.
+    """Return the effective number of clients, given the number of failures of each.
 
     A client with nearly all failures counts as the only one.
     """
@@ -205,7 +205,7 @@ def _effective_clients(clients: Mapping[str, int]) -> float:
 
 
 def problems_of(region: str, faults: Iterable[ServerFault]) -> Iterator[Problem]:
-    """Yields a problem for each server, or one for a pool if many servers have the same fault."""
+    """Yield a problem for each server, or one for a pool if many servers have the same fault."""
     groups: dict[tuple[str, str], list[ServerFault]] = {}
     for fault in faults:
         groups.setdefault((_RULES[fault.kind], fault.pool), []).append(fault)
@@ -246,7 +246,7 @@ def _format_share(share: float) -> str:
 
 
 def _client_effect(fault: ServerFault, share: float, region: str) -> str:
-    """Describes the effect on clients; returns "" if there is none."""
+    """Describe the effect on clients; return "" if there is none."""
     if not share:
         return ""
     effect = "take too long" if fault.kind == SLOW else "fail"

@@ -72,7 +72,7 @@ class PoolWindow:
         self.total = sum(self._requests)
 
     def _increase(self, column: str) -> list[int]:
-        """Returns how much a counter of each server rose during the window; 0 for ignored ones."""
+        """Return how much a counter of each server rose during the window; 0 for ignored ones."""
         increases = list(
             map(sub, getattr(self._samples[-1], column), getattr(self._samples[0], column))
         )
@@ -95,7 +95,7 @@ class PoolWindow:
         )
 
     def failing(self, column: Literal["errors", "lost", "client_errors"]) -> list[Outlier]:
-        """Returns the servers with more failures of one kind than their peers.
+        """Return the servers with more failures of one kind than their peers.
 
         Args:
             column: "errors" for 5xx responses, "lost" for lost requests, or "client_errors" for 4xx
@@ -114,7 +114,7 @@ class PoolWindow:
         ]
 
     def failing_on(self, failed: Mapping[str, Sequence[int]]) -> list[Outlier]:
-        """Returns the servers that fail on a path on which their peers don't.
+        """Return the servers that fail on a path on which their peers don't.
 
         Args:
             failed: By server, the failures on this path in each third.
@@ -136,7 +136,7 @@ class PoolWindow:
         return Outlier(self.servers[index], bad / self._requests[index], usual, bad)
 
     def slow(self, times: Callable[[], Iterable[int]]) -> list[Outlier]:
-        """Returns the servers that are slower than their peers.
+        """Return the servers that are slower than their peers.
 
         Args:
             times: Returns the pool's recent response times: a count for each bucket of TIMES.
@@ -182,7 +182,7 @@ class PoolWindow:
 
 
 def requests_min(total_s: float, times: Sequence[tuple[float, int]]) -> float:
-    """Returns the minimum number of requests that can have taken `total_s` together.
+    """Return the minimum number of requests that can have taken `total_s` together.
 
     For a server, only the sum of the response times is counted, and a single download can make that
     large.
@@ -207,7 +207,7 @@ def outliers(
     share_min: float,
     thirds: Callable[[int], Iterable[tuple[float, float]]],
 ) -> dict[int, float]:
-    """Finds the servers with more bad requests than their peers.
+    """Find the servers with more bad requests than their peers.
 
     Args:
         requests: The number of requests of each server.
@@ -244,7 +244,7 @@ def outliers(
 
 
 def surprise(requests: float, bad: float, peers_requests: float, peers_bad: float) -> float:
-    """Returns −ln of the probability that one server got so many of the bad requests by chance.
+    """Return −ln of the probability that one server got so many of the bad requests by chance.
 
     The probability is estimated with the Chernoff bound.
     """

@@ -11,7 +11,7 @@ from gslb.steering.restrictions import is_fenced_in
 
 
 def services_down(services: Iterable[Service], status: Status) -> Iterator[Problem]:
-    """Reports each region in which a service is down without an override.
+    """Report each region in which a service is down without an override.
 
     The problem pages if the service has one region left, or none.
     """

@@ -27,7 +27,7 @@ class StateChanges:
     def update(
         self, states: Mapping[str, State], overridden: Collection[str], now: float
     ) -> dict[str, int]:
-        """Records the current states, and returns the number of recent changes of each target.
+        """Record the current states, and return the number of recent changes of each target.
 
         Args:
             states: The states of the targets. One that is missing is up.
@@ -58,14 +58,14 @@ class StateChanges:
 
 
 def flapping_regions(counts: Mapping[str, int], threshold: int) -> Iterator[Problem]:
-    """Reports regions with `threshold` state changes or more; `counts` is from StateChanges."""
+    """Report regions with `threshold` state changes or more; `counts` is from StateChanges."""
     for name, count in counts.items():
         if count >= threshold:
             yield _flapping(f"region {name}", "region", name, count)
 
 
 def flapping_servers(region: str, counts: Mapping[str, int], threshold: int) -> Iterator[Problem]:
-    """Does the same for the servers of a region, by `pool/server id`."""
+    """Do the same for the servers of a region, by `pool/server id`."""
     for key, count in counts.items():
         if count >= threshold:
             yield _flapping(f"{region} server {key}", "server", key, count)

@@ -58,7 +58,7 @@ class UpdateReader:
     def read(
         self, message: UpdateMessage, zone: str, key_name: str, updates: Mapping[str, ZoneUpdates]
     ) -> tuple[UpdateKey, list[Change]]:
-        """Returns the key of a verified update, and its changes.
+        """Return the key of a verified update, and its changes.
 
         Args:
             message: The update.
@@ -87,7 +87,7 @@ class UpdateReader:
 def find_changes(
     zones: Zones, zone: CompiledZone, key: UpdateKey, message: UpdateMessage
 ) -> list[Change]:
-    """Returns the changes that a verified message makes.
+    """Return the changes that a verified message makes.
 
     Raises:
         WireError: With the RCODE and the reason, if the update fails.
@@ -188,7 +188,7 @@ class _PendingUpdate:
 
 
 def _check_prerequisites(zone: CompiledZone, records: tuple[UpdateRecord, ...]) -> None:
-    """Raises WireError if a prerequisite is malformed or not met (RFC 2136 §3.2)."""
+    """Raise WireError if a prerequisite is malformed or not met (RFC 2136 §3.2)."""
     required: dict[tuple[bytes, int], set[bytes]] = {}
     for record in records:
         kinds = zone.types(record.owner)
@@ -222,7 +222,7 @@ def _check_prerequisites(zone: CompiledZone, records: tuple[UpdateRecord, ...]) 
 
 
 def _check_form(record: UpdateRecord) -> None:
-    """Raises WireError if a change is malformed (RFC 2136 §3.4.1)."""
+    """Raise WireError if a change is malformed (RFC 2136 §3.4.1)."""
     is_meta = META_TYPES_MIN <= record.type <= META_TYPES_MAX
     is_valid_by_class = {
         CLASS_IN: bool(record.rdata) and not is_meta,
@@ -247,7 +247,7 @@ def _check_permission(key: UpdateKey, owner: bytes, kind: int) -> None:
 
 
 def _check_addition(zone: CompiledZone, record: UpdateRecord) -> None:
-    """Refuses a record that would never be answered, or is beyond a limit."""
+    """Refuse a record that would never be answered, or is beyond a limit."""
     node = zone.get(record.owner)
     name = decode_name(record.owner)
     origin = name_text(zone.origin)

@@ -80,7 +80,7 @@ class UpdateMessage:
 
 
 def parse_update(wire: bytes) -> UpdateMessage:
-    """Parses a message that `tsig.py` has verified.
+    """Parse a message that `tsig.py` has verified.
 
     Raises:
         WireError: FORMERR if the message is malformed, REFUSED if it exceeds a limit.
@@ -110,7 +110,7 @@ def parse_update(wire: bytes) -> UpdateMessage:
 
 
 def read_name(wire: bytes, at: int) -> bytes:
-    """Returns the name at offset `at`, uncompressed and in lower case. Raises WireError."""
+    """Return the name at offset `at`, uncompressed and in lower case. Raises WireError."""
     labels = []
     for _ in range(NAME_PARTS_MAX + 1):
         length = wire[at] if at < len(wire) else LABEL_BYTES_MAX + 1
@@ -130,7 +130,7 @@ def read_name(wire: bytes, at: int) -> bytes:
 
 
 def _record(wire: bytes, at: int) -> tuple[UpdateRecord, int]:
-    """Returns the record at offset `at`, and the offset after it."""
+    """Return the record at offset `at`, and the offset after it."""
     owner = read_name(wire, at)
     at = skip_name(wire, at)
     kind, cls, ttl_s, length = _FIXED.unpack_from(wire, at)
@@ -141,7 +141,7 @@ def _record(wire: bytes, at: int) -> tuple[UpdateRecord, int]:
 
 
 def _data(wire: bytes, at: int, end: int, kind: int) -> bytes:
-    """Returns the data of a record, with its names uncompressed and in lower case."""
+    """Return the data of a record, with its names uncompressed and in lower case."""
     if kind not in _FORMS:
         try:
             return parse_rdata(kind, wire, at, end - at)

@@ -140,7 +140,7 @@ class _Index:
         self._by_name: dict[tuple[str, bytes], dict[Hashable, DynamicRecord]] = {}
 
     def put(self, records: Iterable[DynamicRecord], now_ms: int) -> None:
-        """Adds records and tombstones, each in place of the previous version of its value."""
+        """Add records and tombstones, each in place of the previous version of its value."""
         changed_names = {}
         for record in records:
             if record.revision >= self.revisions.get(record.zone, 0):
@@ -166,7 +166,7 @@ class _Index:
 
 
 def _record_sets(records: Iterable[DynamicRecord]) -> RecordSets:
-    """Groups the records of one name by type, oldest first. A set has its smallest TTL."""
+    """Group the records of one name by type, oldest first. A set has its smallest TTL."""
     sets: RecordSets = {}
     for record in sorted(records, key=attrgetter("stamp")):
         ttl_s, rdatas = sets.get(record.type, (record.ttl_s, ()))
@@ -195,7 +195,7 @@ class DynamicRecords(LwwMap[DynamicRecord]):
     def change(
         self, zone: str, changes: Iterable[Change], *, lifetime_ms: int, signed_s: int, now_ms: int
     ) -> list[DynamicRecord]:
-        """Applies the changes of one update, in a time that doesn't depend on other names.
+        """Apply the changes of one update, in a time that doesn't depend on other names.
 
         Returns:
             The records of the update. If there would be too many records or too much data,
@@ -251,7 +251,7 @@ class DynamicRecords(LwwMap[DynamicRecord]):
         return count <= RECORDS_MAX and characters <= DATA_CHARACTERS_MAX
 
     def roll_back(self, entries: dict[Hashable, DynamicRecord]) -> None:
-        """Returns to an earlier copy of `entries`."""
+        """Return to an earlier copy of `entries`."""
         self.entries = entries
         self._cached_index = None
 
@@ -267,7 +267,7 @@ class DynamicRecords(LwwMap[DynamicRecord]):
         self.purge(now_ms)
 
     def purge(self, now_ms: int) -> None:
-        """Drops the tombstones that no node needs any more, and the oldest entries beyond a limit.
+        """Drop the tombstones that no node needs any more, and the oldest entries beyond a limit.
 
         Active records are beyond a limit only if several edges accepted them at the same time.
         The last change of each zone is exempt from the limits on age and data, so that the zone's
@@ -295,7 +295,7 @@ class DynamicRecords(LwwMap[DynamicRecord]):
             self._cached_index = None
 
     def zones(self, now_ms: int) -> tuple[dict[str, ZoneUpdates], float]:
-        """Returns the records to serve, by zone, and a time before which none of them expires."""
+        """Return the records to serve, by zone, and a time before which none of them expires."""
         index = self._index(now_ms)
         zones = {
             zone: ZoneUpdates(revision, dict(index.names.get(zone, {})))
@@ -304,7 +304,7 @@ class DynamicRecords(LwwMap[DynamicRecord]):
         return zones, index.expires_ms
 
     def peek(self, zone: str, now_ms: int) -> ZoneUpdates:
-        """Returns the records of one zone without copying them: the next change alters them."""
+        """Return the records of one zone without copying them: the next change alters them."""
         index = self._index(now_ms)
         return ZoneUpdates(index.revisions.get(zone, 0), index.names.get(zone, {}))
 

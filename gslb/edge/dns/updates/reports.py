@@ -50,7 +50,7 @@ class PackedRecords(NamedTuple):
 
 
 def pack(rows: Sequence[object], bytes_max: int = REPORT_BYTES_MAX) -> str:
-    """Encodes as many of the first rows as fit into `bytes_max`: JSON, zlib, then base64."""
+    """Encode as many of the first rows as fit into `bytes_max`: JSON, zlib, then base64."""
     while True:
         text = base64.b64encode(zlib.compress(_json(rows).encode())).decode()
         if len(text) <= bytes_max:
@@ -60,7 +60,7 @@ def pack(rows: Sequence[object], bytes_max: int = REPORT_BYTES_MAX) -> str:
 
 
 def unpack(text: str) -> list[object]:
-    """Decodes the result of another edge's `pack`. Returns [] if it is invalid."""
+    """Decode the result of another edge's `pack`. Return [] if it is invalid."""
     try:
         packed = base64.b64decode(text, validate=True)
         rows = json.loads(zlib.decompressobj().decompress(packed, UNPACKED_BYTES_MAX))
@@ -70,7 +70,7 @@ def unpack(text: str) -> list[object]:
 
 
 def unpack_records(text: str) -> tuple[DynamicRecord, ...]:
-    """Returns the valid records in the packed rows of another edge."""
+    """Return the valid records in the packed rows of another edge."""
     return RECORD_ROWS.parse(unpack(text))
 
 
@@ -80,7 +80,7 @@ def permitted(
     then_ms: int,
     unix_s: float,
 ) -> list[DynamicRecord]:
-    """Selects the records of another edge that an update could have made.
+    """Select the records of another edge that an update could have made.
 
     A compromised edge can therefore set no other records, and none that later updates couldn't
     change.
@@ -130,7 +130,7 @@ class EdgeReports:
         self.is_partial = False
 
     def receive(self, node: str, packed: PackedRecords, now: float) -> bool:
-        """Notes a report. Returns whether its records or receipts have changed."""
+        """Note a report. Return whether its records or receipts have changed."""
         self._received_at[node] = now
         for silent_node in self._received_at.keys() - self.alive(now):
             del self._received_at[silent_node]
@@ -142,11 +142,11 @@ class EdgeReports:
         return is_new
 
     def read_again(self) -> None:
-        """Treats the next report of each edge as changed: new keys may permit more of its rows."""
+        """Treat the next report of each edge as changed: new keys may permit more of its rows."""
         self._packed.clear()
 
     def serves(self, node: str, records: Iterable[DynamicRecord], receipts: str = "") -> None:
-        """Notes the records and the receipts of an edge's last report."""
+        """Note the records and the receipts of an edge's last report."""
         try:
             data = base64.b64decode(receipts, validate=True)
         except ValueError:
@@ -157,11 +157,11 @@ class EdgeReports:
         self._served[node] = {record.key: record.stamp for record in records}
 
     def alive(self, now: float) -> list[str]:
-        """Returns the edges that have reported within FRESH_S."""
+        """Return the edges that have reported within FRESH_S."""
         return [node for node, at in self._received_at.items() if now - at <= FRESH_S]
 
     def behind(self, records: Sequence[DynamicRecord], now: float) -> list[str]:
-        """Returns the live edges that lack one of these records, and have no newer version."""
+        """Return the live edges that lack one of these records, and have no newer version."""
         return [
             node for node in self.alive(now) if any(self._lacks(node, record) for record in records)
         ]
@@ -172,7 +172,7 @@ class EdgeReports:
         return record.receipt not in self._receipts.get(node, ())
 
     def report(self, records: Iterable[DynamicRecord], now_ms: int, now: float) -> PackedRecords:
-        """Packs the records that our workers serve, for our own report."""
+        """Pack the records that our workers serve, for our own report."""
         newest = sorted(records, key=attrgetter("stamp"), reverse=True)
         shared = self._select(newest, now_ms)
         lacking: set[Hashable] = set()
@@ -187,7 +187,7 @@ class EdgeReports:
         return PackedRecords(text, base64.b64encode(receipts).decode())
 
     def _select(self, newest: Sequence[DynamicRecord], now_ms: int) -> list[DynamicRecord]:
-        """Selects the records to share, newest first, and then the overdue tombstones.
+        """Select the records to share, newest first, and then the overdue tombstones.
 
         A tombstone is overdue if it is too old for a receipt, but an edge still reports the value
         that it deletes. That edge was away during many deletions.

@@ -71,7 +71,7 @@ class SignedRequest:
         return self.wire[:2] != self.signature.original_id
 
     def response(self, result: int, now_s: int, answer: bytes = b"") -> bytes:
-        """Builds the response, signed if the request was. `answer` is the answer to a query."""
+        """Build the response, signed if the request was. `answer` is the answer to a query."""
         error = result if result in ERRORS else NOERROR
         answer = answer or error_response(self.wire, rcode_of(result))
         if self.signature is None:
@@ -80,12 +80,12 @@ class SignedRequest:
 
 
 def rcode_of(result: int) -> int:
-    """Returns the RCODE for a result, which is an RCODE or a TSIG error."""
+    """Return the RCODE for a result, which is an RCODE or a TSIG error."""
     return NOTAUTH if result in ERRORS else result
 
 
 def result_name(result: int) -> str:
-    """Returns the name of an RCODE or a TSIG error."""
+    """Return the name of an RCODE or a TSIG error."""
     return ERRORS.get(result) or RCODES[result]
 
 
@@ -114,7 +114,7 @@ class RequestVerifier:
                     by_secret.setdefault(key.secret, key)
 
     def update(self, wire: bytes, now_s: int) -> SignedRequest:
-        """Verifies an update, and parses only as much of it as that requires."""
+        """Verify an update, and parse only as much of it as that requires."""
         try:
             zone, keys = self._zones.get(read_name(wire, HEADER_BYTES), ("", {}))
             signature = update_signature(wire)
@@ -127,7 +127,7 @@ class RequestVerifier:
         return SignedRequest(wire, result, signature, key, zone)
 
     def query(self, wire: bytes, now_s: int, source: str = "") -> SignedRequest:
-        """Verifies a signed query, or a transfer request from the address `source`.
+        """Verify a signed query, or a transfer request from the address `source`.
 
         Any known key may sign a query, because a client that searches for its zone also queries
         other zones with its key. Only the keys of `secondaries` may transfer a zone.
@@ -149,7 +149,7 @@ class RequestVerifier:
         return SignedRequest(wire, result, signature, key)
 
     def _candidate_keys(self, name: bytes, key_name: bytes) -> Iterable[TsigKey]:
-        """Returns the keys named `key_name` in the zone of `name`, or else those in all zones."""
+        """Return the keys named `key_name` in the zone of `name`, or else those in all zones."""
         origin = next((suffix for suffix in suffixes(name) if suffix in self._zones), None)
         zone_keys = []
         if origin is not None:
@@ -161,7 +161,7 @@ class RequestVerifier:
     def _transfer(
         self, wire: bytes, name: bytes, signature: Signature | None, source: str, now_s: int
     ) -> SignedRequest:
-        """Verifies a request to transfer the zone `name`: any signature, then the address."""
+        """Verify a request to transfer the zone `name`: any signature, then the address."""
         zone, keys = self._transfers.get(name, ("", {}))
         key = None
         if signature is not None:
@@ -177,7 +177,7 @@ class RequestVerifier:
         return SignedRequest(wire, REFUSED, signature, key, zone)
 
     def reason(self, request: SignedRequest, now_s: int) -> str:
-        """Explains why a request is refused, for the operator of the client."""
+        """Explain why a request is refused, for the operator of the client."""
         signature = request.signature
         key = request.key
         if request.malformed:

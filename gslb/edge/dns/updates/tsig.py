@@ -37,7 +37,7 @@ class Signature(NamedTuple):
 
 
 def update_signature(wire: bytes) -> Signature | None:
-    """Returns the signature of an update, or None if it is unsigned. Raises WireError."""
+    """Return the signature of an update, or None if it is unsigned. Raises WireError."""
     zones, *counts = COUNTS.unpack_from(wire, 4)
     if zones != 1:
         raise WireError("not exactly one zone", FORMERR)
@@ -55,7 +55,7 @@ def update_signature(wire: bytes) -> Signature | None:
 
 
 def read_signature(wire: bytes, start: int) -> Signature | None:
-    """Parses the last record, at `start`. Returns None unless it is TSIG. Raises WireError."""
+    """Parse the last record, at `start`. Return None unless it is TSIG. Raises WireError."""
     at = skip_name(wire, start)
     data = at + 10
     if len(wire) != data + int.from_bytes(wire[at + 8 : data], "big"):
@@ -82,7 +82,7 @@ def read_signature(wire: bytes, start: int) -> Signature | None:
 
 
 def verify(wire: bytes, signature: Signature, key: TsigKey, now_s: int) -> int:
-    """Returns 0 if the message is signed with `key`, otherwise the TSIG error."""
+    """Return 0 if the message is signed with `key`, otherwise the TSIG error."""
     if signature.algorithm != bytes((len(key.algorithm),)) + key.algorithm.encode() + b"\0":
         return BADKEY
     records = int.from_bytes(wire[10:12], "big") - 1
@@ -94,7 +94,7 @@ def verify(wire: bytes, signature: Signature, key: TsigKey, now_s: int) -> int:
 
 
 def sign(answer: bytes, asked: Signature, key: TsigKey | None, now_s: int, error: int = 0) -> bytes:
-    """Appends a TSIG record to the answer to a request that had the signature `asked`.
+    """Append a TSIG record to the answer to a request that had the signature `asked`.
 
     BADKEY and BADSIG get an empty MAC, and BADTIME includes the server's time (RFC 8945 §5.3.2).
     """
@@ -125,7 +125,7 @@ class AnswerSigner:
 
 
 def sign_request(message: bytes, key: TsigKey, now_s: int) -> bytes:
-    """Appends a TSIG record to a request that this node sends, such as a NOTIFY."""
+    """Append a TSIG record to a request that this node sends, such as a NOTIFY."""
     algorithm = encode_name(key.algorithm + ".")
     signature = Signature(
         0, encode_name(key.name + ".").lower(), algorithm, now_s, FUDGE_MAX_S, b"", message[:2]
@@ -160,7 +160,7 @@ def _variables(signature: Signature) -> bytes:
 def _mac(
     prior_mac: bytes, message: bytes, variables: bytes, signature: Signature, key: TsigKey
 ) -> bytes:
-    """Computes the MAC of a message without its TSIG record (RFC 8945 §4.3).
+    """Compute the MAC of a message without its TSIG record (RFC 8945 §4.3).
 
     `prior_mac` is that of the request or of the previous message; it is empty for a request.
     """
