@@ -21,7 +21,7 @@ TARGETS = {
     "image",
     "screenshots",
     "bench",
-    "judge",
+    "compare-failures",
     "sessions",
     "clients",
     "drill-report",

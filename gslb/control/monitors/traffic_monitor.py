@@ -290,7 +290,7 @@ class TrafficMonitor(Component):
         status = shared_status(servers, statuses, size)
         if not status:
             return ""
-        return f"all servers answer {status}: look at what they share, such as a database"
+        return f"all servers answer {status}: check their shared dependencies, such as a database"
 
     def _countries(self, pool: str) -> tuple[CountryShare, ...]:
         """Return the top countries of the clients whose requests fail.
