@@ -11,7 +11,7 @@ unexport PYTHONDONTWRITEBYTECODE  # without cached bytecode the tests need a fif
 
 # Both environment targets write to .venv.
 .NOTPARALLEL:
-.PHONY: help .venv demo check test test-all lint format lint-ci docs guards image screenshots bench compare-failures sessions clients drill-report simulate soak attack combinations differential failover-load apps fuzz fuzz-codec lock newest clean fresh oldest
+.PHONY: help .venv demo check test test-all lint format reference lint-ci docs guards image screenshots bench compare-failures sessions clients drill-report simulate soak attack combinations differential failover-load apps fuzz fuzz-codec lock newest clean fresh oldest
 
 help:  ## list the targets
 	@grep -hE '^[a-z.-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## */\t/' | expand -t 18
@@ -61,6 +61,10 @@ lint: .venv/.tools .cache/biome/.installed  ## run ruff, mypy --strict, the impo
 	$(BIN)/mypy
 	$(BIN)/lint-imports
 	$(BIOME) check --error-on-warnings
+
+reference: .venv/.runtime  ## regenerate docs/configuration.md and docs/metrics.md from the code
+	@$(BIN)/python -m gslb.config.reference > docs/configuration.md
+	@$(BIN)/python -m gslb.common.telemetry > docs/metrics.md
 
 format: .venv/.tools .cache/biome/.installed  ## format the Python code, the JavaScript and the CSS
 	$(BIN)/ruff format .

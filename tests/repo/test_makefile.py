@@ -17,6 +17,7 @@ TARGETS = {
     "test",
     "lint",
     "guards",
+    "reference",
     "image",
     "screenshots",
     "bench",
