@@ -175,6 +175,8 @@ def past_overrides(
 ) -> list[PastOverride]:
     """Return the overrides that were active in a time range, oldest first.
 
+    A command sends an override to several nodes, and each records an event. It is listed once.
+
     Args:
         events: The events of overrides, including those before the range.
         from_s: The start of the range, in Unix time.
@@ -183,6 +185,7 @@ def past_overrides(
     """
     overrides: list[PastOverride] = []
     latest: dict[tuple[str, bool], int] = {}  # the index of each target's last state or weight
+    recorded_by: dict[tuple[str, bool], set[str]] = {}  # the nodes that have an event for it
     for event in sorted(events, key=lambda event: (event.at_ms, event.count)):
         at_s = event.at_ms / 1000
         key = (event.subject, event.state.startswith("weight"))
@@ -193,22 +196,30 @@ def past_overrides(
             and OverrideTarget.parse(event.subject).region != NodeId.parse(event.node).name
         ):
             continue
+        override = PastOverride(
+            target=event.subject,
+            action=event.state,
+            author=event.author,
+            reason=event.details.get("reason", ""),
+            from_unix_s=at_s,
+            to_unix_s=_unix_s(event.details.get("until", "")),
+        )
         if key in latest:
-            index = latest.pop(key)
-            end_s = min(overrides[index].to_unix_s or math.inf, at_s)
-            overrides[index] = replace(overrides[index], to_unix_s=end_s)
+            index = latest[key]
+            previous = overrides[index]
+            end_s = min(previous.to_unix_s or math.inf, at_s)
+            extended = replace(previous, to_unix_s=override.to_unix_s)
+            is_same = extended == replace(override, from_unix_s=previous.from_unix_s)
+            if is_same and end_s == at_s and event.node not in recorded_by[key]:
+                overrides[index] = extended
+                recorded_by[key].add(event.node)
+                continue
+            overrides[index] = replace(previous, to_unix_s=end_s)
+            del latest[key]
         if not event.state.endswith("auto"):
             latest[key] = len(overrides)
-            overrides.append(
-                PastOverride(
-                    target=event.subject,
-                    action=event.state,
-                    author=event.author,
-                    reason=event.details.get("reason", ""),
-                    from_unix_s=at_s,
-                    to_unix_s=_unix_s(event.details.get("until", "")),
-                )
-            )
+            recorded_by[key] = {event.node}
+            overrides.append(override)
     return _overlapping(overrides, from_s, to_s)
 
 

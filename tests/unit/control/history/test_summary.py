@@ -160,3 +160,27 @@ def test_with_node_keys_a_region_node_cannot_end_the_override_of_another_region(
         )
         == []
     )
+
+
+def test_an_override_that_several_nodes_have_recorded_is_listed_once():
+    events = [
+        override(at_s + delay_s, state, node=node, reason=reason)
+        for at_s, state, reason in (
+            (1000, "drain", "disks"),
+            (2000, "drain", "disks"),  # set again
+            (3000, "drain", "kernel"),
+            (4000, "auto", ""),
+        )
+        for delay_s, node in enumerate(("edge-1", "edge-2", "eu-west/a"))
+    ]
+    assert [
+        (one.reason, one.from_unix_s, one.to_unix_s) for one in past_overrides(events, 0, 5000)
+    ] == [("disks", 1000, 2000), ("disks", 2000, 3000), ("kernel", 3000, 4000)]
+
+
+def test_an_override_that_is_set_again_at_another_node_has_the_new_expiry():
+    first = override(1000, until="1970-01-01T01:00:00Z")
+    for at_s, intervals in ((1010, [(1000, 5 * HOUR)]), (4000, [(1000, HOUR), (4000, 5 * HOUR)])):
+        second = override(at_s, node="edge-2", until="1970-01-01T05:00:00Z")
+        found = past_overrides([first, second], 0, 9000)
+        assert [(one.from_unix_s, one.to_unix_s) for one in found] == intervals
