@@ -79,9 +79,14 @@ def admin_urls(config: Config) -> dict[str, str]:
     Nodes on different hosts may share an address, such as 127.0.0.1:9471. It is listed only once,
     and reaches whichever of them runs on this host.
     """
+    return edge_urls(config) | region_urls(config)
+
+
+def edge_urls(config: Config) -> dict[str, str]:
+    """Returns the admin URL of every edge, by name."""
     names = list(config.edges) or ["edge-1"]
     edges = {name: edge_settings(config, name).admin for name in names}
-    return _label_urls("edge", edges, config) | region_urls(config)
+    return _label_urls("edge", edges, config)
 
 
 def named(node: str, *, as_json: bool) -> dict[str, str]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import time
+from contextlib import suppress
 from pathlib import Path
 
 import click
@@ -11,7 +12,7 @@ import click
 from gslb.admin import client
 from gslb.admin.explanation import Explanation
 from gslb.cli import render
-from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, node_urls, show
+from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, load_usable, show
 from gslb.cli.check_results import CheckErrors, CheckSummary, print_check_summary
 from gslb.cli.options import json_option, node_options, own_config_option, secrets_option
 from gslb.config.compile.plan import compile_plan, edge_settings, geo_source
@@ -101,14 +102,13 @@ def explain(name: str, client_text: str, directory: Path, node: str | None, as_j
 
 
 def _explain(directory: Path, name: str, client_text: str, node: str | None) -> Explanation:
-    """Get the explanation from a running node, or else from the configuration alone."""
-    url = next(iter(node_urls(directory, node).values()))  # the first edge
-    try:
-        return client.request(url, "/explain", Explanation, name=name, client=client_text)
-    except client.NodeUnreachable:
-        if node:
-            raise
-        return _explain_offline(directory, name, client_text)
+    """Get the explanation from a running edge, or else from the configuration alone."""
+    if node:
+        return client.request(node, "/explain", Explanation, name=name, client=client_text)
+    for url in client.edge_urls(load_usable(directory)).values():
+        with suppress(client.NodeUnreachable):
+            return client.request(url, "/explain", Explanation, name=name, client=client_text)
+    return _explain_offline(directory, name, client_text)
 
 
 def _open_databases(config: Config) -> tuple[Database | None, AsnDatabase | None]:
@@ -120,7 +120,7 @@ def _open_databases(config: Config) -> tuple[Database | None, AsnDatabase | None
 
 def _explain_offline(directory: Path, name: str, client_text: str) -> Explanation:
     config = load(directory, environment=dict(os.environ))
-    edge = next(iter(config.edges), None)  # the edge that `_explain` queries
+    edge = next(iter(config.edges), None)  # the edge that `_explain` queries first
     plan = compile_plan(config, generation=1, region=None, geo=geo_source(config), edge=edge)
     try:
         database, asn = _open_databases(config)

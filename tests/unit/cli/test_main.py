@@ -13,6 +13,7 @@ from click.testing import CliRunner
 from gslb.admin import client
 from gslb.cli.delegation import configured
 from gslb.cli.main import cli
+from gslb.control.status.explain import ExplainError
 from tests.support.config_files import FILES, write
 
 
@@ -133,6 +134,20 @@ def test_explain_shows_a_front_door_only_where_there_is_one(
     assert done.exit_code == 0, done.output
     assert "AAAA  " in done.output
     assert ("front door" in done.output) is shown
+
+
+def test_explain_queries_the_next_edge_if_the_first_is_down(run, tmp_path, monkeypatch):
+    def request(url, *_, **__):
+        if url != "http://127.0.0.1:9480":
+            raise client.NodeUnreachable("nothing listens there", is_refused=True)
+        raise ExplainError("the response of the second edge")
+
+    monkeypatch.setattr(client, "request_json", request)
+    write(tmp_path, FILES)
+    done = run(
+        cli, ["explain", "www.example.com", "--client", "192.0.2.1", "--config", str(tmp_path)]
+    )
+    assert done.output == "gslb: the response of the second edge\n"
 
 
 def test_a_part_of_an_ipv6_address_is_never_the_name_of_an_emoji(run, tmp_path, monkeypatch):
