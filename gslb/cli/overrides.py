@@ -30,7 +30,7 @@ from gslb.control.overrides.models import (
 )
 from gslb.control.sync.models import StoreStatus
 from gslb.errors import GslbError
-from gslb.health.overrides import PERCENT_MAX
+from gslb.health.overrides import PERCENT_MAX, weight_action
 from gslb.model import NodeId, OverrideTarget
 
 NOT_FOUND = 404
@@ -188,7 +188,8 @@ def _override(
     responses, refusing = _send(urls, body, skip_unaware=not node)
     if cost_node in responses.documents:
         responses.documents[cost_node] |= json_fields(cost)
-    responses.show(lambda _: print_result(responses, action, target), as_json=as_json)
+    recorded = weight_action(body.get("percent")) if action == "weight" else action
+    responses.show(lambda _: print_result(responses, recorded, target), as_json=as_json)
 
     if refusing:
         is_removal = action == "auto" or (action == "weight" and "percent" not in body)
@@ -240,9 +241,17 @@ def _send(
 
 
 def print_result(responses: Responses[OverrideList], action: str, target: str) -> None:
-    """Print which nodes have accepted an override, with their other overrides."""
+    """Print which nodes have accepted an override, with their other overrides.
+
+    ``action`` is written as the nodes record it, such as "drain" or "weight:25".
+    """
     label = f"{action} {target}"
-    result = f"{target} has no override any more" if action == "auto" else f"{label} is active"
+    if action == "auto":
+        result = f"{target} has no drain or force override any more"
+    elif action == weight_action(None):
+        result = f"{target} has no weight override any more"
+    else:
+        result = f"{label} is active"
     texts = {}
     for name, response in responses.received.items():
         active = [f"{override.action} {override.target}" for override in response.overrides]

@@ -51,7 +51,7 @@ def status(follow: bool, show_all: bool, directory: Path, node: str | None, as_j
     Exits with 0 if clients are unaffected and no problem has the level "page", otherwise with 1.
     Exits with 2 if no node responds.
     """
-    urls = node_urls(directory, node)
+    urls = node_urls(directory, node, as_json=as_json)
     if node:
         if follow or show_all:
             raise click.UsageError("--node can't be combined with --follow or --all")

@@ -71,6 +71,13 @@ def region_of(target: object) -> str:
     return OverrideTarget.parse(target).region if isinstance(target, str) else ""
 
 
+def weight_action(percent: float | None) -> str:
+    """Return the action that sets a weight, or that removes it if ``percent`` is None."""
+    if percent is None:
+        return f"{WEIGHT}auto"
+    return f"{WEIGHT}{percent:.2f}".rstrip("0").rstrip(".")
+
+
 def _weight_of(action: str) -> float | None:
     match = _WEIGHT(action)
     if match is None or float(match[1]) > PERCENT_MAX:

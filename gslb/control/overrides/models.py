@@ -15,9 +15,9 @@ from gslb.health.overrides import (
     OVERRIDES_MAX,
     PERCENT_MAX,
     TEXT_MAX,
-    WEIGHT,
     ActiveOverride,
     Override,
+    weight_action,
 )
 from gslb.model.keys import StrictModel, doc
 from gslb.model.units import Duration, DurationRange
@@ -80,11 +80,7 @@ class OverrideRequest(StrictModel):
     break_glass: Annotated[bool, doc("ignore the safety rules; this is recorded")] = False
 
     def to_change(self) -> OverrideChange:
-        action: str = self.action
-        if action == "weight" and self.percent is None:
-            action = f"{WEIGHT}auto"
-        elif action == "weight":
-            action = f"{WEIGHT}{self.percent:.2f}".rstrip("0").rstrip(".")
+        action = weight_action(self.percent) if self.action == "weight" else self.action
         return OverrideChange(
             target=self.target,
             action=action,

@@ -1,11 +1,15 @@
 """What people read of a node's answers."""
 
+from click.testing import CliRunner
+
 from gslb.cli.answers import Responses
 from gslb.cli.node_status import print_node_statuses
 from gslb.cli.overrides import print_result
+from gslb.cli.status import status
 from gslb.control.nodes.models import NodeStatus
 from gslb.control.overrides.models import OverrideList
 from gslb.health.overrides import ActiveOverride
+from tests.support.sandbox import free_port
 
 STORE = {
     "endpoint": "redis://127.0.0.1:6379",
@@ -53,8 +57,26 @@ def test_an_override_is_named_once(capsys):
     assert capsys.readouterr().out.splitlines() == [
         "edge-1: drain fra is active",
         "edge-1: drain fra is active; other overrides: down nyc",
-        "edge-1: fra has no override any more",
+        "edge-1: fra has no drain or force override any more",
     ]
+
+
+def test_a_weight_is_named_once_and_its_removal_is_reported(capsys):
+    drain = ActiveOverride(target="fra", action="drain")
+    weight = ActiveOverride(target="fra", action="weight:25")
+    for action, active in (("weight:25", [weight]), ("weight:auto", [drain]), ("auto", [weight])):
+        print_result(Responses({"edge-1": OverrideList(active)}), action, "fra")
+    assert capsys.readouterr().out.splitlines() == [
+        "edge-1: weight:25 fra is active",
+        "edge-1: fra has no weight override any more; other overrides: drain fra",
+        "edge-1: fra has no drain or force override any more; other overrides: weight:25 fra",
+    ]
+
+
+def test_a_node_that_is_not_running_is_named_by_its_url():
+    url = f"http://127.0.0.1:{free_port()}"
+    result = CliRunner().invoke(status, ["--node", url])
+    assert result.output == f"not running here: {url}\n"
 
 
 def test_the_status_shows_certificates_that_are_not_used(capsys):
