@@ -78,7 +78,7 @@ const regionsByGain = (preview) => preview.regions.toSorted((a, b) => gain(b) - 
 
 function headline(preview, receivers) {
   if (preview.moved_share === null) {
-    return "The other servers in the pool take its requests; no client moves to another region.";
+    return "This changes only which servers get the requests; no client moves to another region.";
   }
   if (preview.moved_share < NEGLIGIBLE_SHARE) return "No client moves.";
   const names = receivers
