@@ -32,8 +32,8 @@ STEERED_MAX = 16_384  # services × families × CNAME chains that lead to them, 
 PACKED_CACHED = 16_384
 SAMPLED_MAX = 100  # clients of each kind of cache in a sample, which takes less than a millisecond
 SAMPLED_NAMES_MAX = 50
-# Client subnets that are in no cache are kept for the sample. At most this many are recorded
-# between two samples, since recording all of them would cost a busy worker 2 % of its time.
+# The first client subnets after each sample are recorded for the next one. Recording all of them
+# would cost a busy worker 2 % of its time.
 SUBNETS_MAX = 1000
 _BLOCK_BITS = 16
 _ANY_NAME = b"\1*\0"  # stands for each name below a wildcard
@@ -195,7 +195,7 @@ class SteeredAnswers:
         self._world = world
         self._counters = counters
         self._steered: dict[Hashable, SteeredName] = {}
-        # Recent uncached client subnets, as (steered name, address, family).
+        # Recent client subnets, as (steered name, address, family).
         self._subnets = deque[tuple[SteeredName, int, int]](maxlen=SUBNETS_MAX)
         self._subnets_wanted = SUBNETS_MAX
 
@@ -255,7 +255,7 @@ class SteeredAnswers:
         answer, _, scope = self._answer(
             steered, subnet.address, subnet.family, subnet.source_length, now
         )
-        if self._subnets_wanted and scope > _BLOCK_BITS:
+        if self._subnets_wanted:
             self._record_subnet(steered, subnet.address, subnet.family)
         return answer, scope
 
@@ -276,7 +276,7 @@ class SteeredAnswers:
     def by_net(self, steered: SteeredName, net: bytes, now: float) -> tuple[CachedAnswer, bytes]:
         """Return the answer for an IPv4 /24, given as three bytes, and its scope as a byte.
 
-        The enclosing /16 is cached if all of it belongs to one class.
+        The enclosing /16 is cached if all of it belongs to one class, once the sample is complete.
         """
         address = _from_bytes(net) << 8
         table = steered.table
@@ -287,14 +287,14 @@ class SteeredAnswers:
             class_id, scope = table.find(address, 4)
             answer = steered.ready.get(class_id)
             if answer is not None:
-                if scope <= _BLOCK_BITS:
+                if self._subnets_wanted:
+                    self._record_subnet(steered, address, 4)
+                elif scope <= _BLOCK_BITS:
                     self._count_client()
                     steered.blocks[net[:2]] = class_id, _BYTE[scope]
-                elif self._subnets_wanted:
-                    self._record_subnet(steered, address, 4)
                 return answer, _BYTE[scope]
         answer, _, scope = self._answer(steered, address, 4, 24, now)
-        if self._subnets_wanted and scope > _BLOCK_BITS:
+        if self._subnets_wanted:
             self._record_subnet(steered, address, 4)
         return answer, _BYTE[scope]
 
@@ -359,13 +359,13 @@ class SteeredAnswers:
         return CachedAnswer(response, parts, cell=cell, hashed=decision.hashed)
 
     def recent_networks(self, where: float) -> dict[str, set[int]]:
-        """Sample the cached clients and the latest client subnets.
+        """Sample the cached clients and the latest client subnets, and begin the next sample.
 
         Args:
             where: From 0 to 1, which part of the caches to sample.
 
         Returns:
-            By service, the hash units of the networks. A /16 counts as the /24 in its middle.
+            By service, the hash units of the networks.
         """
         names = tuple(_sample(self._steered.values(), where, SAMPLED_NAMES_MAX))
         networks: dict[str, set[int]] = {}
@@ -376,15 +376,19 @@ class SteeredAnswers:
                 address = ip_address(source)
                 units.add(client_unit(int(address), address.version))
             units.update(
-                int.from_bytes(block) << 8 | 0x80 for block in _sample(steered.blocks, where, size)
-            )
-            units.update(
                 key[1] for key in _sample(steered.ready, where, size) if isinstance(key, tuple)
             )
         for steered, subnet, family in _sample(dict.fromkeys(self._subnets), where, SAMPLED_MAX):
             networks.setdefault(steered.service.name, set()).add(client_unit(subnet, family))
-        self._subnets_wanted = SUBNETS_MAX
+        self._begin_sample()
         return networks
+
+    def _begin_sample(self) -> None:
+        """Record the next client subnets. Those in a cached /16 would never get here."""
+        self._subnets_wanted = SUBNETS_MAX
+        for steered in self._steered.values():
+            self.clients -= len(steered.blocks)
+            steered.blocks.clear()
 
     def _record_subnet(self, steered: SteeredName, address: int, family: int) -> None:
         self._subnets_wanted -= 1

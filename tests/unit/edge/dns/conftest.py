@@ -231,3 +231,9 @@ def make(
 @pytest.fixture
 def small() -> SimpleNamespace:
     return make()
+
+
+@pytest.fixture(autouse=True)
+def cached_blocks(monkeypatch):
+    """Client subnets take the fastest path at once, as at a busy edge whose sample is complete."""
+    monkeypatch.setattr("gslb.edge.dns.steered_answers.SUBNETS_MAX", 0)

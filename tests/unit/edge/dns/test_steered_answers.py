@@ -23,6 +23,11 @@ NAME = b"\3www\7example\3com\0"
 NOW = 100.0
 
 
+@pytest.fixture
+def cached_blocks():
+    """Replaces the fixture in conftest.py: these tests are also about the sample."""
+
+
 class Case:
     """`SteeredAnswers` over the small world, and the steered name in it."""
 
@@ -101,7 +106,7 @@ def test_a_sample_has_the_networks_of_clients_and_no_address(case):
         case.decider.by_source(case.steered, source, NOW)
     case.of("8.8.8.0")
     case.decider.by_net(case.steered, bytes((8, 8, 9)), NOW)
-    networks = {(0x04040400, 4), (0x08088000, 4), (0x20010DB80001 << 80, 6)}
+    networks = {(0x04040400, 4), (0x08080800, 4), (0x08080900, 4), (0x20010DB80001 << 80, 6)}
     found = case.decider.recent_networks(0.5)
     assert found.keys() == {"www.example.com"}
     assert set(map(unit_address, found["www.example.com"])) == networks
@@ -118,6 +123,16 @@ def test_a_sample_has_client_subnets_that_no_cache_has(case, monkeypatch):
     for n in range(3 * steered_answers.SUBNETS_MAX):
         case.decider.by_net(case.steered, bytes((4, n >> 8, n & 255)), NOW)
     assert len(case.decider.recent_networks(0.5)["www.example.com"]) == steered_answers.SAMPLED_MAX
+
+
+def test_the_subnets_of_a_cached_block_count_like_all_others(case):
+    """If a /16 counted once, a university with a third of the clients would be shown as 0 %."""
+    for number in range(2 * steered_answers.SUBNETS_MAX):
+        case.decider.by_net(case.steered, bytes((4, 4, number % 60)), NOW)
+    assert case.steered.blocks
+    assert len(case.decider.recent_networks(0.5)["www.example.com"]) == 60
+    assert not case.steered.blocks, "its queries must reach the next sample, too"
+    assert case.decider.clients == 0
 
 
 def test_a_sample_has_the_networks_that_are_hashed(tools):
