@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from typing import Annotated
 
@@ -290,9 +290,6 @@ class Overrides(LwwMap[Override]):
     def of_region(self, region: str, now_ms: int) -> Override | None:
         return latest_match(self.states(now_ms), region)
 
-    def of_service(self, service: str, region: str, now_ms: int) -> Override | None:
-        return latest_match(self.states(now_ms), service_key(service, region))
-
     def exclusion_reason(self, region: str, health: State, now_ms: int, service: str = "") -> str:
         """Return why a region takes no new clients (of `service`); "" if it takes them."""
         targets = [region, service_key(service, region)] if service else [region]
@@ -326,12 +323,33 @@ def latest_match(active: Iterable[Override], name: str) -> Override | None:
     return latest
 
 
-def latest_of_server(
-    active: Collection[Override], region: str, pool: str, server: str
-) -> Override | None:
-    """Return the last override of a server, or else of its pool."""
-    of_server = latest_match(active, str(OverrideTarget(region, pool, server)))
-    return of_server or latest_match(active, str(OverrideTarget(region, pool)))
+class OverrideIndex:
+    """Finds the overrides of thousands of names, without comparing each with every override.
+
+    Args:
+        active: The overrides, oldest first.
+    """
+
+    def __init__(self, active: Iterable[Override]) -> None:
+        self._active = list(active)
+        self._positions = {override.target: index for index, override in enumerate(self._active)}
+        self._pattern_positions = [
+            index for target, index in self._positions.items() if "*" in target or "?" in target
+        ]
+
+    def latest(self, name: str) -> Override | None:
+        """Return the same as `latest_match`."""
+        positions = self._pattern_positions
+        if name in self._positions:
+            positions = [*positions, self._positions[name]]
+        if not positions:
+            return None
+        return latest_match((self._active[index] for index in sorted(positions)), name)
+
+    def of_server(self, region: str, pool: str, server: str) -> Override | None:
+        """Return the last override of a server, or else of its pool."""
+        of_server = self.latest(str(OverrideTarget(region, pool, server)))
+        return of_server or self.latest(str(OverrideTarget(region, pool)))
 
 
 def matches(pattern: str, name: str) -> bool:

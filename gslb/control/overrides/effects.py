@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
 
-from gslb.health.overrides import STATES, Override, Overrides, latest_match, latest_of_server
+from gslb.health.overrides import STATES, Override, OverrideIndex, Overrides
 from gslb.model import Plan, RegionStatus, ServerKey, service_key
 
 
@@ -35,9 +35,10 @@ def overrides_by_server(
     """Returns the override that applies to each server of `region`, for those that have one."""
     if not active:
         return {}
+    index = OverrideIndex(active)
     by_server = {}
     for key in server_keys(plan):
-        override = latest_of_server(active, region, *key)
+        override = index.of_server(region, *key)
         if override is not None:
             by_server[key] = override
     return by_server
@@ -45,14 +46,16 @@ def overrides_by_server(
 
 def forced_services(overrides: Overrides, plan: Plan, now_ms: int) -> dict[str, RegionStatus]:
     """Returns the states that overrides force, by `service@region` as in `Status.services`."""
-    if not any(override.parsed_target.service for override in overrides.states(now_ms)):
+    active = [override for override in overrides.states(now_ms) if override.parsed_target.service]
+    if not active:
         return {}  # this runs four times a second, and there may be thousands of pairs
+    index = OverrideIndex(active)
     statuses = {}
     for service in plan.services.values():
         # A region name follows the services behind it, if all of them have an override.
         names = service.users or (service.name,)
         for region in service.regions:
-            override, *others = [overrides.of_service(name, region.name, now_ms) for name in names]
+            override, *others = [index.latest(service_key(name, region.name)) for name in names]
             if override is not None and None not in others:
                 reason = f"an override forces it for {service.name}: {override.text}"
                 status = RegionStatus(STATES[override.action], reason, forced=True)
@@ -72,12 +75,13 @@ def apply_weights(
     new_services = dict(services)
     if not weights:
         return new_regions, new_services
+    index = OverrideIndex(weights)
     for name, status in regions.items():
-        new_regions[name] = _apply_weight(status, latest_match(weights, name))
+        new_regions[name] = _apply_weight(status, index.latest(name))
     for service in plan.services.values():
         for region in service.regions:
             key = service_key(service.name, region.name)
-            override = latest_match(weights, key)
+            override = index.latest(key)
             base = services.get(key) or new_regions.get(region.name)
             if override is not None and base is not None:
                 new_services[key] = _apply_weight(base, override)

@@ -120,8 +120,8 @@ class SafetyCheck:
             regions = [region.name for region in service.regions]
             if self._are_all_unavailable(self.current, regions, service.name):
                 continue
-            unavailable = self._unavailable(proposed, regions, service.name)
-            if len(unavailable) == len(regions):
+            if self._are_all_unavailable(proposed, regions, service.name):
+                unavailable = self._unavailable(proposed, regions, service.name)
                 return (
                     f"{service.name} would have no region left, and so send clients to all of "
                     f"them: {_list(unavailable)}"
@@ -143,7 +143,7 @@ class SafetyCheck:
     def _are_all_unavailable(
         self, overrides: Overrides, regions: Collection[str], service: str
     ) -> bool:
-        return len(self._unavailable(overrides, regions, service)) == len(regions)
+        return all(self._unavailable(overrides, [region], service) for region in regions)
 
     def _is_taken_out(self, overrides: Overrides, region: str, service: str) -> bool:
         """Returns whether `overrides` keep new clients from a region, even if it is healthy."""

@@ -12,10 +12,10 @@ from gslb.health.overrides import (
     OVERRIDES_MAX,
     STATES,
     TOMBSTONE_MS,
+    OverrideIndex,
     Overrides,
     SafetyRule,
     latest_match,
-    latest_of_server,
     parse_target,
     violated_rule,
 )
@@ -49,12 +49,12 @@ def test_what_is_no_target(text):
 def test_a_star_is_not_a_slash():
     known = said("eu*")
     assert known.of_region("eu-west", NOW)
-    assert latest_of_server(known.states(NOW), "eu-west", "web", "a") is None
-    assert known.of_service("www", "eu-west", NOW) is None
-    assert latest_of_server(said("*/web/*").states(NOW), "eu", "web", "a")
-    assert latest_of_server(said("eu/web/[::1]:80").states(NOW), "eu", "web", "[::1]:80")
-    assert latest_of_server(said("eu/web/a.c").states(NOW), "eu", "web", "abc") is None
-    assert said("www.*@*").of_service("www.example.com", "eu", NOW)
+    assert OverrideIndex(known.states(NOW)).of_server("eu-west", "web", "a") is None
+    assert OverrideIndex(known.states(NOW)).latest("www@eu-west") is None
+    assert OverrideIndex(said("*/web/*").states(NOW)).of_server("eu", "web", "a")
+    assert OverrideIndex(said("eu/web/[::1]:80").states(NOW)).of_server("eu", "web", "[::1]:80")
+    assert OverrideIndex(said("eu/web/a.c").states(NOW)).of_server("eu", "web", "abc") is None
+    assert OverrideIndex(said("www.*@*").states(NOW)).latest("www.example.com@eu")
 
 
 # ---------------------------------------------------------------- patterns that would take for ever
@@ -93,8 +93,8 @@ def test_a_server_s_own_word_goes_before_its_pool_s():
     known = said("eu/web")
     # said later, though its clock says earlier
     known.set("eu/web/a", "up", reason="", author="", now_ms=NOW - 50)
-    assert latest_of_server(known.states(NOW), "eu", "web", "a").action == "up"
-    assert latest_of_server(known.states(NOW), "eu", "web", "b").action == "drain"
+    assert OverrideIndex(known.states(NOW)).of_server("eu", "web", "a").action == "up"
+    assert OverrideIndex(known.states(NOW)).of_server("eu", "web", "b").action == "drain"
 
 
 def test_the_newest_of_several_that_match_counts():
@@ -413,8 +413,8 @@ def test_a_failback_of_a_wildcard_is_not_one_of_the_names_below_it():
     held = Overrides("a")
     for author, others in (("failback", False), ("ann", True)):
         held.set("*.apps.test@eu", "drain", reason="", author=author, now_ms=NOW)
-        assert held.of_service("*.apps.test", "eu", NOW) is not None
-        assert (held.of_service("shop.apps.test", "eu", NOW) is not None) is others
+        assert OverrideIndex(held.states(NOW)).latest("*.apps.test@eu") is not None
+        assert (OverrideIndex(held.states(NOW)).latest("shop.apps.test@eu") is not None) is others
 
 
 def test_large_overrides_of_one_region_leave_room_in_the_report_for_those_of_others():

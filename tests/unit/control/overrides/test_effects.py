@@ -1,7 +1,7 @@
 """What overrides change in the Status."""
 
 from gslb.control.overrides.effects import apply_weights, forced_services
-from gslb.health.overrides import Overrides
+from gslb.health.overrides import Overrides, matches
 from gslb.model import Location, Plan, Region, RegionStatus, Service, State
 
 REGIONS = {name: Region(name, Location(0, 0), (), (), "") for name in ("eu", "us", "ap")}
@@ -28,3 +28,34 @@ def test_only_an_override_of_a_service_forces_its_state():
     statuses = forced_services(overrides_of({"www@eu": "down", "us": "drain"}), PLAN, 1)
     assert list(statuses) == ["www@eu"]
     assert (statuses["www@eu"].state, statuses["www@eu"].forced) == (State.DOWN, True)
+
+
+def test_the_newest_override_wins_whether_it_is_a_pattern_or_not():
+    actions = {"www@eu": "down", "w*@*": "drain", "www@us": "up"}
+    statuses = forced_services(overrides_of(actions), PLAN, 1)
+    assert {key: status.state for key, status in statuses.items()} == {
+        "www@eu": State.DRAINING,
+        "www@us": State.UP,
+        "www@ap": State.DRAINING,
+    }
+
+
+def test_a_service_is_not_compared_with_the_overrides_of_all_others(monkeypatch):
+    """Control does this four times a second, for thousands of services and regions."""
+    compared = []
+
+    def counting_matches(pattern, name):
+        compared.append(name)
+        return matches(pattern, name)
+
+    monkeypatch.setattr("gslb.health.overrides.matches", counting_matches)
+    services = {f"s{number}": Service(f"s{number}", WWW.regions, ()) for number in range(100)}
+    plan = Plan("test", 1, REGIONS, services, {})
+    drains = {f"s{number}@eu": "drain" for number in range(50)}
+    weights = {f"s{number}@us": "weight:50" for number in range(50)}
+    overrides = overrides_of(drains | weights)
+    up = dict.fromkeys(REGIONS, RegionStatus(State.UP))
+
+    assert forced_services(overrides, plan, 1).keys() == drains.keys()
+    assert apply_weights(overrides.weights(1), plan, up, {})[1].keys() == weights.keys()
+    assert len(compared) <= len(services) * len(REGIONS)
