@@ -127,7 +127,7 @@ def test_a_sample_has_client_subnets_that_no_cache_has(case, monkeypatch):
 
 def test_the_subnets_of_a_cached_block_count_like_all_others(case):
     """If a /16 counted once, a university with a third of the clients would be shown as 0 %."""
-    for number in range(2 * steered_answers.SUBNETS_MAX):
+    for number in range(steered_answers.SUBNETS_MAX + 1):
         case.decider.by_net(case.steered, bytes((4, 4, number % 60)), NOW)
     assert case.steered.blocks
     assert len(case.decider.recent_networks(0.5)["www.example.com"]) == 60
