@@ -22,6 +22,7 @@ ACTIVE = 7  # active requests; written once a second, like the next two
 # The load that the server reports, in millionths plus one; 0 if it reports none.
 CPU = 8
 MEMORY = 9
+TLS_CONNECTS = 10  # TLS connections that requests have begun
 # The remaining cells are a histogram of response times. Each covers four buckets of TIMES.
 TIMES_FIRST = SERVER_CELLS - len(SERVER_TIMES) - 1
 _LOAD_UNIT = 1_000_000
@@ -78,6 +79,7 @@ class ServerStats:
     # The share of the CPU in use, if the server reports it.
     cpu: float | None = None
     memory: float | None = None
+    tls_connects: int = 0
 
     @property
     def total(self) -> int:
@@ -106,7 +108,9 @@ def stats_of(rows: Sequence[Cells], first: int) -> ServerStats:
     took_s = cells[TOOK_US] / MICROSECONDS
     cpu = _load(row[first + CPU] for row in rows) if cells[CPU] else None
     memory = _load(row[first + MEMORY] for row in rows) if cells[MEMORY] else None
-    return ServerStats(cells[ACTIVE], answers, cells[ERRORS], cells[LOST], took_s, cpu, memory)
+    return ServerStats(
+        cells[ACTIVE], answers, cells[ERRORS], cells[LOST], took_s, cpu, memory, cells[TLS_CONNECTS]
+    )
 
 
 def response_times(rows: Sequence[Cells], first: int) -> array[int]:

@@ -27,7 +27,7 @@ MAX_SERIES = 1_048_576
 MAX_OBSERVED = 65_536  # series of control's metrics; further ones are left out
 # The buckets for a server's response times. All of TIMES would be too many for 5,000 servers.
 SERVER_TIMES = TIMES[3::4]
-SERVER_CELLS = 10 + len(SERVER_TIMES) + 1  # cells of one server, see balancer/server_stats.py
+SERVER_CELLS = 11 + len(SERVER_TIMES) + 1  # cells of one server, see balancer/server_stats.py
 LEFT_MAX = 1000  # removed servers that keep their cells
 # The first cells absorb series without a slot, so that `index` always returns a valid cell.
 SCRATCH_CELLS = 256

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import partial
 
+from gslb.balancer.server_stats import NOTHING, ServerStats
 from gslb.common.signals import Signal
 from gslb.control.alerts.component import AlertManager
 from gslb.control.autoscaling.api import ScalingApi
@@ -58,6 +59,7 @@ from gslb.control.status.server_table_api import ServerTables
 from gslb.control.sync.component import ReportSync
 from gslb.control.zones.component import UpdateControl
 from gslb.health.probing.prober import Prober
+from gslb.model import ServerKey
 from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
 from gslb.runtime.link import unpack
@@ -199,7 +201,9 @@ class Components:
         self.services = ServiceMonitor(context, plans, self.regions, self.store.sync.hurry, probe)
         self.leaders = LeaderMonitor(context, self.services)
         self.agents = AgentMonitor(probe)
-        self.servers = ServerMonitor(publisher, self.agents, self._last_servers, probe)
+        self.servers = ServerMonitor(
+            publisher, self.agents, self._last_servers, probe, self._server_stats
+        )
         self.capacity = CapacityMonitor(context, plans)
         self.breakers = BreakerControl(restarts, publisher, self.evidence_changed.send)
         self._name_servers = NameServerMonitor(
@@ -207,6 +211,9 @@ class Components:
         )
         monitors = (self.regions, self.services, self.servers, self.agents, self._name_servers)
         self._probes = [monitor.probes for monitor in monitors]
+
+    def _server_stats(self, key: ServerKey) -> ServerStats:
+        return NOTHING if self._registry is None else self._registry.traffic.of(key)
 
     def _on_view_changed(self, is_own: bool) -> None:
         self.view_changed.send()

@@ -14,6 +14,7 @@ from gslb.balancer.proxy.reports.outcome_reporter import SMALL_BYTES_MAX, blamed
 from gslb.balancer.proxy.response_writer import ResponseWriter
 from gslb.balancer.proxy.retry import RequestRetries
 from gslb.balancer.proxy.upstream import ServerConnections, Upstream
+from gslb.balancer.server_stats import TLS_CONNECTS
 from gslb.errors import HttpError
 from gslb.http.forwarding import Peer
 from gslb.http.proxy_protocol import ConnectionAddresses
@@ -259,6 +260,8 @@ class UpstreamRequest:
         self.pause(self.runtime.first_byte_deadline)  # the Connector has a shorter timeout
         self._connecting = connections
         pool.cells[pool.connects] += 1
+        if connections.tls is not None and self.server is not None:
+            pool.cells[pool.servers[self.server.id] + TLS_CONNECTS] += 1
         self._connector.connect(connections, self)
 
     def pause(self, deadline: float) -> None:

@@ -17,6 +17,7 @@ from gslb.balancer.routing.pool_services import (
     services_of_pools,
 )
 from gslb.balancer.self_report import has_servers, healthy_capacity, self_report
+from gslb.balancer.server_stats import NOTHING, ServerStats
 from gslb.common.events import emit
 from gslb.common.json_documents import JsonObject
 from gslb.control.monitors.agents import AgentMonitor
@@ -24,6 +25,7 @@ from gslb.control.monitors.probes import Probes, SendProbe
 from gslb.control.monitors.problems.checks import region_capacity_short, servers_down
 from gslb.control.monitors.problems.state_changes import StateChanges, flapping_servers
 from gslb.control.monitors.responses import MonitoredServer, ServerHealthSection
+from gslb.health.connection_burst import ConnectionBurst
 from gslb.health.probing.probes import ProbeTarget
 from gslb.health.tracker import Tracker, server_state
 from gslb.model import Balancer, HealthCheck, Plan, Pool, Server, State
@@ -36,6 +38,7 @@ from gslb.runtime.publisher import Publisher
 LOGGED_MAX = 50  # state changes that are logged at a time; one line counts the rest
 FAST_SHARE = 5  # a server's fast interval is its interval divided by this
 FAST_MIN_S = 0.3  # the shortest fast interval
+TIMED_OUT_SHARE = 0.99  # of the timeout; the timers of the event loop may end a millisecond early
 AGENT_REASON = "reported by its agent"
 
 log = logging.getLogger("gslb.control")
@@ -50,6 +53,8 @@ class WatchedServer:
         check_settings: How it is checked. If this changes, the server gets a new tracker.
         address: Its host and port.
         new: Whether it must pass a check before it gets requests.
+        timeout_s: The timeout of its check.
+        burst: Knows whether our own handshakes delay its checks; None without TLS.
         reason: The result of the last check, as text.
         at: The time of the last check on the monotonic clock.
     """
@@ -58,6 +63,8 @@ class WatchedServer:
     check_settings: Hashable
     address: str
     new: bool
+    timeout_s: float
+    burst: ConnectionBurst | None
     reason: str = "not checked yet"
     at: float | None = None
 
@@ -70,7 +77,15 @@ class WatchedServer:
 
 
 class ServerMonitor(Component):
-    """The health of all servers of one node."""
+    """The health of all servers of one node.
+
+    Args:
+        publisher: The node's Status.
+        agents: The states that the servers' agents report.
+        before: `Status.servers` of the previous control process; empty at node start.
+        probe: Sends one probe; by default, from this process.
+        stats_of: Returns the counters of a server.
+    """
 
     def __init__(
         self,
@@ -78,8 +93,9 @@ class ServerMonitor(Component):
         agents: AgentMonitor,
         before: Mapping[str, State],
         probe: SendProbe | None = None,
+        stats_of: Callable[[ServerKey], ServerStats] = lambda _: NOTHING,
     ) -> None:
-        """`before` is `Status.servers` of the previous control process; empty at node start."""
+        self._stats_of = stats_of
         self._publisher = publisher
         self._agents = agents
         self._previous_states = before
@@ -127,6 +143,7 @@ class ServerMonitor(Component):
                     check_settings,
                     address,
                 ):
+                    old.timeout_s = health.timeout_s
                     self._watched[key] = old
                     continue
                 # At the start, only servers that were not up before wait for a check.
@@ -138,7 +155,10 @@ class ServerMonitor(Component):
                 tracker = Tracker(
                     health.rise, health.fall, initial=initial, rise_max=health.rise_max
                 )
-                self._watched[key] = WatchedServer(tracker, check_settings, address, is_new)
+                burst = None if pool.tls_to(server) is None else ConnectionBurst()
+                self._watched[key] = WatchedServer(
+                    tracker, check_settings, address, is_new, health.timeout_s, burst
+                )
         self.probes.runner.set_targets(server_targets(plan.balancer.pools.values()))
 
     # ------------------------------------------------------------ evidence
@@ -147,12 +167,28 @@ class ServerMonitor(Component):
     ) -> None:
         del body
         watched = self._watched[str(key)]
+        watched.at = now
+        if self._is_excused(str(key), ok, now):
+            watched.reason = f"{reason}; ignored during a burst of new TLS connections"
+            return
         was_unknown = watched.tracker.state is State.UNKNOWN
         new_state = watched.tracker.observe(ok, now)
         if new_state is State.UP and was_unknown:
             self._first_passes += 1
         watched.reason = reason
-        watched.at = now
+
+    def _is_excused(self, key: str, ok: bool, now: float) -> bool:
+        watched = self._watched[key]
+        if watched.burst is None:
+            return False
+        stats = self._stats_of(ServerKey.parse(key))
+        return watched.burst.excuses(
+            passed=ok,
+            timed_out=self.probes.took_s >= TIMED_OUT_SHARE * watched.timeout_s,
+            connects=stats.tls_connects,
+            responses=stats.answers - stats.errors,
+            now=now,
+        )
 
     def _is_changing(self, key: Hashable) -> bool:
         return self._watched[str(key)].tracker.changing

@@ -16,11 +16,11 @@ from gslb.balancer.server_stats import (
 )
 from gslb.common.telemetry import SERVER_CELLS, SERVER_TIMES
 
-SLOTS = {"web/a": 20, "web/b": 30, "gslb_http_retries_total\tweb/a": 5}
+SLOTS = {"web/a": 20, "web/b": 20 + SERVER_CELLS, "gslb_http_retries_total\tweb/a": 5}
 
 
 def test_the_counters_of_a_server_are_summed_over_the_workers():
-    rows = [[0] * 40 for _ in range(3)]
+    rows = [[0] * (20 + 2 * SERVER_CELLS) for _ in range(3)]
     first = ServerCells("web", SLOTS)["a"]
     for cells in rows[1:]:
         for digit in (2, 2, 4, 5):

@@ -4,10 +4,11 @@ from dataclasses import replace
 
 import pytest
 
+from gslb.balancer.server_stats import ServerStats
 from gslb.control.monitors.agents import AgentMonitor
 from gslb.control.monitors.server_monitor import ServerMonitor
 from gslb.health.checks.http import HttpCheck
-from gslb.model import HealthCheck, Server, State
+from gslb.model import HealthCheck, Server, ServerTls, State
 from gslb.runtime.publisher import Publisher
 from tests.support.proxy_harness import plan_of, pool_of
 
@@ -102,3 +103,17 @@ def test_pools_that_ask_the_same_have_equal_targets_so_that_one_check_serves_bot
     monitor.configure(plan_of(*pools))
     (shared,) = monitor.probes.runner._shared.values()
     assert shared.members.keys() == {"a/x", "b/x"}
+
+
+@pytest.mark.parametrize(("tls_connects", "states"), [(1000, {}), (0, {"web/web-1": State.DOWN})])
+def test_timeouts_behind_our_own_handshakes_take_no_server_down(tls_connects, states):
+    stats = (ServerStats(answers=count, tls_connects=count * tls_connects) for count in range(9))
+    monitor = ServerMonitor(Publisher(), AgentMonitor(), {}, stats_of=lambda _: next(stats))
+    monitor.configure(
+        plan_of(replace(pool_of([]), servers=(WEB_1,), health=HEALTH, tls=ServerTls()))
+    )
+    result(monitor, True, 0.0)
+    monitor.probes.took_s = HEALTH.timeout_s
+    for now in (3.0, 6.0, 9.0):
+        result(monitor, False, now)
+    assert monitor.evaluate({}) == states
