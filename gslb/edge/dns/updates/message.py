@@ -129,6 +129,15 @@ def read_name(wire: bytes, at: int) -> bytes:
     raise WireError("an invalid name", FORMERR)
 
 
+def has_valid_data(record: UpdateRecord) -> bool:
+    """Whether a record has data that `parse_update` could have returned for its type."""
+    rdata = record.rdata
+    try:
+        return bool(rdata) and _data(rdata, 0, len(rdata), record.type) == rdata
+    except (WireError, IndexError):
+        return False
+
+
 def _record(wire: bytes, at: int) -> tuple[UpdateRecord, int]:
     """Returns the record at offset `at`, and the offset after it."""
     owner = read_name(wire, at)

@@ -22,7 +22,7 @@ from pydantic import Strict, StrictBool, StrictStr
 from gslb.common.json_documents import json_fields
 from gslb.common.lww_map import LwwMap
 from gslb.common.report_fields import Count, Entries, EntryStamp, ReportType
-from gslb.edge.dns.wire import decode_name, encode_name
+from gslb.edge.dns.wire import decode_name, encode_name, suffixes
 from gslb.model import ZoneUpdates
 
 # Active records of a cluster. Each has a receipt in every edge's report (see reports.py), and each
@@ -109,9 +109,16 @@ class DynamicRecord:
 
 
 def _is_well_formed(record: DynamicRecord) -> bool:
-    """Whether a record is in its zone, and its data isn't too long. May raise ValueError."""
-    is_in_zone = record.wire_owner.endswith(encode_name(record.zone + "."))
-    return is_in_zone and len(base64.b64decode(record.data, validate=True)) <= RDATA_MAX
+    """Whether a record is in its zone, isn't too long, and has the key that an update gives it.
+
+    No update could delete a record whose name or data is spelled differently. May raise ValueError.
+    """
+    change = Change(record.wire_owner.lower(), record.type, record.rdata, record.ttl_s)
+    return (
+        record.key == _key(record.zone, change)
+        and encode_name(record.zone + ".") in suffixes(record.wire_owner)
+        and len(record.rdata) <= RDATA_MAX
+    )
 
 
 _ValidRecord = Annotated[DynamicRecord, Predicate(_is_well_formed)]

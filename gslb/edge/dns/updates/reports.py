@@ -17,6 +17,7 @@ from typing import NamedTuple
 
 from gslb.common.lww_map import Stamp
 from gslb.common.patterns import wildcard_matcher
+from gslb.edge.dns.updates.message import UpdateRecord, has_valid_data
 from gslb.edge.dns.updates.records import (
     LATE_MS,
     RECEIPT_BYTES,
@@ -25,6 +26,7 @@ from gslb.edge.dns.updates.records import (
     DynamicRecord,
     is_too_deep,
 )
+from gslb.edge.dns.wire import CLASS_IN
 from gslb.model import UpdateKey
 
 REPORT_BYTES_MAX = 12_000  # compressed: about 140 records of ACME, or the largest record
@@ -100,7 +102,13 @@ def permitted(
             continue
         if is_too_deep(record.owner, record.zone):
             continue
-        if any(_may_set(key, record, then_ms) for key in keys.get(record.zone, ())):
+        if not any(_may_set(key, record, then_ms) for key in keys.get(record.zone, ())):
+            continue
+        # Secondaries reject a whole transfer because of one malformed record.
+        addition = UpdateRecord(
+            record.wire_owner, record.type, CLASS_IN, record.ttl_s, record.rdata
+        )
+        if has_valid_data(addition):
             accepted.append(replace(record, signed_s=min(record.signed_s, latest_s)))
     return accepted
 

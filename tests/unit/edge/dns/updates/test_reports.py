@@ -71,7 +71,7 @@ def test_another_edge_sets_only_what_an_update_could():
     key = UpdateKey("k", "hmac-sha256", b"", ("_acme-challenge.*",), frozenset({16}), 3600.0)
     records.change(
         "example.com",
-        [Change(OWNER, 16, b"x", 60)],
+        [Change(OWNER, 16, b"\1x", 60)],
         lifetime_ms=3_600_000,
         signed_s=1_800_000_000,
         now_ms=now_ms,
@@ -108,7 +108,7 @@ def test_another_edge_sets_only_what_an_update_could():
 def test_an_edge_whose_clock_is_late_takes_the_records_of_others_and_still_refuses_replays():
     now_ms, late_s, records = 1_800_000_000_000, 1_800_000_000 - 3600, DynamicRecords("edge-2")
     key = UpdateKey("k", "hmac-sha256", b"", ("_acme-challenge.*",), frozenset({16}), 3600.0)
-    change = [Change(OWNER, 16, b"x", 60)]
+    change = [Change(OWNER, 16, b"\1x", 60)]
     records.change(
         "example.com", change, lifetime_ms=3_600_000, signed_s=1_800_000_000, now_ms=now_ms
     )
@@ -238,6 +238,47 @@ def test_another_edge_sets_no_deeper_names_than_an_update(zone, labels, is_taken
         UpdateKey("k", "hmac-sha256", b"", ("*",), frozenset({16}), 3600.0),
         DynamicRecords("edge-2"),
     )
-    change = Change(encode_name("a." * labels + zone + "."), 16, b"x", 60)
+    change = Change(encode_name("a." * labels + zone + "."), 16, b"\1x", 60)
     records.change(zone, [change], lifetime_ms=1000, signed_s=1, now_ms=1000)
     assert bool(permitted(received(records.rows()), {zone: (key,)}, 1000, 1.0)) == is_taken
+
+
+def is_accepted(kind, rdata, **changed_fields):
+    """Whether an edge whose key may set any name takes this record from another edge."""
+    key = UpdateKey("k", "hmac-sha256", b"", ("*",), frozenset({kind}), 3600.0)
+    [record] = DynamicRecords("edge-2").change(
+        "example.com", [Change(OWNER, kind, rdata, 60)], lifetime_ms=1000, signed_s=1, now_ms=1000
+    )
+    records = received([{**record.row, **changed_fields}])
+    return bool(permitted(records, {"example.com": (key,)}, 1000, 1.0))
+
+
+@pytest.mark.parametrize(
+    ("kind", "valid", "malformed"),
+    [
+        (1, bytes(4), bytes(5)),
+        (15, b"\0\1\4mail\0", b"\0\1\xc0\0"),
+        (16, b"\1x", b"\x09x"),
+        (16, b"\0", b""),
+        (65, b"\0\1\0", b"\0\1\5"),
+        (257, b"\0\5issue;", b"\0"),
+    ],
+)
+def test_another_edge_sets_no_malformed_data(kind, valid, malformed):
+    assert is_accepted(kind, valid)
+    assert not is_accepted(kind, malformed)
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"owner": "UPPER.example.com."},
+        {"owner": "\\097.example.com."},
+        {"owner": "a.example.com"},
+        {"owner": "outside\\007example.com."},
+        {"data": "AXh="},
+    ],
+)
+def test_another_edge_sets_no_record_that_an_update_could_not_delete(fields):
+    assert is_accepted(16, b"\1x", owner="a\\046b.example.com.", data="AXg=")
+    assert not is_accepted(16, b"\1x", **fields)
