@@ -21,7 +21,7 @@ from pydantic import Strict, StrictBool, StrictStr
 
 from gslb.common.json_documents import json_fields
 from gslb.common.lww_map import LwwMap
-from gslb.common.report_fields import Count, Entries, EntryStamp, ReportType
+from gslb.common.report_fields import Count, EntryStamp, ReportType
 from gslb.edge.dns.wire import decode_name, encode_name, suffixes
 from gslb.model import ZoneUpdates
 
@@ -121,12 +121,8 @@ def _is_well_formed(record: DynamicRecord) -> bool:
     )
 
 
-_ValidRecord = Annotated[DynamicRecord, Predicate(_is_well_formed)]
-_RECORD: ReportType[DynamicRecord | None] = ReportType(_ValidRecord, default=None)
-# The rows of another edge. It has no more than this.
-RECORD_ROWS: ReportType[tuple[DynamicRecord, ...]] = ReportType(
-    Annotated[tuple[_ValidRecord, ...], Entries(RECORDS_MAX + TOMBSTONES_MAX)], default=()
-)
+ValidRecord = Annotated[DynamicRecord, Predicate(_is_well_formed)]
+_RECORD: ReportType[DynamicRecord | None] = ReportType(ValidRecord, default=None)
 
 
 class _Index:

@@ -13,29 +13,33 @@ import zlib
 from collections.abc import Hashable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from operator import attrgetter
-from typing import NamedTuple
+from typing import Annotated, NamedTuple
 
 from gslb.common.lww_map import Stamp
 from gslb.common.patterns import wildcard_matcher
+from gslb.common.report_fields import Entries, ReportType
 from gslb.edge.dns.updates.message import UpdateRecord, has_valid_data
 from gslb.edge.dns.updates.records import (
     LATE_MS,
     RECEIPT_BYTES,
-    RECORD_ROWS,
     RECORDS_MAX,
     DynamicRecord,
+    ValidRecord,
     is_too_deep,
 )
 from gslb.edge.dns.wire import CLASS_IN
 from gslb.model import UpdateKey
 
 REPORT_BYTES_MAX = 12_000  # compressed: about 140 records of ACME, or the largest record
-ROWS_MAX = 250
+ROWS_MAX = 250  # in one report; a receiver ignores further ones
 # 16,000 bytes in a report. Each active record has a receipt; the newest tombstones get the rest.
 RECEIPTS_MAX = RECORDS_MAX + 500
 UNPACKED_BYTES_MAX = 2 << 20
 FRESH_S = 3.0  # updates don't wait for an edge that has been silent for this time
 
+_RECORD_ROWS: ReportType[tuple[DynamicRecord, ...]] = ReportType(
+    Annotated[tuple[ValidRecord, ...], Entries(ROWS_MAX)], default=()
+)
 _json = json.JSONEncoder(separators=(",", ":")).encode
 
 
@@ -73,7 +77,7 @@ def unpack(text: str) -> list[object]:
 
 def unpack_records(text: str) -> tuple[DynamicRecord, ...]:
     """Returns the valid records in the packed rows of another edge."""
-    return RECORD_ROWS.parse(unpack(text))
+    return _RECORD_ROWS.parse(unpack(text))
 
 
 def permitted(

@@ -282,3 +282,9 @@ def test_another_edge_sets_no_malformed_data(kind, valid, malformed):
 def test_another_edge_sets_no_record_that_an_update_could_not_delete(fields):
     assert is_accepted(16, b"\1x", owner="a\\046b.example.com.", data="AXg=")
     assert not is_accepted(16, b"\1x", **fields)
+
+
+def test_no_more_rows_are_read_than_an_edge_sends():
+    """Thousands of rows compress to a few kilobytes, and validating them would delay failover."""
+    [record] = add(DynamicRecords("edge-2"), b"\1x")
+    assert len(received([record.row] * 5000)) == ROWS_MAX
