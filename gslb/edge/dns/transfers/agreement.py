@@ -12,8 +12,9 @@ from our own configuration are accepted.
 from __future__ import annotations
 
 import ipaddress
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
+from itertools import islice
 from typing import Annotated, Literal, NamedTuple
 
 from annotated_types import Ge, Le, MaxLen, Predicate
@@ -39,6 +40,8 @@ HEALTH_BYTES_MAX = 2 * PART_BYTES - 1
 ALIASES_BYTES_MAX = (PARTS_MAX - 2) * PART_BYTES
 ROWS_MAX = 5_000  # in each section
 ADDRESSES_MAX = 64  # of one family in one row
+# In each section. Repeated addresses compress to almost nothing, but each takes time to validate.
+SECTION_ADDRESSES_MAX = 16_000
 KEY_MAX = 1024  # characters of a host name, a region's name or `service@region`
 
 
@@ -183,9 +186,22 @@ def encode(inputs: TransferInputs) -> str:
     Health comes last, so that a change of it alters only the end of the text. The other edges then
     get it with the next report, however many ALIAS targets there are.
     """
-    aliases = pack([*_alias_rows(inputs)][:ROWS_MAX], ALIASES_BYTES_MAX)
-    health = pack([*_health_rows(inputs)][:ROWS_MAX], HEALTH_BYTES_MAX)
+    aliases = pack(_first_rows(_alias_rows(inputs)), ALIASES_BYTES_MAX)
+    health = pack(_first_rows(_health_rows(inputs)), HEALTH_BYTES_MAX)
     return f"{aliases},{health}"
+
+
+def _first_rows(rows: Iterable[object]) -> list[object]:
+    """Return as many rows as one section may have. They need not be valid."""
+    first = []
+    addresses = 0
+    for row in islice(rows, ROWS_MAX):
+        if isinstance(row, list):
+            addresses += sum(len(column) for column in row if isinstance(column, list | tuple))
+        if addresses > SECTION_ADDRESSES_MAX:
+            break
+        first.append(row)
+    return first
 
 
 def _health_rows(inputs: TransferInputs) -> Iterator[list[object]]:
@@ -212,7 +228,7 @@ def _is_ipv4(address: str) -> bool:
 
 
 def _is_ipv6(address: str) -> bool:
-    return ipaddress.ip_address(address).version == 6
+    return ipaddress.IPv6Address(address).version == 6
 
 
 _Key = Annotated[StrictStr, MaxLen(KEY_MAX)]
@@ -251,7 +267,7 @@ def decode(text: str) -> TransferInputs:
     states: dict[str, State] = {}
     addresses: dict[str, RegionAddresses] = {}
     aliases: dict[str, AliasTarget] = {}
-    rows = [row for section in text.split(",", 1) for row in unpack(section)[:ROWS_MAX]]
+    rows = [row for section in text.split(",", 1) for row in _first_rows(unpack(section))]
     for row in rows:
         match row:
             case ["state", *columns]:

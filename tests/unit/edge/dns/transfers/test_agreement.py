@@ -189,3 +189,16 @@ def test_an_invalid_report_is_none(report):
     _, second = edges(seen(1), seen(2))
     assert second.receive("edge-9", TRANSFERS.parse(report), 1.0)
     assert second.agreed() == seen(2)
+
+
+def test_the_addresses_of_a_section_are_limited_however_well_they_compress():
+    """Validating the 320,000 addresses of these rows would delay failover by seconds."""
+    addresses = RegionAddresses((), ("::",) * ADDRESSES_MAX, 5)
+    names = [f"h{number}" for number in range(5000)]
+    rows = [["alias", name, [], addresses.ipv6, 5, False] for name in names]
+    assert len(decode(pack(rows, 80_000)).aliases) == 250
+
+    edge = Agreement("edge-1", 0)
+    inputs = TransferInputs(aliases=dict.fromkeys(names, AliasTarget(addresses)))
+    edge.offer(inputs, is_isolated=False)
+    assert edge.unreported() == (4750, 0)
