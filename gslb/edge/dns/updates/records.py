@@ -270,9 +270,11 @@ class DynamicRecords(LwwMap[DynamicRecord]):
         self.purge(now_ms)
 
     def purge(self, now_ms: int) -> None:
-        """Drops the tombstones that no node needs any more, and the oldest entries beyond a limit.
+        """Drops the tombstones that no node needs any more, and the entries beyond a limit.
 
-        Active records are beyond a limit only if several edges accepted them at the same time.
+        Of tombstones, the oldest are dropped. Active records are beyond a limit only if several
+        edges accepted them at the same time. Then the newest are dropped, as one edge would have
+        refused them: otherwise any key could evict the records of other keys.
         The last change of each zone is exempt from the limits on age and data, so that the zone's
         revision doesn't fall.
         """
@@ -285,6 +287,7 @@ class DynamicRecords(LwwMap[DynamicRecord]):
                 active.append(record)
             else:
                 tombstones.append(record)
+        active.reverse()
         dropped = active[RECORDS_MAX:] + tombstones[TOMBSTONES_MAX:]
         for records in (active[:RECORDS_MAX], tombstones[:TOMBSTONES_MAX]):
             room = DATA_CHARACTERS_MAX

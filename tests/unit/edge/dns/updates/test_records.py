@@ -100,7 +100,8 @@ def test_the_limit_on_data_also_applies_to_the_records_of_other_edges():
         for number in range(40):
             assert add(theirs, large(100 * node + number), now_ms=1000 + node)
         ours.merge(theirs.rows(), 2000)
-    assert len(served(ours, 2000)) == 47
+    assert len(served(ours, 2000)) == 48, "47 fit, and the zone's last change is always kept"
+    assert large(0) in served(ours, 2000)
 
 
 @given(
@@ -208,3 +209,17 @@ def test_one_update_replaces_all_records():
     for changes in (old, new + [one._replace(ttl_s=None) for one in old]):
         assert records.change(ZONE, changes, lifetime_ms=HOUR_MS, signed_s=1, now_ms=1000)
     assert served(records, 1000) == [one.rdata for one in new]
+
+
+def test_updates_at_two_edges_at_once_do_not_evict_an_earlier_record():
+    one, two = DynamicRecords("a"), DynamicRecords("b")
+    add(one, b"\7earlier")
+    two.merge(one.rows(), 1000)
+    changes = challenges(RECORDS_MAX + 10)
+    assert one.change(ZONE, changes[::2], lifetime_ms=HOUR_MS, signed_s=2, now_ms=2000)
+    assert two.change(ZONE, changes[1::2], lifetime_ms=HOUR_MS, signed_s=2, now_ms=2000)
+    one.merge_entries([*two.entries.values()], 2000)
+    two.merge_entries([*one.entries.values()], 2000)
+    assert one.entries == two.entries
+    assert len(one.entries) == RECORDS_MAX
+    assert b"\7earlier" in served(one, 2000)
