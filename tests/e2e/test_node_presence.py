@@ -51,7 +51,7 @@ def test_an_edge_that_is_stopped_is_a_problem_and_an_event(small):
             20,
             "both starts in the history",
         )
-        assert re.search(rf"edge-2 stops: no new clients.* by {operator()}", history(small))
+        assert re.search(rf"edge-2 is stopping: no new clients.* by {operator()}", history(small))
 
 
 @pytest.mark.needs("redis-server")
@@ -79,7 +79,7 @@ def test_after_redis_was_added_the_edge_that_still_runs_without_it_is_named(smal
         told = small.gslb_here("restart", "--node", other)
         assert (
             "all workers are ready, with the previous configuration\n"
-            "edge-2: the new configuration is pending: edge-1 tries" in told.stdout
+            "edge-2: the new configuration is pending: edge-1 is the canary" in told.stdout
         )
         assert "edge-2: needs a restart after that: state.redis\n" in told.stdout
 
