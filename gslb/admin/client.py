@@ -13,7 +13,7 @@ from collections import Counter
 from collections.abc import Mapping
 from contextlib import closing, suppress
 from http import HTTPStatus
-from http.client import HTTPConnection, HTTPException, HTTPSConnection
+from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnection
 from typing import Any, TypeVar
 
 from pydantic import ValidationError
@@ -40,7 +40,7 @@ UNAUTHORIZED_HELP = (
 
 
 def operator() -> str:
-    """Returns the user who runs this command. With sudo, that is the invoking user, not root."""
+    """Return the user who runs this command. With sudo, that is the invoking user, not root."""
     return os.environ.get("SUDO_USER") or unix_socket.user_name(os.getuid())
 
 
@@ -74,18 +74,23 @@ class InvalidResponse(GslbError):
 
 
 def admin_urls(config: Config) -> dict[str, str]:
-    """Returns the admin URL of every configured node, by name.
+    """Return the admin URL of every configured node, by name.
 
     Nodes on different hosts may share an address, such as 127.0.0.1:9471. It is listed only once,
     and reaches whichever of them runs on this host.
     """
+    return edge_urls(config) | region_urls(config)
+
+
+def edge_urls(config: Config) -> dict[str, str]:
+    """Returns the admin URL of every edge, by name."""
     names = list(config.edges) or ["edge-1"]
     edges = {name: edge_settings(config, name).admin for name in names}
-    return _label_urls("edge", edges, config) | region_urls(config)
+    return _label_urls("edge", edges, config)
 
 
 def named(node: str, *, as_json: bool) -> dict[str, str]:
-    """Returns `{name: url}` for the node whose admin URL is `node`.
+    """Return `{name: url}` for the node whose admin URL is `node`.
 
     If the node doesn't report its name, the key is the URL, and the next request will show the
     error. With `as_json`, the key is always "node", because scripts rely on it.
@@ -98,20 +103,20 @@ def named(node: str, *, as_json: bool) -> dict[str, str]:
 
 
 def region_urls(config: Config) -> dict[str, str]:
-    """Returns the admin URL of every region node, by name."""
+    """Return the admin URL of every region node, by name."""
     return _label_urls(
         "region", {name: balancer.admin for name, balancer in config.balancers.items()}, config
     )
 
 
 def admin_url(config: Config, address: str) -> str:
-    """Returns the admin URL for a listen address. A node accepts plain HTTP from its own host."""
+    """Return the admin URL for a listen address. A node accepts plain HTTP from its own host."""
     is_local = is_loopback(address) or address.startswith(("0.0.0.0:", "[::]:"))
     return f"http://{address}" if config.admin.tls is None or is_local else f"https://{address}"
 
 
 def _label_urls(kind: str, addresses: Mapping[str, str], config: Config) -> dict[str, str]:
-    """Returns URLs by node name. Nodes that share an address get a single entry."""
+    """Return URLs by node name. Nodes that share an address get a single entry."""
     counts = Counter(addresses.values())
     urls = {}
     for name, address in addresses.items():
@@ -121,7 +126,7 @@ def _label_urls(kind: str, addresses: Mapping[str, str], config: Config) -> dict
 
 
 def request(node: str, path: str, response_type: type[T], **options: Any) -> T:
-    """Sends a request to a node, and returns its validated response.
+    """Send a request to a node, and return its validated response.
 
     The other arguments and the errors are as for `request_json` and `parse`.
     """
@@ -129,7 +134,7 @@ def request(node: str, path: str, response_type: type[T], **options: Any) -> T:
 
 
 def parse(response_type: type[T], document: JsonObject, node: str) -> T:
-    """Validates the response of a node, or one section of its `/status`.
+    """Validate the response of a node, or one section of its `/status`.
 
     Raises:
         InvalidResponse: If it doesn't have this type.
@@ -146,7 +151,7 @@ def parse(response_type: type[T], document: JsonObject, node: str) -> T:
 
 
 def request_json(node: str, path: str, **options: Any) -> JsonObject:
-    """Sends a request to a node, and returns the JSON object in its response.
+    """Send a request to a node, and return the JSON object in its response.
 
     Args:
         node: The node's admin URL.
@@ -157,7 +162,8 @@ def request_json(node: str, path: str, **options: Any) -> JsonObject:
     Raises:
         NodeUnreachable: If no response arrives.
         NodeRefused: If the response is an error, or another user may be impersonating the node.
-        GslbError: If the URL is invalid, or the response isn't JSON.
+        InvalidResponse: If the response isn't JSON.
+        GslbError: If the URL is invalid.
     """
     return _request(node, path if path in OPEN_PATHS else V1 + path, **options)
 
@@ -172,7 +178,7 @@ def _request(
     timeout_s: float = TIMEOUT_S,
     **query: str,
 ) -> JsonObject:
-    """Sends one request. The result and the errors are as for `request_json`.
+    """Send one request. The result and the errors are as for `request_json`.
 
     Args:
         node: The node's admin URL.
@@ -217,11 +223,12 @@ def _request(
             connection.sock.settimeout(timeout_s)
             connection.request(method, target, data, headers)
             reply = connection.getresponse()
-            document = _parse_json(reply.read(RESPONSE_MAX_BYTES), node + path)
+            document = _parse_json(_read_body(reply), node + path)
     except (OSError, HTTPException) as error:
         is_refused = isinstance(error, ConnectionRefusedError)
+        reason = logs.escape_control(str(error))  # it may quote the status line
         raise NodeUnreachable(
-            f"no node responds at {node}: {error}", is_refused=is_refused, was_connected=connected
+            f"no node responds at {node}: {reason}", is_refused=is_refused, was_connected=connected
         ) from error
     except unix_socket.NotTheNode as error:
         raise NodeRefused(
@@ -229,7 +236,8 @@ def _request(
         ) from error
     # The node's own message is meant for HTTP clients, not for users of the command line.
     if reply.status == HTTPStatus.UNAUTHORIZED:
-        document["error"] = "; ".join(filter(None, (UNAUTHORIZED_HELP, document.get("remedy"))))
+        remedy = document.get("remedy")
+        document["error"] = f"{UNAUTHORIZED_HELP}; {remedy}" if remedy else UNAUTHORIZED_HELP
     if reply.status >= 400:
         raise NodeRefused(
             str(document.get("error", f"{node}{path} returned status {reply.status}")),
@@ -240,7 +248,7 @@ def _request(
 
 
 def _connect_unix(connection: HTTPConnection, *, secure: bool) -> socket.socket | None:
-    """Connects to the Unix socket of the node at the other end of `connection`.
+    """Connect to the Unix socket of the node at the other end of `connection`.
 
     Args:
         connection: A plain TCP connection to the admin address.
@@ -255,7 +263,7 @@ def _connect_unix(connection: HTTPConnection, *, secure: bool) -> socket.socket 
         return None
     try:
         connection.request("GET", "/version")
-        version = _parse_json(connection.getresponse().read(RESPONSE_MAX_BYTES), "/version")
+        version = _parse_json(_read_body(connection.getresponse()), "/version")
     except (GslbError, OSError, HTTPException):
         if secure:
             return None
@@ -263,16 +271,23 @@ def _connect_unix(connection: HTTPConnection, *, secure: bool) -> socket.socket 
     return unix_socket.connect(version.get("socket"), TIMEOUT_S)
 
 
+def _read_body(reply: HTTPResponse) -> bytes:
+    try:
+        return reply.read(RESPONSE_MAX_BYTES)
+    except ValueError as error:  # http.client raises this for a negative chunk size
+        raise HTTPException("invalid response body") from error
+
+
 def _parse_json(data: bytes, url: str) -> JsonObject:
     try:
-        value = json.loads(data)
-    except ValueError as error:
-        raise GslbError(f"{url} did not respond with JSON: is it a gslb node?") from error
-    return _printable(value) if isinstance(value, dict) else {"value": value}
+        value = _printable(json.loads(data))
+    except (ValueError, RecursionError) as error:
+        raise InvalidResponse(f"{url} did not respond with JSON: is it a gslb node?") from error
+    return value if isinstance(value, dict) else {"value": value}
 
 
 def _printable(value: Any) -> Any:
-    """Escapes control characters in a JSON value, so that a node can't control the terminal."""
+    """Escape control characters in a JSON value, so that a node can't control the terminal."""
     if isinstance(value, str):
         return logs.escape_control(value)
     if isinstance(value, dict):

@@ -10,14 +10,13 @@ from pathlib import Path
 from typing import Any
 
 import click
-from rich.markup import escape
 
 from gslb.admin import client
 from gslb.admin.client import admin_urls
 from gslb.cli import render
 from gslb.cli.answers import EXIT_ERROR, EXIT_FAILURE, EXIT_OK, Responses, load_usable, show
 from gslb.cli.options import duration, node_options, together
-from gslb.cli.terminal import new_console
+from gslb.cli.terminal import escape, new_console
 from gslb.common.json_documents import json_fields
 from gslb.config.schema.config import Config
 from gslb.control.nodes.models import NodeStatus
@@ -30,7 +29,7 @@ from gslb.control.overrides.models import (
 )
 from gslb.control.sync.models import StoreStatus
 from gslb.errors import GslbError
-from gslb.health.overrides import PERCENT_MAX
+from gslb.health.overrides import PERCENT_MAX, weight_action
 from gslb.model import NodeId, OverrideTarget
 
 NOT_FOUND = 404
@@ -188,7 +187,8 @@ def _override(
     responses, refusing = _send(urls, body, skip_unaware=not node)
     if cost_node in responses.documents:
         responses.documents[cost_node] |= json_fields(cost)
-    responses.show(lambda _: print_result(responses, action, target), as_json=as_json)
+    recorded = weight_action(body.get("percent")) if action == "weight" else action
+    responses.show(lambda _: print_result(responses, recorded, target), as_json=as_json)
 
     if refusing:
         is_removal = action == "auto" or (action == "weight" and "percent" not in body)
@@ -224,7 +224,7 @@ def _send(
     for name, url in urls.items():
         try:
             document = client.request_json(url, "/overrides", method="POST", body=body)
-        except client.NodeUnreachable as error:
+        except (client.NodeUnreachable, client.InvalidResponse) as error:
             responses.add_failure(name, error)
         except client.NodeRefused as error:
             responses.add_failure(name, error)
@@ -240,9 +240,17 @@ def _send(
 
 
 def print_result(responses: Responses[OverrideList], action: str, target: str) -> None:
-    """Print which nodes have accepted an override, with their other overrides."""
+    """Print which nodes have accepted an override, with their other overrides.
+
+    ``action`` is written as the nodes record it, such as "drain" or "weight:25".
+    """
     label = f"{action} {target}"
-    result = f"{target} has no override any more" if action == "auto" else f"{label} is active"
+    if action == "auto":
+        result = f"{target} has no drain or force override any more"
+    elif action == weight_action(None):
+        result = f"{target} has no weight override any more"
+    else:
+        result = f"{label} is active"
     texts = {}
     for name, response in responses.received.items():
         active = [f"{override.action} {override.target}" for override in response.overrides]
@@ -396,7 +404,7 @@ def _wait_for_drain(urls: Mapping[str, str], target: str, timeout_s: float) -> i
                     drains[name] = progress
             if drains:
                 text = "\n".join(
-                    f"{escape(name)}: {render.describe_drain(progress)}"
+                    f"{escape(name)}: {escape(render.describe_drain(progress))}"
                     for name, progress in drains.items()
                 )
                 done = all(progress.done for progress in drains.values())

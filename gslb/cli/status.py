@@ -18,6 +18,7 @@ from gslb.cli.answers import (
     EXIT_ERROR,
     EXIT_FAILURE,
     EXIT_OK,
+    formatting,
     node_urls,
     request_all,
     request_first,
@@ -51,7 +52,7 @@ def status(follow: bool, show_all: bool, directory: Path, node: str | None, as_j
     Exits with 0 if clients are unaffected and no problem has the level "page", otherwise with 1.
     Exits with 2 if no node responds.
     """
-    urls = node_urls(directory, node)
+    urls = node_urls(directory, node, as_json=as_json)
     if node:
         if follow or show_all:
             raise click.UsageError("--node can't be combined with --follow or --all")
@@ -106,7 +107,8 @@ def _follow(urls: Mapping[str, str], *, show_all: bool, as_json: bool) -> int:
                 text = Text("No node responds.", WARNING)
             else:
                 code = EXIT_OK if cluster.ok else EXIT_FAILURE
-                text = _screen(cluster, show_all=show_all)
+                with formatting():
+                    text = _screen(cluster, show_all=show_all)
             if in_place:
                 live.update(text, refresh=True)
             else:

@@ -16,7 +16,12 @@ from operator import sub
 from gslb.balancer.failed_requests import NEARLY_ALL, FailedRequest, common_path
 from gslb.balancer.routing.pool_services import services_of_pools
 from gslb.balancer.server_stats import PoolCounters
-from gslb.control.monitors.problems.pools import pool_problems
+from gslb.control.monitors.problems.pools import (
+    dominant_client,
+    is_failing,
+    pool_problems,
+    shared_status,
+)
 from gslb.control.monitors.problems.server_faults import (
     ServerFault,
     failing_servers,
@@ -57,14 +62,7 @@ COMPARE_S = 10.0
 # need a window of a minute, others half of that.
 THIRDS = (2, 1)
 KINDS_MAX = 10_000  # kinds of failed requests that are stored at a time
-# A service is reported as failing from this share and this number of failed requests in a minute.
-FAILING_SHARE = 0.005
-FAILING_MIN = 5
 COUNTRIES_MAX = 3
-# A fault is shared if at least the share MOST_SERVERS of the servers fail, and none fails more than
-# UNEVEN times as often as their average.
-MOST_SERVERS = 0.75
-UNEVEN = 2.0
 
 # The result of `Traffic.recent`.
 RecentTraffic = tuple[TrafficSample, TrafficSample, Mapping[str, PoolCounters]]
@@ -120,7 +118,7 @@ class TrafficMonitor(Component):
         servers: Mapping[str, PoolCounters],
         now: float,
     ) -> None:
-        """Compares all servers, given the result of `Traffic.recent`."""
+        """Compare all servers, given the result of `Traffic.recent`."""
         balancer = self._plans.plan.balancer
         assert balancer is not None
         self._samples.append(servers)
@@ -145,7 +143,7 @@ class TrafficMonitor(Component):
     def _find_faults(
         self, step: int, old: TrafficSample, new: TrafficSample, now: float
     ) -> Iterator[ServerFault]:
-        """Yields the faults of servers in a window of `3 * step` sampling intervals."""
+        """Yield the faults of servers in a window of `3 * step` sampling intervals."""
         balancer = self._plans.plan.balancer
         samples = [self._samples[-1 - step * thirds_ago] for thirds_ago in (3, 2, 1, 0)]
         assert balancer is not None
@@ -185,14 +183,14 @@ class TrafficMonitor(Component):
 
     # ------------------------------------------------------------ services
     def _build_report(self, old: TrafficSample, new: TrafficSample) -> TrafficReport:
-        """Returns the traffic summary that `report` sends to the other nodes."""
+        """Return the traffic summary that `report` sends to the other nodes."""
         window_s = max(new.at - old.at, COMPARE_S)
         failing = {}  # by pool: requests a second, and the share that failed
         for name, current in new.pools.items():
             previous = old.pools.get(name, PoolSample())
             count = current.requests - previous.requests
             failed = current.failed - previous.failed
-            if failed >= FAILING_MIN and failed > FAILING_SHARE * count:
+            if is_failing(failed, count):
                 failing[name] = count / window_s, failed / count
         self._failing_since = {
             name: self._failing_since.get(name, int(self._context.unix_s())) for name in failing
@@ -245,7 +243,7 @@ class TrafficMonitor(Component):
         return {TRAFFIC.name: report.to_payload()}
 
     def _visible_failures(self, pool: str) -> Iterable[tuple[FailedRequest, int]]:
-        """Returns the failures of a pool that reached its clients, with their counts."""
+        """Return the failures of a pool that reached its clients, with their counts."""
         return (
             (request, count)
             for _, request, count in self._failures
@@ -253,7 +251,7 @@ class TrafficMonitor(Component):
         )
 
     def common_source(self, pool: str) -> str:
-        """Describes what nearly all failed requests to a pool have in common.
+        """Describe what nearly all failed requests to a pool have in common.
 
         Returns:
             A text such as "for /checkout from one client, 192.0.2.1", or "" if they have nothing in
@@ -272,13 +270,12 @@ class TrafficMonitor(Component):
         parts = []
         if target := service + common_path(paths):
             parts.append(f"for {target}")
-        client, count = clients.most_common(1)[0] if clients else ("", 0)
-        if client and count >= max(FAILING_MIN, NEARLY_ALL * clients.total()):
+        if client := dominant_client(clients):
             parts.append(f"from one client, {client}")
         return " ".join(parts)
 
     def shared_fault(self, pool: str) -> str:
-        """Describes a fault that all servers of a pool share; returns "" if there is none.
+        """Describe a fault that all servers of a pool share; return "" if there is none.
 
         A typical cause is a database behind them.
         """
@@ -290,20 +287,13 @@ class TrafficMonitor(Component):
                 statuses[request.kind] += count
         balancer = self._plans.plan.balancer
         size = len(balancer.pools[pool].servers) if balancer is not None else 0
-        total = servers.total()
-        status, count = statuses.most_common(1)[0] if statuses else ("", 0)
-        if (
-            total < FAILING_MIN * size
-            or len(servers) < max(2, MOST_SERVERS * size)
-            or count < NEARLY_ALL * total
-        ):
-            return ""
-        if max(servers.values()) > UNEVEN * total / len(servers):
+        status = shared_status(servers, statuses, size)
+        if not status:
             return ""
         return f"all servers answer {status}: check their shared dependencies, such as a database"
 
     def _countries(self, pool: str) -> tuple[CountryShare, ...]:
-        """Returns the top countries of the clients whose requests fail.
+        """Return the top countries of the clients whose requests fail.
 
         Clients with an unknown location are not counted.
         """

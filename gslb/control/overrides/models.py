@@ -15,9 +15,9 @@ from gslb.health.overrides import (
     OVERRIDES_MAX,
     PERCENT_MAX,
     TEXT_MAX,
-    WEIGHT,
     ActiveOverride,
     Override,
+    weight_action,
 )
 from gslb.model.keys import StrictModel, doc
 from gslb.model.units import Duration, DurationRange
@@ -80,11 +80,7 @@ class OverrideRequest(StrictModel):
     break_glass: Annotated[bool, doc("ignore the safety rules; this is recorded")] = False
 
     def to_change(self) -> OverrideChange:
-        action: str = self.action
-        if action == "weight" and self.percent is None:
-            action = f"{WEIGHT}auto"
-        elif action == "weight":
-            action = f"{WEIGHT}{self.percent:.2f}".rstrip("0").rstrip(".")
+        action = weight_action(self.percent) if self.action == "weight" else self.action
         return OverrideChange(
             target=self.target,
             action=action,
@@ -164,12 +160,14 @@ class DrainStatus:
 
 
 # ---------------------------------------------------------------- reports
+# Other nodes accept a region node's overrides only for its own region: see store/senders.py.
 OVERRIDES: ReportField[tuple[Override, ...]] = declare_field(
     "overrides",
     Annotated[tuple[Override, ...], Entries(OVERRIDES_MAX * (TOMBSTONES_PER_ENTRY + 1))],
     default=(),
+    from_any_region=False,
 )
 # Whether a draining region node has no clients left; None if it doesn't drain.
 DRAINED: ReportField[bool | None] = declare_field(
-    "drained", Annotated[bool, Strict()], default=None
+    "drained", Annotated[bool, Strict()], default=None, from_any_region=False
 )
