@@ -21,8 +21,8 @@ from pydantic import Strict, StrictBool, StrictStr
 
 from gslb.common.json_documents import json_fields
 from gslb.common.lww_map import LwwMap
-from gslb.common.report_fields import Count, Entries, EntryStamp, ReportType
-from gslb.edge.dns.wire import decode_name, encode_name
+from gslb.common.report_fields import Count, EntryStamp, ReportType
+from gslb.edge.dns.wire import decode_name, encode_name, suffixes
 from gslb.model import ZoneUpdates
 
 # Active records of a cluster. Each has a receipt in every edge's report (see reports.py), and each
@@ -109,17 +109,20 @@ class DynamicRecord:
 
 
 def _is_well_formed(record: DynamicRecord) -> bool:
-    """Whether a record is in its zone, and its data isn't too long. May raise ValueError."""
-    is_in_zone = record.wire_owner.endswith(encode_name(record.zone + "."))
-    return is_in_zone and len(base64.b64decode(record.data, validate=True)) <= RDATA_MAX
+    """Whether a record is in its zone, isn't too long, and has the key that an update gives it.
+
+    No update could delete a record whose name or data is spelled differently. May raise ValueError.
+    """
+    change = Change(record.wire_owner.lower(), record.type, record.rdata, record.ttl_s)
+    return (
+        record.key == _key(record.zone, change)
+        and encode_name(record.zone + ".") in suffixes(record.wire_owner)
+        and len(record.rdata) <= RDATA_MAX
+    )
 
 
-_ValidRecord = Annotated[DynamicRecord, Predicate(_is_well_formed)]
-_RECORD: ReportType[DynamicRecord | None] = ReportType(_ValidRecord, default=None)
-# The rows of another edge. It has no more than this.
-RECORD_ROWS: ReportType[tuple[DynamicRecord, ...]] = ReportType(
-    Annotated[tuple[_ValidRecord, ...], Entries(RECORDS_MAX + TOMBSTONES_MAX)], default=()
-)
+ValidRecord = Annotated[DynamicRecord, Predicate(_is_well_formed)]
+_RECORD: ReportType[DynamicRecord | None] = ReportType(ValidRecord, default=None)
 
 
 class _Index:
@@ -267,9 +270,11 @@ class DynamicRecords(LwwMap[DynamicRecord]):
         self.purge(now_ms)
 
     def purge(self, now_ms: int) -> None:
-        """Drop the tombstones that no node needs any more, and the oldest entries beyond a limit.
+        """Drop the tombstones that no node needs any more, and the entries beyond a limit.
 
-        Active records are beyond a limit only if several edges accepted them at the same time.
+        Of tombstones, the oldest are dropped. Active records are beyond a limit only if several
+        edges accepted them at the same time. Then the newest are dropped, as one edge would have
+        refused them: otherwise any key could evict the records of other keys.
         The last change of each zone is exempt from the limits on age and data, so that the zone's
         revision doesn't fall.
         """
@@ -282,6 +287,7 @@ class DynamicRecords(LwwMap[DynamicRecord]):
                 active.append(record)
             else:
                 tombstones.append(record)
+        active.reverse()
         dropped = active[RECORDS_MAX:] + tombstones[TOMBSTONES_MAX:]
         for records in (active[:RECORDS_MAX], tombstones[:TOMBSTONES_MAX]):
             room = DATA_CHARACTERS_MAX
