@@ -77,6 +77,7 @@ class CompiledZone:
         zone = self._zone
         self._soa = soa_record(zone, self.origin, zone.soa_serial(updates))
         self.negative = RRset(self.origin, SOA, min(zone.ttl_s, zone.minimum_s), self._soa.rdatas)
+        self._merged: dict[bytes, dict[int, RRset]] = {}  # by name with dynamic records
         self._find = self._find_with_updates if updates.names else self._image.get
         # The names of dynamic records, and their ancestors.
         self._dynamic_names = {suffix for name in updates.names for suffix in suffixes(name)}
@@ -110,11 +111,14 @@ class CompiledZone:
         updated = self.updates.names.get(name)
         if updated is None:
             return rrsets
+        if name in self._merged:  # one update may look up thousands of values a thousand times
+            return self._merged[name]
         merged = dict(rrsets or {})
         for kind, (ttl_s, rdatas) in updated.items():
             static = merged.get(kind) or RRset(name, kind, ttl_s, ())
             unique_rdatas = tuple(dict.fromkeys((*static.rdatas, *rdatas)))
             merged[kind] = RRset(name, kind, min(ttl_s, static.ttl_s), unique_rdatas)
+        self._merged[name] = merged
         return merged
 
     def node(self, name: bytes) -> Node | None:

@@ -49,13 +49,17 @@ def test_response_times_are_summed_over_the_workers():
 
 def test_an_unknown_server_counts_into_no_other():
     pool = ServerCells("web", SLOTS)
-    assert [pool[name] for name in ("a", "c", "", "b")] == [20, 0, 0, 30]
+    assert [pool[name] for name in ("a", "c", "", "b")] == [20, 0, 0, SLOTS["web/b"]]
 
 
 def test_a_new_worker_clears_the_load_that_a_dead_one_left_but_no_count():
-    cells = [9] * 40
+    cells = [9] * (20 + 2 * SERVER_CELLS)
     clear_loads(cells, SLOTS)
-    assert stats_of([cells], 20) == stats_of([cells], 30) == ServerStats(0, 45, 9, 9, 9e-6)
+    assert (
+        stats_of([cells], 20)
+        == stats_of([cells], SLOTS["web/b"])
+        == ServerStats(0, 45, 9, 9, 9e-6, tls_connects=9)
+    )
     assert cells[:20] == [9] * 20
 
 

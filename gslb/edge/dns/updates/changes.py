@@ -122,14 +122,14 @@ class _PendingUpdate:
     def __init__(self, zone: CompiledZone) -> None:
         self._zone = zone
 
-        # The TTL of each dynamic value, by owner and type. None means that the value is deleted.
-        self._dynamic: dict[bytes, dict[int, dict[bytes, int | None]]] = {}
+        # The TTL of each dynamic value, by owner and type.
+        self._dynamic: dict[bytes, dict[int, dict[bytes, int]]] = {}
         for owner, rrsets in zone.updates.names.items():
             self._dynamic[owner] = {
                 kind: dict.fromkeys(rdatas, ttl_s) for kind, (ttl_s, rdatas) in rrsets.items()
             }
 
-        # The same for the values that the update changes. The last change of a value counts.
+        # The last TTL of each value that the update changes. None means that it is deleted.
         self._changed: dict[tuple[bytes, int, bytes], int | None] = {}
 
     def affected_types(self, record: UpdateRecord) -> list[int]:
@@ -147,7 +147,8 @@ class _PendingUpdate:
         """
         _check_addition(self._zone, record)
         if record.rdata not in self._zone.configured(record.owner, record.type):
-            self._set(record.owner, record.type, record.rdata, record.ttl_s)
+            self._values(record.owner, record.type)[record.rdata] = record.ttl_s
+            self._changed[record.owner, record.type, record.rdata] = record.ttl_s
 
     def delete(self, owner: bytes, kind: int, rdata: bytes) -> None:
         """Delete one value, or the whole record set if `rdata` is empty.
@@ -162,8 +163,8 @@ class _PendingUpdate:
         values = self._values(owner, kind)
         deleted = [rdata] if rdata else list(values)
         for value in deleted:
-            if values.get(value) is not None:
-                self._set(owner, kind, value, None)
+            if values.pop(value, None) is not None:
+                self._changed[owner, kind, value] = None
 
     def check_sizes(self) -> None:
         """Raise WireError if a record set that has grown no longer fits into an answer."""
@@ -172,19 +173,14 @@ class _PendingUpdate:
         }
         for owner, kind in grown:
             values = self._values(owner, kind)
-            remaining = (rdata for rdata, ttl_s in values.items() if ttl_s is not None)
-            _check_size(owner, kind, {*self._zone.configured(owner, kind), *remaining})
+            _check_size(owner, kind, {*self._zone.configured(owner, kind), *values})
 
     def changes(self) -> list[Change]:
         """Return the final state of each value that was added or deleted."""
         return [Change(*value, ttl_s) for value, ttl_s in self._changed.items()]
 
-    def _values(self, owner: bytes, kind: int) -> dict[bytes, int | None]:
+    def _values(self, owner: bytes, kind: int) -> dict[bytes, int]:
         return self._dynamic.setdefault(owner, {}).setdefault(kind, {})
-
-    def _set(self, owner: bytes, kind: int, rdata: bytes, ttl_s: int | None) -> None:
-        self._values(owner, kind)[rdata] = ttl_s
-        self._changed[owner, kind, rdata] = ttl_s
 
 
 def _check_prerequisites(zone: CompiledZone, records: tuple[UpdateRecord, ...]) -> None:

@@ -35,6 +35,7 @@ ROWS_MAX = 250  # in one report; a receiver ignores further ones
 # 16,000 bytes in a report. Each active record has a receipt; the newest tombstones get the rest.
 RECEIPTS_MAX = RECORDS_MAX + 500
 UNPACKED_BYTES_MAX = 2 << 20
+CONTAINERS_MAX = 100_000  # JSON arrays and objects; a million would take a second to parse
 FRESH_S = 3.0  # updates don't wait for an edge that has been silent for this time
 
 _RECORD_ROWS: ReportType[tuple[DynamicRecord, ...]] = ReportType(
@@ -69,7 +70,10 @@ def unpack(text: str) -> list[object]:
     """Decode the result of another edge's `pack`. Return [] if it is invalid."""
     try:
         packed = base64.b64decode(text, validate=True)
-        rows = json.loads(zlib.decompressobj().decompress(packed, UNPACKED_BYTES_MAX))
+        unpacked = zlib.decompressobj().decompress(packed, UNPACKED_BYTES_MAX)
+        if unpacked.count(b"[") + unpacked.count(b"{") > CONTAINERS_MAX:
+            return []
+        rows = json.loads(unpacked)
     except (ValueError, RecursionError, zlib.error):
         return []
     return rows if isinstance(rows, list) else []

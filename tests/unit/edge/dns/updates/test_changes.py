@@ -2,9 +2,10 @@
 
 import pytest
 
+from gslb.edge.dns import zones
 from gslb.edge.dns.updates.changes import CLASS_ANY, META_TYPES_MIN, find_changes
 from gslb.edge.dns.updates.message import UpdateMessage, UpdateRecord
-from gslb.edge.dns.wire import A, encode_name
+from gslb.edge.dns.wire import TXT, A, RRset, encode_name
 from gslb.edge.dns.zones import Zones
 from gslb.errors import WireError
 
@@ -143,3 +144,19 @@ def test_a_record_set_must_fit_into_an_answer(client):
     with pytest.raises(WireError, match="would not fit into an answer"):
         client.changes(more)
     assert client.send(replaced) == "NOERROR"
+
+
+def test_a_large_record_set_is_built_once_for_a_whole_update(client, monkeypatch):
+    """A thousand entries for a name with 2,400 values stalled control for two seconds."""
+    update = client.message()
+    update.add("_acme-challenge", 60, "TXT", "first")
+    assert client.send(update) == "NOERROR"
+
+    built = []
+    monkeypatch.setattr(zones, "RRset", lambda *fields: built.append(fields) or RRset(*fields))
+    update = client.message()
+    for number in range(100):
+        update.present("_acme-challenge")
+        update.add("_acme-challenge", 60, "TXT", str(number))
+    assert len(client.changes(update)) == 100
+    assert 0 < [fields[1] for fields in built].count(TXT) < 5

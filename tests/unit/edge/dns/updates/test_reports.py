@@ -288,3 +288,9 @@ def test_no_more_rows_are_read_than_an_edge_sends():
     """Thousands of rows compress to a few kilobytes, and validating them would delay failover."""
     [record] = add(DynamicRecords("edge-2"), b"\1x")
     assert len(received([record.row] * 5000)) == ROWS_MAX
+
+
+def test_rows_that_are_slow_to_parse_are_refused_and_the_largest_real_ones_are_not():
+    assert unpack(pack([[[]] * 600_000], 12_000)) == []
+    rows = [["alias", "cdn.example.net", ["192.0.2.1"], ["2001:db8::1"], 60]] * 5000
+    assert unpack(pack(rows, 12_000)) == rows
