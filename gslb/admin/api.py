@@ -173,7 +173,8 @@ class AdminApi:
         self._serving = Counter[Identity]()  # all clients without a token share one identity
         self._expensive: defaultdict[Identity, asyncio.Lock] = defaultdict(asyncio.Lock)
 
-    # ------------------------------------------------------------ permissions
+    # Permissions
+
     @web.middleware
     async def guard(self, request: web.Request, handler: Handler) -> web.StreamResponse:
         """Check the permission, read the body, and turn errors into JSON."""
@@ -266,7 +267,8 @@ class AdminApi:
             self._wrong_tokens.add(client, now)
         return identity
 
-    # ------------------------------------------------------------ signing in
+    # Signing in
+
     async def _session(self, request: web.Request) -> SignedIn:
         identity = request[IDENTITY]
         return SignedIn(await author(request, ""), identity.scope, identity.scope == "operate")
@@ -293,7 +295,8 @@ class AdminApi:
     def _preview_sign_out(self) -> SignedOut:
         return SignedOut()
 
-    # ------------------------------------------------------------ handlers
+    # Handlers
+
     def add_routes(self, router: web.UrlDispatcher, api: Operations) -> None:
         """Add the dashboard, and the endpoints for the whole node."""
         router.add_get("/", partial(self._index, api))

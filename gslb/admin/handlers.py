@@ -53,7 +53,9 @@ def is_dry_run(request: web.Request) -> bool:
     return request.query.getall("dry_run", []) == ["yes"]
 
 
-# ---------------------------------------------------------------- authors
+# Authors
+
+
 async def author(request: web.Request, claimed: str) -> str:
     """Return the author of a change.
 
@@ -84,7 +86,9 @@ async def _with_author(model: M, request: web.Request) -> M:
     return model.model_copy(update={"author": await author(request, claimed)})
 
 
-# ---------------------------------------------------------------- operations
+# Operations
+
+
 class Call:
     """A function that handles requests, with its type hints.
 

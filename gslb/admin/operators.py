@@ -1,4 +1,4 @@
-"""Authentication and authorization for the admin API. Core.
+"""Authentication and authorization for the admin API.
 
 `/healthz`, `/version` and the dashboard's static files are open to anyone who can reach the
 address. Clients on this host may read everything. All other requests need a token or the node's
@@ -114,7 +114,9 @@ class WrongTokens:
         return client if client in self._counts or len(self._counts) < CLIENTS_MAX else b""
 
 
-# ---------------------------------------------------------------- permissions
+# Permissions
+
+
 @dataclass(frozen=True, slots=True)
 class AccessRequest:
     """The properties of a request that determine whether it is allowed.

@@ -75,7 +75,9 @@ def first_problem(error: ValidationError, model: type[StrictModel]) -> tuple[str
     return field, f"{text} ({remedy})" if remedy else text
 
 
-# ---------------------------------------------------------------- query parameters
+# Query parameters
+
+
 class QueryModel(StrictModel):
     """The base class for query strings. Values are converted to the types of their fields."""
 

@@ -121,7 +121,8 @@ class AdminServer:
             connection.abort()
         await self._runner.cleanup()
 
-    # ------------------------------------------------------------ new connections
+    # New connections
+
     def _on_accepted(self, sock: socket.socket, source: str) -> None:
         """Serve an accepted socket. With TLS, wait for its first byte."""
         context = self._tls()

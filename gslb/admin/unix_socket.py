@@ -30,7 +30,9 @@ class NotTheNode(GslbError):
     """The socket may belong to another account that is impersonating the node."""
 
 
-# ---------------------------------------------------------------- the node
+# The node
+
+
 def describe(path: str) -> AdminSocket:
     """Describe the socket for `/version`."""
     return AdminSocket(path, _mark(path))
@@ -69,7 +71,9 @@ def _mark(path: str) -> str:
     return f"{status.st_ino}-{status.st_mtime_ns}"
 
 
-# ---------------------------------------------------------------- the client
+# The client
+
+
 def local_path(socket_info: object) -> Path | None:
     """Return the path of a node's socket; None unless it exists on this host.
 

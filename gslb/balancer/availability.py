@@ -1,4 +1,4 @@
-"""Decides which servers of a pool may get requests. Core.
+"""Decides which servers of a pool may get requests.
 
 It considers health, circuit breakers, ejections and the panic threshold. A worker's `PoolState`,
 control's status and the region's self-report all use this module, so they agree.

@@ -1,4 +1,4 @@
-"""Counts failed requests by server, path, kind and client, for control. Core."""
+"""Counts failed requests by server, path, kind and client, for control."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Keeps the admin APIs of all nodes, and a node's own listeners, out of its pools. Core.
+"""Keeps the admin APIs of all nodes, and a node's own listeners, out of its pools.
 
 Through a pool, anyone could use an admin API, which trusts its own host. Requests to the node's own
 listeners would loop. So servers with such an address are left out of the Plan. The address of a

@@ -1,4 +1,4 @@
-"""The state of a pool in one worker: usable servers, active requests, the next pick. Core.
+"""The state of a pool in one worker: usable servers, active requests, the next pick.
 
 The proxy uses it for every request. A PoolState lives as long as its pool: `update` applies a new
 Plan or Status, and keeps what is known about each server (active requests, the state of the
@@ -79,7 +79,8 @@ class PoolState:
         self._picker: Picker = pool.algorithm.build(())
         self._apply(pool, of_pool(pool.name, servers or {}), {})
 
-    # ------------------------------------------------------------ updates
+    # Updates
+
     def update(
         self,
         pool: Pool,
@@ -230,7 +231,8 @@ class PoolState:
                 return replace(server, epoch=epoch, lease=lease)
         return None
 
-    # ------------------------------------------------------------ requests
+    # Requests
+
     def pick(
         self, key: bytes | int | None, now: float, tried: Collection[str] = ()
     ) -> Server | None:
@@ -313,7 +315,8 @@ class PoolState:
         if server.max_connections and self.inflight is not None:
             self.inflight.put(server.id, self._active.get(server.id, 0))
 
-    # ------------------------------------------------------------ servers that could not be reached
+    # Servers that could not be reached
+
     def suspect(self, server_id: str, now: float) -> None:
         """Avoid a server until `trust` is called, because a connect failed or is slow."""
         self._suspects[server_id] = now + SUSPECT_S
@@ -384,7 +387,8 @@ class PoolState:
         elif not full and server_id in self._full:
             self._free[server_id] = self._full.pop(server_id)
 
-    # ------------------------------------------------------------ sessions
+    # Sessions
+
     def session_server(self, server_id: str) -> Server | None:
         """Return the server unless it is down. As in HAProxy, a draining one keeps its sessions."""
         server = self._all.get(server_id)
@@ -423,7 +427,8 @@ class PoolState:
         """Return the servers that may get new sessions, including full ones."""
         return itertools.chain(self._free.values(), self._full.values())
 
-    # ------------------------------------------------------------ for metrics and status
+    # For metrics and status
+
     def active(self, server_id: str) -> int:
         """Return the number of this worker's active requests on the server."""
         return self._active.get(server_id, 0)

@@ -1,4 +1,4 @@
-"""The part of a request that a hash, a sticky session or a rate limit uses as its key. Core.
+"""The part of a request that a hash, a sticky session or a rate limit uses as its key.
 
 The configuration writes it as `client_ip`, `host`, `path`, `header:NAME`, `cookie:NAME` or
 `query:NAME`.

@@ -1,4 +1,4 @@
-"""Decides whether a failed request is retried, when, and on which server. Core.
+"""Decides whether a failed request is retried, when, and on which server.
 
 The proxy creates a RetryState when the first try of a request fails. All tries share one deadline.
 

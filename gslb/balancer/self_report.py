@@ -1,4 +1,4 @@
-"""The region's self-report: whether it has servers, by the same rules as for requests. Core."""
+"""The region's self-report: whether it has servers, by the same rules as for requests."""
 
 from __future__ import annotations
 

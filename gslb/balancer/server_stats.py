@@ -1,4 +1,4 @@
-"""The counters of servers: requests, failures, response times and load. Core.
+"""The counters of servers: requests, failures, response times and load.
 
 Each server has SERVER_CELLS cells in the shared memory of every worker. The workers count there,
 and control sums their cells. So no count is lost when a process dies, and all totals start at zero
@@ -123,7 +123,9 @@ def _load(reports: Iterable[int]) -> float:
     return (next(filter(None, reports)) - 1) / _LOAD_UNIT
 
 
-# ---------------------------------------------------------------- all servers of a pool
+# All servers of a pool
+
+
 @dataclass(frozen=True, slots=True)
 class PoolCounters:
     """A snapshot of a pool's counters, each in the order of `servers`. See ServerStats."""

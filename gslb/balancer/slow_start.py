@@ -1,4 +1,4 @@
-"""Slow start: gradually increases the share of a server that recovers or joins. Core.
+"""Slow start: gradually increases the share of a server that recovers or joins.
 
 The weight follows Envoy's slow start mode: weight · max(min_weight, (t / window) ^ (1 /
 aggression)). This applies after a server was down or has joined, and linearly after its breaker has

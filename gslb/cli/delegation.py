@@ -131,7 +131,9 @@ def _answers_vary(config: Config, service: ServiceSection) -> bool:
     return any(config.regions[region].named_targets for region in service.regions)
 
 
-# ---------------------------------------------------------------- the records
+# The records
+
+
 def _print_records(
     expected: Delegation, services: Iterable[str], output_format: str, *, cname: bool, as_json: bool
 ) -> None:
@@ -191,7 +193,9 @@ def _heading(expected: Delegation, parent: str) -> str:
     return "\n".join(lines)
 
 
-# ---------------------------------------------------------------- verification
+# Verification
+
+
 def _verify(expected: Delegation, parent: str | None, *, as_json: bool) -> int:
     """Check the delegation in DNS, print the findings, and return the exit code."""
     observed = asyncio.run(observe(expected, server_address(parent) if parent else None))
@@ -240,7 +244,9 @@ def _print_findings(report: DelegationReport) -> None:
     )
 
 
-# ---------------------------------------------------------------- gslb audit
+# gslb audit
+
+
 @click.command()
 @click.argument("name")
 @click.option(
@@ -271,7 +277,9 @@ def audit(name: str, resolver: str | None, show_all: bool, as_json: bool) -> int
     return EXIT_FAILURE if report.risks else EXIT_OK
 
 
-# ---------------------------------------------------------------- gslb import
+# gslb import
+
+
 @click.command("import")
 @click.argument("file", type=FILE)
 @click.option(

@@ -83,7 +83,9 @@ def demo(once: bool, redis: str | None, directory: Path, as_json: bool) -> int:
         return _run_live(cluster, regions, service, store, signals)
 
 
-# ---------------------------------------------------------------- once
+# Once
+
+
 def _run_once(cluster: Cluster, regions: dict[str, Region], service: str, *, as_json: bool) -> int:
     console = new_console(stderr=as_json)
 
@@ -104,7 +106,9 @@ def _run_once(cluster: Cluster, regions: dict[str, Region], service: str, *, as_
     return EXIT_OK if report.ok else EXIT_FAILURE
 
 
-# ---------------------------------------------------------------- live
+# Live
+
+
 class _Signals:
     """Records signals as flags, until the program exits.
 

@@ -66,7 +66,8 @@ def duration(_context: click.Context, option: click.Parameter, text: str | None)
         raise click.UsageError(f"{option.opts[0]}: {error}") from None
 
 
-# ---------------------------------------------------------------- the configuration directory
+# The configuration directory
+
 OWN_DIRECTORY = Path("regions")  # the default, if it exists
 
 
@@ -93,7 +94,8 @@ config_option = _config_option(callback=_or_sample)
 # the sample are not the user's.
 own_config_option = _config_option(default=OWN_DIRECTORY)
 
-# ---------------------------------------------------------------- options of several commands
+# Options of several commands
+
 secrets_option = click.option(
     "--without-secrets",
     is_flag=True,

@@ -384,7 +384,9 @@ def _parse_percent(text: str) -> float | None:
     return percent
 
 
-# ---------------------------------------------------------------- --wait
+# --wait
+
+
 def _wait_for_drain(urls: Mapping[str, str], target: str, timeout_s: float) -> int:
     """Wait until the local nodes have finished draining a region.
 

@@ -242,7 +242,9 @@ def _print_losses(changes: Comparison, unreachable: Mapping[str, str]) -> None:
         console.print(f"[red]{escape(name)}[/]: {NO_ALIAS}")
 
 
-# ---------------------------------------------------------------- new addresses
+# New addresses
+
+
 def _unreachable_addresses(
     config: Config, plan: Plan, addresses: Sequence[tuple[str, str]]
 ) -> dict[str, str]:
@@ -290,7 +292,9 @@ async def _probe(targets: Mapping[str, ProbeTarget]) -> dict[str, str]:
     }
 
 
-# ---------------------------------------------------------------- the old name server of a domain
+# The old name server of a domain
+
+
 def _is_server(text: str) -> bool:
     """Return whether --against names a server rather than a directory. A leading @ forces this."""
     return text.startswith("@") or (not Path(text).exists() and _HOST(text) is not None)

@@ -269,7 +269,9 @@ def _send_change(
     return EXIT_OK
 
 
-# ---------------------------------------------------------------- output
+# Output
+
+
 def _print_servers(responses: Responses[ServerList]) -> None:
     """Print a table of servers for each region."""
     for name, response in responses.received.items():

@@ -1,4 +1,4 @@
-"""Lays out the response of ``GET /cluster`` to fit one screen, for any size of cluster. Core.
+"""Lays out the response of ``GET /cluster`` to fit one screen, for any size of cluster.
 
 If it doesn't fit, the longest sections lose rows. The impact on clients and the list of reporting
 nodes are always shown.
@@ -100,7 +100,8 @@ class StatusScreen:
             footer = [("", "", "gslb status --all shows every row."), *footer]
         return [*header, *(line for section in sections for line in section.lines()), *footer]
 
-    # ------------------------------------------------------------ header and footer
+    # Header and footer
+
     def _impact(self) -> list[Line]:
         """Return the impact on clients. Only its first sentence is styled."""
         impact = self._cluster.impact
@@ -135,7 +136,8 @@ class StatusScreen:
             text += f"; missing: {names(groups)}"
         return [(WARNING if missing else "", line, "") for line in self._wrap(f"{text}.")]
 
-    # ------------------------------------------------------------ sections
+    # Sections
+
     def _problems(self) -> _Section:
         rows = []
         for problem in self._cluster.problems:
@@ -206,7 +208,8 @@ class StatusScreen:
             return cut(f"{line}: {reason}", max(len(line), self._width))
         return line
 
-    # ------------------------------------------------------------ text
+    # Text
+
     def _row(self, text: str, mark: str = "", style: str = "", command: str = "") -> list[Line]:
         """Wrap a row that starts with a styled mark and ends with a suggested command."""
         mark = f"  {mark:6}  " if mark else "  "

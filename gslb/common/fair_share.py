@@ -1,4 +1,4 @@
-"""Shares a scarce resource among clients: connections, memory, or the slots of a pool. Core.
+"""Shares a scarce resource among clients: connections, memory, or the slots of a pool.
 
 While a resource is plentiful, a single client may use it, since its address may be a CDN or a
 carrier NAT. When it is scarce, idle or stalled work is evicted, starting with the client that holds

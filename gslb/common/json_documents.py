@@ -1,4 +1,4 @@
-"""Converts typed values to JSON, and back. Pure.
+"""Converts typed values to JSON, and back.
 
 The responses of the admin API are frozen dataclasses. A field's name is its key in JSON.
 """

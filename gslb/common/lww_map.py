@@ -1,4 +1,4 @@
-"""A last-writer-wins map that nodes share, ordered by a hybrid logical clock. Core.
+"""A last-writer-wins map that nodes share, ordered by a hybrid logical clock.
 
 Overrides and silences use it. The clock (Kulkarni et al., OPODIS 2014) follows the host's, but
 never falls behind a received stamp. So an entry that is written after another was received is

@@ -247,7 +247,7 @@ IGNORED = (
 BREAKER_PHASES = ("closed", "open", "half_open", "ejected")
 
 _ALL = (
-    # ---------------------------------------------------------------- an edge's DNS
+    # An edge's DNS
     Metric(
         "gslb_dns_queries_total",
         "counter",
@@ -282,7 +282,7 @@ _ALL = (
     Metric("gslb_dns_cache_entries", "gauge", "DNS answers in the cache."),
     Metric("gslb_dns_cache_evictions_total", "counter", "DNS answers removed from the full cache."),
     Metric("gslb_dns_tcp_connections", "gauge", "Open DNS connections over TCP."),
-    # ---------------------------------------------------------------- an edge's front door
+    # An edge's front door
     Metric(
         "gslb_frontdoor_requests_total",
         "counter",
@@ -318,7 +318,7 @@ _ALL = (
         "Open client connections of the front door; after a forwarded request, "
         "`gslb_http_active_connections`.",
     ),
-    # ---------------------------------------------------------------- both kinds of proxy
+    # Both kinds of proxy
     Metric(
         "gslb_http_requests_total",
         "counter",
@@ -463,7 +463,7 @@ _ALL = (
         ("found", "unknown", "late", "skipped"),
         _region,
     ),
-    # ---------------------------------------------------------------- a region's limits
+    # A region's limits
     Metric(
         "gslb_http_limited_total",
         "counter",
@@ -499,7 +499,7 @@ _ALL = (
         "How long requests wait for CPU time, summed over workers.",
         each=_proxy,
     ),
-    # ---------------------------------------------------------------- edges and regions
+    # Edges and regions
     Metric(
         "gslb_client_connections_limited_total",
         "counter",
@@ -523,7 +523,7 @@ _ALL = (
         ("written", "dropped"),
         _logs,
     ),
-    # ---------------------------------------------------------------- the control process
+    # The control process
     _control(
         "gslb_build_info",
         "gauge",

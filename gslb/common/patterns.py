@@ -1,4 +1,4 @@
-"""Matches the globs and regular expressions of the configuration in linear time. Core.
+"""Matches the globs and regular expressions of the configuration in linear time.
 
 RE2 never backtracks: a match costs at most the text's length times the pattern's size (Cox, Regular
 Expression Matching in the Wild, 2010), so no path or header field from a client can stall a worker.

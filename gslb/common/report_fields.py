@@ -1,4 +1,4 @@
-"""Typed fields of the reports that nodes exchange. Pure.
+"""Typed fields of the reports that nodes exchange.
 
 Another node may be compromised or run another version, so nothing in its report is used before it
 has been validated. A feature declares each of its fields once:
@@ -53,7 +53,9 @@ T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)
 
 
-# ---------------------------------------------------------------- fields
+# Fields
+
+
 @dataclass(frozen=True, slots=True)
 class Validated(Generic[T_co]):
     """The valid part of a field, and the number of invalid entries that were dropped from it."""
@@ -144,7 +146,9 @@ def declare_field(
     return field
 
 
-# ---------------------------------------------------------------- containers
+# Containers
+
+
 @dataclass(frozen=True, slots=True)
 class Entries:
     """Marks a `tuple[T, ...]` or a `Mapping` whose entries are validated one by one.
@@ -215,7 +219,9 @@ Row = Annotated[T, _Positional()]
 OrDefault = Annotated[T, WrapValidator(_default_if_invalid)]
 
 
-# ---------------------------------------------------------------- strings
+# Strings
+
+
 @dataclass(frozen=True, slots=True)
 class Displayed:
     """Marks a `str` that is only shown to people, and is therefore repaired rather than dropped.
@@ -244,7 +250,8 @@ Name = Annotated[str, Strict(), Len(1, NAME_MAX), PRINTABLE]
 Label = Annotated[str, Displayed(NAME_MAX), Predicate(bool)]
 
 
-# ---------------------------------------------------------------- numbers
+# Numbers
+
 Count = Annotated[int, Strict(), Ge(0), Le(COUNT_MAX)]
 # A rate, a share or a duration. Sums and products of these stay finite.
 Quantity = Annotated[float, Strict(), AllowInfNan(False), Ge(0), Le(QUANTITY_MAX)]

@@ -116,7 +116,8 @@ class SqliteFile:
                     f"can't write {self.path}: less than {self.spare_bytes >> 20} MB are free"
                 )
 
-    # ------------------------------------------------------------ transactions and errors
+    # Transactions and errors
+
     @contextlib.contextmanager
     def _reading(self) -> Iterator[sqlite3.Connection]:
         """Yield the connection, and convert errors to `DatabaseUnavailable`."""

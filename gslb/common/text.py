@@ -1,4 +1,4 @@
-"""Makes text from servers and other nodes safe to show. Pure."""
+"""Makes text from servers and other nodes safe to show."""
 
 from __future__ import annotations
 

@@ -78,7 +78,9 @@ def main() -> None:
     sys.stdout.write(reference())
 
 
-# ---------------------------------------------------------------- the files
+# The files
+
+
 def _nested_models(path: str, model: type[Any]) -> Iterator[tuple[str, type[Any]]]:
     """Yield the path and the model of each mapping inside ``model``, in the order of the page."""
     if model is RulesSection:
@@ -178,7 +180,9 @@ def _table(head: tuple[str, ...], rows: Iterable[tuple[str, ...]]) -> str:
     )
 
 
-# ---------------------------------------------------------------- types and defaults in words
+# Types and defaults in words
+
+
 def _mark(marks: Iterable[Any], kind: type[T]) -> T | None:
     return next((mark for mark in marks if isinstance(mark, kind)), None)
 

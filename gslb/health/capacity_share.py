@@ -1,4 +1,4 @@
-"""Decides what share of its clients a region can take, from its own measurements. Pure.
+"""Decides what share of its clients a region can take, from its own measurements.
 
 docs/health.md#capacity-share has the rules. The share for the healthy servers is their part
 of the weights times 1.4 (Envoy's overprovisioning factor), rounded up to a quarter. So all clients

@@ -1,4 +1,4 @@
-"""Decides whether a server's check timed out only because we opened many TLS connections. Core.
+"""Decides whether a server's check timed out only because we opened many TLS connections.
 
 A handshake costs a server a millisecond or more. After a burst of thousands, the handshake of the
 health check waits behind them for seconds, while the server answers the requests on its open

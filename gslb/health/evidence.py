@@ -1,4 +1,4 @@
-"""The evidence behind a region's state, as the admin API shows it. Pure."""
+"""The evidence behind a region's state, as the admin API shows it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Parses the replies of HAProxy agents. Core.
+"""Parses the replies of HAProxy agents.
 
 A reply is one line of ASCII with words such as `75%`, `ready`, `drain`, `maint`, `up`,
 `down#reason` and `maxconn:30`, in any order, separated by spaces, tabs or commas (HAProxy

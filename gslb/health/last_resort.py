@@ -1,4 +1,4 @@
-"""Chooses the regions that answer for a service if none is usable. Pure.
+"""Chooses the regions that answer for a service if none is usable.
 
 The result is `Status.last_resort`. In order of preference:
 

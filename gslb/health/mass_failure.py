@@ -1,4 +1,4 @@
-"""Holds the state of regions that fail together, since the probes may be at fault. Pure.
+"""Holds the state of regions that fail together, since the probes may be at fault.
 
 A common cause is likely: the path of the check, its certificate, or this observer's network. So a
 region that is evaluated as down keeps its state as long as no other region has answered a probe

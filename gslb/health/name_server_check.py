@@ -1,4 +1,4 @@
-"""Checks that one of our name servers answers for its zone, over UDP or TCP. Pure."""
+"""Checks that one of our name servers answers for its zone, over UDP or TCP."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Overrides, which take precedence over health: drain, force up, force down, and weight. Core.
+"""Overrides, which take precedence over health: drain, force up, force down, and weight.
 
 An override has a target, an author, a reason and an optional expiry. The target is `region`,
 `region/pool`, `region/pool/server` or `service@region`, and each part may contain `*` and `?`.
@@ -287,7 +287,8 @@ class Overrides(LwwMap[Override]):
             del self.entries[key]
         return bool(old)
 
-    # ------------------------------------------------------------ queries
+    # Queries
+
     def states(self, now_ms: int) -> list[Override]:
         return [override for override in self.active(now_ms) if override.action in STATES]
 
@@ -373,7 +374,9 @@ def matches(pattern: str, name: str) -> bool:
     )
 
 
-# ---------------------------------------------------------------- rules that no override may break
+# Rules that no override may break
+
+
 @dataclass(frozen=True, slots=True)
 class SafetyRule:
     """A rule that no override may break without `--break-glass`."""

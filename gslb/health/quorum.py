@@ -1,4 +1,4 @@
-"""Decides whether a region is up, from all evidence about it. Pure.
+"""Decides whether a region is up, from all evidence about it.
 
 Control calls `decide_status` for every region on every tick, with fresh evidence only. The first
 kind of evidence that is conclusive decides; docs/health.md#region-state has the table. A view of

@@ -1,4 +1,4 @@
-"""Checks that a region answers at `/.well-known/gslb`, and is not another region. Pure."""
+"""Checks that a region answers at `/.well-known/gslb`, and is not another region."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The evidence that one observer has about all regions. Pure.
+"""The evidence that one observer has about all regions.
 
 The evidence consists of its own probes, the regions' self-reports, and the views of other
 observers. Control passes it in, and calls `evaluate` for the status of every region; quorum.py
@@ -165,7 +165,8 @@ class RegionHealth:
             for name in table.keys() - set(names):
                 del table[name]
 
-    # ------------------------------------------------------------ evidence
+    # Evidence
+
     def record_probe(
         self, name: str, ok: bool, reason: str, body: bytes | None, now: float, took_s: float = 0.0
     ) -> None:
@@ -219,7 +220,8 @@ class RegionHealth:
         view = self.views.get(node)
         return [None if view is None else view.states.get(name) for name in self.observations]
 
-    # ------------------------------------------------------------ evaluation
+    # Evaluation
+
     def own_view(self) -> dict[str, State]:
         """Return the states by this observer's own probes, as it reports them to others."""
         return {

@@ -1,4 +1,4 @@
-"""Detects that a host is running out of file descriptors, disk space or memory. Pure."""
+"""Detects that a host is running out of file descriptors, disk space or memory."""
 
 from __future__ import annotations
 

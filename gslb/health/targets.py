@@ -1,4 +1,4 @@
-"""Tracks the addresses of a region that are probed one by one. Pure.
+"""Tracks the addresses of a region that are probed one by one.
 
 This applies to a region behind a third-party load balancer, and with `probe.addresses`.
 

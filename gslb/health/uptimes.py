@@ -1,4 +1,4 @@
-"""Tracks which regions were up last, for `when_all_down: last_good`. Pure.
+"""Tracks which regions were up last, for `when_all_down: last_good`.
 
 docs/steering.md has the rule. A region is **good** from the moment it has been up for GOOD_S
 without interruption until it is no longer up. The **fall** of a service is the last moment at which
@@ -75,7 +75,8 @@ class Uptimes:
         first = max(times.values(), default=0.0) - WINDOW_S
         return tuple(name for name, good_at in times.items() if good_at >= first)
 
-    # ------------------------------------------------------------ across a restart
+    # Across a restart
+
     def saved_state(self, now: float, clock_s: float) -> SavedUptimes:
         """Return the times in a form that can be saved. `clock_s` is the Unix time."""
         return SavedUptimes(

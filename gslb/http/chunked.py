@@ -1,4 +1,4 @@
-"""Validates chunked bodies (RFC 9112 §7.1) while they are forwarded. Pure.
+"""Validates chunked bodies (RFC 9112 §7.1) while they are forwarded.
 
 `ChunkedBody` takes the received bytes, and returns the slices to forward, without chunk extensions
 and forbidden trailers. It rejects everything that a more lenient parser could split differently.

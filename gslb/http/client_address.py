@@ -1,4 +1,4 @@
-"""Finds the client's address and scheme behind trusted proxies. Pure.
+"""Finds the client's address and scheme behind trusted proxies.
 
 Every proxy appends the address that it saw to a header field. So the list is read from the right,
 and the first address that is not a trusted proxy is the client's. Addresses to the left of it may

@@ -1,4 +1,4 @@
-"""Compresses responses with gzip or zstd (content codings, RFC 9110 §8.4). Pure.
+"""Compresses responses with gzip or zstd (content codings, RFC 9110 §8.4).
 
 A route with `compression` has a Compression. It compresses a response if the client accepts a
 coding, the rule lists the content type, the body is not known to be small, and nothing forbids it:

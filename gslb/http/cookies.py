@@ -1,4 +1,4 @@
-"""Session cookies in HTTP heads: strips and sets ours, and reads those of servers. Pure."""
+"""Session cookies in HTTP heads: strips and sets ours, and reads those of servers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Builds the heads that the proxy forwards (RFC 9110 §7.6). Pure.
+"""Builds the heads that the proxy forwards (RFC 9110 §7.6).
 
 Hop-by-hop fields are removed. A request gets X-Forwarded-*, Forwarded and X-Request-Id; if a
 trusted proxy has sent them, they are extended. A response gets new framing fields if its framing
@@ -79,7 +79,9 @@ class Peer:
     from_edge: bool = False
 
 
-# ---------------------------------------------------------------- requests
+# Requests
+
+
 def is_plain(head: RequestHead) -> bool:
     """Return whether the head can be forwarded unchanged, plus `plain_suffix`. Most heads can."""
     if head.absolute or head.minor != 1 or head.close or head.options:
@@ -317,7 +319,9 @@ def is_form(head: bytes) -> bool:
     return _FORM_LINE(head) is not None
 
 
-# ---------------------------------------------------------------- switching protocols
+# Switching protocols
+
+
 def upgrades(head: RequestHead, allowed: frozenset[bytes]) -> bytes:
     """Return the requested protocols that the server may switch to (RFC 9110 §7.8), or b"".
 
@@ -342,7 +346,9 @@ def switch_head(data: bytes, head: ResponseHead, offered: bytes) -> bytes:
     return fields + b"Connection: Upgrade\r\nUpgrade: " + head.upgrade + b"\r\n\r\n"
 
 
-# ---------------------------------------------------------------- responses
+# Responses
+
+
 def response_head(
     data: bytes, head: ResponseHead, length: int | None, close: bool, date: bytes
 ) -> bytes:

@@ -1,4 +1,4 @@
-"""What a proxy must know about gRPC. Pure.
+"""What a proxy must know about gRPC.
 
 A call is a POST. Its response has the HTTP status 200, and the gRPC status in its trailers, or in
 its head if there is no body.

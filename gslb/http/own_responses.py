@@ -1,4 +1,4 @@
-"""The responses that gslb generates itself: errors, and the region's self-report. Pure.
+"""The responses that gslb generates itself: errors, and the region's self-report.
 
 The body of an error is JSON: `{"error": code, "status": 502, "detail": …, "request_id": …}`. The
 code is also in `X-Gslb-Error`. An error reveals no servers and no addresses.

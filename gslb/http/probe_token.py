@@ -1,4 +1,4 @@
-"""The token by which a region recognizes its cluster's health probes. Pure.
+"""The token by which a region recognizes its cluster's health probes.
 
 Under overload, these probes are served first. A probe has the token in the field X-Gslb-Probe. Over
 TLS, it also offers the token as an application protocol (ALPN), so that the region finds it in the

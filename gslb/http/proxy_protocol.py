@@ -1,4 +1,4 @@
-"""The PROXY protocol: a header with the client's address at the start of a connection. Pure.
+"""The PROXY protocol: a header with the client's address at the start of a connection.
 
 A listener either always expects a header, or never does. Otherwise clients could forge their
 address (§2). The TLVs of version 2 are ignored.

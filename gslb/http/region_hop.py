@@ -1,4 +1,4 @@
-"""The signed header field that limits forwarding between regions to one hop. Pure.
+"""The signed header field that limits forwarding between regions to one hop.
 
 `X-Gslb-Hop: 1;from=eu-west;at=1764214000;for=203.0.113.9;proto=https;sig=…` is signed with the
 cluster's secret. The signature covers these values, the method, the host and the target. A valid

@@ -1,4 +1,4 @@
-"""The parts of a request that rules can match: host, path, query, fields, client. Core.
+"""The parts of a request that rules can match: host, path, query, fields, client.
 
 Nothing is parsed in advance: each method searches the bytes of the head when it is called. Routes,
 hash keys, sessions and limits use it; a request without such rules needs no Request.

@@ -1,4 +1,4 @@
-"""Parses request heads. Pure.
+"""Parses request heads.
 
 One regular expression validates a whole head, and then the framing fields are checked. The parser
 is strict by RFC 9110 and RFC 9112: it rejects a head that two parsers could read differently.
@@ -252,7 +252,9 @@ def connection_options(value: bytes) -> frozenset[bytes] | None:
     return frozenset(option.strip(b" \t").lower() for option in value.split(b",")) - {b""}
 
 
-# ---------------------------------------------------------------- requests
+# Requests
+
+
 def parse_request(
     data: bytes, head_bytes_max: int = HEAD_BYTES_MAX, scanned: int = 0, scheme: bytes = b"http"
 ) -> RequestHead | None:

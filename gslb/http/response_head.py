@@ -1,4 +1,4 @@
-"""Parses response heads. Pure.
+"""Parses response heads.
 
 The proxy tries `PLAIN_RESPONSE` first, and calls `parse_response` for all other responses.
 

@@ -1,4 +1,4 @@
-"""Recognizes presigned URLs, which must not be redirected to another host. Pure.
+"""Recognizes presigned URLs, which must not be redirected to another host.
 
 Their signature covers the host:
 

@@ -1,4 +1,4 @@
-"""Finds the boundaries of WebSocket frames (RFC 6455 §5.2). Pure."""
+"""Finds the boundaries of WebSocket frames (RFC 6455 §5.2)."""
 
 from __future__ import annotations
 

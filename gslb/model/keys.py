@@ -49,7 +49,9 @@ def fitting(matches: Callable[[str], object], complaint: str, remedy: str) -> Af
     return AfterValidator(check)
 
 
-# ---------------------------------------------------------------- mappings
+# Mappings
+
+
 class StrictModel(BaseModel):
     """An immutable model that rejects unknown keys and doesn't convert between JSON types."""
 
@@ -101,7 +103,9 @@ def _fields_of(kind: type) -> dict[str, FieldInfo]:
     }
 
 
-# ---------------------------------------------------------------- marks for Annotated
+# Marks for Annotated
+
+
 @dataclass(frozen=True, slots=True)
 class Hint:
     """A key's type and default in the generated reference. "" derives them from the field."""

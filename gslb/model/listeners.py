@@ -21,7 +21,9 @@ _CIPHERS = re.compile(r"[A-Za-z0-9:+!@=,_-]{1,1024}").fullmatch
 _MODE = re.compile(r"0?[0-7]{3}")
 
 
-# ---------------------------------------------------------------- values
+# Values
+
+
 def _address(text: str, info: ValidationInfo) -> str:
     if not text.startswith(UNIX):
         return listen_address(text)
@@ -89,7 +91,9 @@ RedirectToHttps = Annotated[
 ]
 
 
-# ---------------------------------------------------------------- to clients
+# To clients
+
+
 @dataclass(frozen=True, slots=True)
 class KeyPair:
     """A certificate and its key.
@@ -192,7 +196,9 @@ class Listener:
         return b"http" if self.tls is None else b"https"
 
 
-# ---------------------------------------------------------------- to servers
+# To servers
+
+
 @dataclass(frozen=True, slots=True)
 class ServerTls:
     """TLS to a pool's servers."""

@@ -1,4 +1,4 @@
-"""A problem is something that is wrong now, with its evidence and the next step. Pure."""
+"""A problem is something that is wrong now, with its evidence and the next step."""
 
 from __future__ import annotations
 

@@ -117,7 +117,9 @@ def authority(url: str) -> str:
     return urlsplit(url).netloc.lower()
 
 
-# ---------------------------------------------------------------- clients
+# Clients
+
+
 @dataclass(frozen=True, slots=True)
 class ClientNetwork:
     """What policies know about a client's network.

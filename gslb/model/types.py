@@ -76,7 +76,8 @@ class ValidationContext(Protocol):
         """Whether secrets are read. If not, they are replaced by placeholders valid as any key."""
 
 
-# ---------------------------------------------------------------- numbers
+# Numbers
+
 Count = Annotated[int, Ge(1), Le(100)]  # of checks in a row
 Percentage = Annotated[Share, ShareRange("0%", "100%")]
 PositiveShare = Annotated[Share, ShareRange("1%", "100%")]
@@ -86,7 +87,9 @@ Ttl = Annotated[Duration, DurationRange("0s", "7d", whole=True)]
 SoaTime = Annotated[Duration, DurationRange("1s", "60d", whole=True)]
 
 
-# ---------------------------------------------------------------- names
+# Names
+
+
 def host_name(text: str) -> str:
     """Normalize a DNS name to lower case without a trailing dot (RFC 1123 §2.1, RFC 8552)."""
     name = text.lower().removesuffix(".")
@@ -171,7 +174,9 @@ HostName = Annotated[str, AfterValidator(host_name), Hint("DNS name")]
 ServerHost = Annotated[str, AfterValidator(_server_host), Hint("IP address or host name")]
 
 
-# ---------------------------------------------------------------- addresses
+# Addresses
+
+
 def _address(text: str) -> str:
     try:
         address = ipaddress.ip_address(text)
@@ -239,7 +244,9 @@ Network = Annotated[str, AfterValidator(network), Hint("network or address")]
 Listen = Annotated[str, AfterValidator(listen_address), Hint("address:port")]
 
 
-# ---------------------------------------------------------------- DNS
+# DNS
+
+
 def _resolver(text: str) -> tuple[str, int]:
     try:
         return str(ipaddress.ip_address(text)), 53
@@ -250,7 +257,9 @@ def _resolver(text: str) -> tuple[str, int]:
 Resolver = Annotated[tuple[str, int], FromText(_resolver), Hint("address, perhaps with a port")]
 
 
-# ---------------------------------------------------------------- failback
+# Failback
+
+
 def parse_failback(never: str) -> Callable[[Any], float]:
     """Create a parser of a failback delay in seconds. The keyword ``never`` means infinity."""
 
@@ -273,7 +282,9 @@ RegionFailback = Annotated[
 ]
 
 
-# ---------------------------------------------------------------- URLs and paths
+# URLs and paths
+
+
 def url(text: str) -> str:
     """Normalize a URL that consists of a scheme, a host and an optional port."""
     remedy = (
@@ -386,7 +397,9 @@ HookUrl = Annotated[str, AfterValidator(_hook_url), Hint("URL")]
 FilePath = Annotated[str, AfterValidator(path), Hint("path")]
 
 
-# ---------------------------------------------------------------- workers and secrets
+# Workers and secrets
+
+
 def _workers(value: object) -> int | Literal["auto"]:
     if value == "auto":
         return "auto"

@@ -1,4 +1,4 @@
-"""Parses and formats durations, sizes, percentages, rates and escape sequences. Pure.
+"""Parses and formats durations, sizes, percentages, rates and escape sequences.
 
 `Duration` and `Share` annotate fields of plug-in options and pydantic models: the YAML has ``2s``
 or ``20%``, and the code gets seconds or a fraction, as a float.

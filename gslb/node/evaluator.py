@@ -191,7 +191,8 @@ class StatusEvaluator:
                 emit(log, "region", name, region.state.value, level=level, reason=region.reason)
         self._components.servers.log_changes(old.servers, new.servers)
 
-    # ------------------------------------------------------------ ahead of a new Plan
+    # Ahead of a new Plan
+
     def announce_new_servers(self) -> None:
         """Publish the states of new servers. A server without a state would count as up."""
         if not self._publisher.number:
@@ -218,7 +219,8 @@ class StatusEvaluator:
             addresses.update(old.addresses)
             self._publish(replace(old, aliases=aliases, addresses=addresses))
 
-    # ------------------------------------------------------------ across restarts
+    # Across restarts
+
     def restore_last_good(self) -> None:
         """Load the last good states of regions and services, for a start without any evidence."""
         self._context.directory.restore("last-good", self._restore_last_good)

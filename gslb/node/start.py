@@ -130,7 +130,9 @@ def _emit_started(context: NodeContext) -> None:
     emit(log, "node", context.node, "started", text, level=logging.INFO, pid=os.getpid(), **details)
 
 
-# ---------------------------------------------------------------- forked processes
+# Forked processes
+
+
 # Each imports its code after the fork, so that the supervisor stays small.
 def _run_control(context: NodeContext, channel: socket.socket, restarts: int) -> int:
     from gslb.node.control import run_control  # noqa: PLC0415 - see above
@@ -150,7 +152,9 @@ def _run_worker(context: NodeContext, index: int, channel: socket.socket) -> int
     return run_worker(context, index, channel)
 
 
-# ---------------------------------------------------------------- configuration and sockets
+# Configuration and sockets
+
+
 def _check_geo_files(context: NodeContext) -> None:
     """Raise ConfigError if a GeoIP file can't be read, and this node has no copy of it."""
     geo = context.config.geo

@@ -44,7 +44,8 @@ class NodeClock:
     def now_ms(self) -> int:
         return int((time.monotonic() + self._epoch_s) * 1000)
 
-    # ------------------------------------------------------------ over a restart
+    # Over a restart
+
     def mark(self) -> JsonObject:
         """Return a field with the current clocks, to be saved in a file that contains times."""
         mark = ClockMark(self.now_ms(), time.time(), time.monotonic(), boot_id())

@@ -51,7 +51,8 @@ class Component:
     async def stop(self) -> None:
         """Release resources, after `run` was cancelled."""
 
-    # ------------------------------------------------------------ among nodes
+    # Among nodes
+
     def report(self) -> Mapping[str, object]:
         """Return this component's fields of the node's report, as JSON."""
         return {}
@@ -59,7 +60,8 @@ class Component:
     def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
         """Receive all reports of one kind from the store; `now` on the monotonic clock."""
 
-    # ------------------------------------------------------------ for operators
+    # For operators
+
     def find_problems(self, snapshot: NodeSnapshot) -> Iterable[Problem]:
         """Return what is wrong now, as far as this component can tell.
 

@@ -1,4 +1,4 @@
-"""The messages between control, the workers and the prober. Pure.
+"""The messages between control, the workers and the prober.
 
 Control sends whole Plans, and the Status as numbered changes. A worker that misses a number
 requests a full copy. link.py encodes the messages.
@@ -37,7 +37,9 @@ class Message:
     __slots__ = ()
 
 
-# ---------------------------------------------------------------- control to worker
+# Control to worker
+
+
 @dataclass(frozen=True, slots=True)
 class NewPlan(Message):
     """A new Plan. `cookie_secret` keys DNS cookies (RFC 7873), and is the same on every edge."""
@@ -118,7 +120,9 @@ _FIELDS = tuple(status_field.name for status_field in fields(Status))
 BULK = (NewKeys, NewPlan, NewTables)  # messages of any size, in the order in which they are sent
 
 
-# ---------------------------------------------------------------- worker to control
+# Worker to control
+
+
 @dataclass(frozen=True, slots=True)
 class Hello(Message):
     """A worker has a new link, and needs the Plan, the tables and the Status.

@@ -129,7 +129,8 @@ class Publisher:
         elif type(message) in self._receivers:
             self._receivers[type(message)](slot, message)
 
-    # ------------------------------------------------------------ to all workers
+    # To all workers
+
     def keys(self, keys: TlsSecrets) -> None:
         """Send new certificates. Call it before `renew` with a Plan that needs them."""
         self.renew(NewKeys(keys))

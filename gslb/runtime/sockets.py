@@ -209,7 +209,9 @@ def open_group(
     ]
 
 
-# ---------------------------------------------------------------- HTTP: TCP and Unix sockets
+# HTTP: TCP and Unix sockets
+
+
 def open_listeners(
     listeners: Sequence[Listener], workers: int, inherited: Inherited
 ) -> list[list[socket.socket]]:

@@ -1,4 +1,4 @@
-"""A cache of steering decisions for HTTP clients, by service and client class. Core.
+"""A cache of steering decisions for HTTP clients, by service and client class.
 
 If a decision depends on a hash of the client, the client's hash unit is part of the key. The front
 door and the proxy's region failover use this cache. DNS has its own, because its answers have

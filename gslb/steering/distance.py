@@ -1,4 +1,4 @@
-"""Great-circle distances, for the `nearest` policy, traces and the GeoIP build. Pure."""
+"""Great-circle distances, for the `nearest` policy, traces and the GeoIP build."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Weighted rendezvous hashing of clients onto regions. Pure.
+"""Weighted rendezvous hashing of clients onto regions.
 
 All edges and all versions must compute the same hashes, so that they choose the same region for a
 client. That rules out Python's `hash()`, which differs between processes.

@@ -1,4 +1,4 @@
-"""Rules that map clients to regions, shared by several policies. Pure."""
+"""Rules that map clients to regions, shared by several policies."""
 
 from __future__ import annotations
 

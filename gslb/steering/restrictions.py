@@ -1,4 +1,4 @@
-"""The regions that a client may get at all, regardless of health and overrides. Pure.
+"""The regions that a client may get at all, regardless of health and overrides.
 
 Two policies restrict the regions: `fence` by the client's location, and `leader` to one region for
 all clients.

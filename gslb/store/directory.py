@@ -132,7 +132,8 @@ class StateDirectory:
         """Release the lock, unless another process of the node still holds it."""
         os.close(self.lock)
 
-    # ------------------------------------------------------------ incarnation
+    # Incarnation
+
     def raise_incarnation(self, at_least: int = 0) -> int:
         """Save and return a number that is greater than all earlier ones and than `at_least`.
 
@@ -147,7 +148,8 @@ class StateDirectory:
         self.save("incarnation", {"incarnation": self._incarnation})
         return self._incarnation
 
-    # ------------------------------------------------------------ session secret
+    # Session secret
+
     def session_secret(self) -> bytes:
         """Return the persistent random key for session cookies, used without `secrets.cookie`."""
         text = self.load("session-secret").get("secret")
@@ -157,7 +159,8 @@ class StateDirectory:
         self.save("session-secret", {"secret": secret.hex()})
         return secret
 
-    # ------------------------------------------------------------ files
+    # Files
+
     def save(self, name: StateFileName, value: Mapping[str, object]) -> bool:
         """Write `value` to a file as JSON, and return whether it is on disk.
 

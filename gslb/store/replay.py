@@ -1,4 +1,4 @@
-"""Distinguishes new reports from replayed ones, trusting only this node's own clock. Core.
+"""Distinguishes new reports from replayed ones, trusting only this node's own clock.
 
 A signature shows who wrote a report, but not when: anyone who can write to the store could insert
 an old one again. So each node puts a random *challenge* into its reports, and the others answer it

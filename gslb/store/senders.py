@@ -1,4 +1,4 @@
-"""Decides which nodes may write reports to the shared store, and which fields count. Core.
+"""Decides which nodes may write reports to the shared store, and which fields count.
 
 Each node decides by its own configuration. An edge may set overrides for the whole cluster. A
 region node may report its view of other regions, but may set overrides only for its own, so a

@@ -1,4 +1,4 @@
-"""Signs the values that go to the shared store, and verifies those that come back. Core.
+"""Signs the values that go to the shared store, and verifies those that come back.
 
 A signed value is a JSON object whose last field is the signature by the cluster key: a keyed
 BLAKE2b hash (RFC 7693) of the name under which the value is stored and of all bytes before the
@@ -95,7 +95,8 @@ class Signer:
         mac.update(body)
         return mac.hexdigest().encode()
 
-    # ------------------------------------------------------------ node keys
+    # Node keys
+
     def is_signed_by_sender(self, name: str, data: bytes) -> bool:
         """Whether `data` is signed with a key that the configuration lists for its sender.
 

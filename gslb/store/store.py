@@ -1,4 +1,4 @@
-"""Defines the reports that nodes exchange, their encoding, and the interface of a store. Pure.
+"""Defines the reports that nodes exchange, their encoding, and the interface of a store.
 
 Each node publishes its report periodically. A report has the node's incarnation, which increases
 at every start, and a sequence number; the greatest pair marks the newest report. Reports are signed

@@ -1,4 +1,4 @@
-"""Finds nodes that have died or lost their network. Pure.
+"""Finds nodes that have died or lost their network.
 
 A node that is stopped removes its report from the stores. A node that dies or loses its network
 leaves its last report behind, and the store deletes it when its TTL ends.

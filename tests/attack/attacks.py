@@ -55,7 +55,9 @@ class Attack:
     takes_s: float = 0.0
 
 
-# ---------------------------------------------------------------- DNS messages
+# DNS messages
+
+
 def _query(
     name: bytes, kind: int = 1, opcode: int = 0, more: bytes = b"", records: int = 0
 ) -> bytes:
@@ -87,7 +89,8 @@ _SUBNET = _SUBNET[:11] + b"\x01" + _SUBNET[12:]  # one additional record: OPT wi
 # each points to the one before
 _POINTERS = b"".join(struct.pack("!H", 0xC000 | (12 + 2 * at)) for at in range(200))
 
-# ---------------------------------------------------------------- HTTP
+# HTTP
+
 _SEPARATORS = b"Connection: a" + b", " * 40 + b"@\r\n"
 _TABS = b"Accept-Encoding: " + b"\t" * 30_000 + b"x\r\n"
 _FIELDS = b"".join(b"X-%d: %b\r\n" % (number, b"a" * 200) for number in range(120))
@@ -100,7 +103,8 @@ _GRPC_CALL = (
 )
 _FORWARDED = b"Forwarded: " + b"for=1," * 5_000 + b"\r\nX-Forwarded-For: " + b"1," * 500 + b"\r\n"
 
-# ---------------------------------------------------------------- the admin API
+# The admin API
+
 _SIGN_IN = b"POST /v1/session HTTP/1.1\r\nHost: 127.0.0.1\r\n"  # everybody may send this
 _ZEROS = gzip.compress(bytes(8 << 20))
 _COMPRESSED = _SIGN_IN + b"Content-Encoding: gzip\r\nContent-Length: %d\r\n\r\n%b" % (
@@ -110,7 +114,8 @@ _COMPRESSED = _SIGN_IN + b"Content-Encoding: gzip\r\nContent-Length: %d\r\n\r\n%
 _HEALTH = b"GET /healthz HTTP/1.1\r\nHost: 127.0.0.1\r\n"
 _TINY_CHUNKS = _HEALTH + b"Transfer-Encoding: chunked\r\n\r\n" + b"1\r\na\r\n" * 400_000
 
-# ---------------------------------------------------------------- HTTP/2
+# HTTP/2
+
 _WHOLE, _HEAD_ENDS = 5, 4  # flags
 _H2 = PREFACE + frame(SETTINGS)
 # HPACK

@@ -81,7 +81,9 @@ def small(options: Options, pids: Sequence[int], port: int, *head: str) -> Run:
     return lambda: load.wrk(pids, f"http://127.0.0.1:{port}/", SERVICE, options.seconds, head=head)
 
 
-# ---------------------------------------------------------------- the groups
+# The groups
+
+
 def dns_rows(options: Options, processes: Processes, edge: Node) -> Iterator[Row]:
     """Steered answers beside gdnsd, and beside PowerDNS's Lua if asked for."""
     gdnsd, folder, seconds = peers.gdnsd(processes), processes.folder, options.seconds
@@ -349,7 +351,9 @@ def memory_rows(options: Options, cluster: Cluster) -> Iterator[Row]:
         yield Row("the same, its share of what is shared counted", "MiB", value)
 
 
-# ---------------------------------------------------------------- the run
+# The run
+
+
 def start_rows(processes: Processes, cluster: Cluster) -> Iterator[Row]:
     """From the command to the edge's first right answer."""
     times = []

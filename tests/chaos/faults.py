@@ -75,7 +75,8 @@ class Faults:
         """Removes the small file system, after all nodes have stopped."""
         subprocess.run(["umount", "-l", str(self._hosts.folder / "state" / FULL_DISK)], check=False)
 
-    # ------------------------------------------------------------ nodes and servers
+    # Nodes and servers
+
     @contextmanager
     def _lost(self, name: str) -> Iterator[str]:
         """Clients may notice that this region can't serve."""
@@ -150,7 +151,8 @@ class Faults:
         self._kill_process(name, "worker")
         yield name
 
-    # ------------------------------------------------------------ the network
+    # The network
+
     @contextmanager
     def _region_cut(self) -> Iterator[str]:
         """With its Redis server, if it has one."""
@@ -183,7 +185,8 @@ class Faults:
         yield f"{pairs[0][0]} and others"
         self._hosts.heal()
 
-    # ------------------------------------------------------------ Redis
+    # Redis
+
     @contextmanager
     def _redis_killed(self) -> Iterator[str]:
         chosen = self._random.sample(REDIS_HOSTS, self._random.choice((1, 2)))
@@ -210,7 +213,8 @@ class Faults:
                 server.set(key, b"nonsense" * self._random.randrange(1_000))
         yield f"{len(keys)} keys"
 
-    # ------------------------------------------------------------ clock, disk, files
+    # Clock, disk, files
+
     @contextmanager
     def _clock_wrong(self) -> Iterator[str]:
         name, offset = (
@@ -263,7 +267,8 @@ class Faults:
         for edge in self._hosts.edges:
             self._hosts.running[edge].send_signal(signal.SIGHUP)
 
-    # ------------------------------------------------------------ clients
+    # Clients
+
     @contextmanager
     def _clients_slow(self) -> Iterator[str]:
         """They never finish the head of their request."""

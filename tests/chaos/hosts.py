@@ -110,7 +110,8 @@ class Hosts:
         self.rules: set[tuple[str, str]] = set()
         self.switch: subprocess.Popen[bytes] | None = None
 
-    # ------------------------------------------------------------ hosts
+    # Hosts
+
     def up(self) -> None:
         network = self.namespace("net")
         ip("netns", "add", network)
@@ -161,7 +162,8 @@ class Hosts:
     def namespace(self, host: str) -> str:
         return f"{self.tag}-{host}"
 
-    # ------------------------------------------------------------ processes
+    # Processes
+
     def start_all(self) -> None:
         """Starts a Redis server in two regions, and all servers and nodes."""
         for region in self.regions:
@@ -234,7 +236,8 @@ class Hosts:
         """Ends all its processes, and waits until their ports are free."""
         end_group(self.running.pop(name))
 
-    # ------------------------------------------------------------ faults
+    # Faults
+
     def impair(
         self,
         source: str,
@@ -282,7 +285,8 @@ class Hosts:
         for name in self.running:
             self.signal(name, signal.SIGCONT)
 
-    # ------------------------------------------------------------ what clients see
+    # What clients see
+
     @contextlib.contextmanager
     def on(self, host: str) -> Iterator[None]:
         """Opens sockets in the network namespace of `host`. Starting dig or curl there would cost more CPU time."""

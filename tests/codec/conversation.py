@@ -85,7 +85,8 @@ class Conversation:
         choose = self._choose
         return 1 + choose.below(256) if choose.rarely() else choose.one_of(self._streams[:-9:-1])
 
-    # ------------------------------------------------------------ the peer
+    # The peer
+
     def _comes(self, data: bytes) -> None:
         self._last = data
         self._coming += data
@@ -127,7 +128,8 @@ class Conversation:
             self._choose.one_of(REPEATS), BYTES_MAX // (1 + len(self._last))
         )
 
-    # ------------------------------------------------------------ we read
+    # We read
+
     def _receive_part(self) -> None:
         """All but the last bytes, or only the first ones."""
         size = self._choose.below(256)
@@ -157,7 +159,8 @@ class Conversation:
         self._unacknowledged[stream] -= size
         self._codec.acknowledge(size, stream)
 
-    # ------------------------------------------------------------ we write
+    # We write
+
     def _send_message(self) -> None:
         """The usual order, which chance alone rarely finds."""
         self._receive()

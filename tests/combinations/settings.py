@@ -168,7 +168,8 @@ class Files:
         for name, content in files.items():
             (folder / f"{name}.yaml").write_text(json.dumps(content, indent=1))
 
-    # ------------------------------------------------------------ listeners
+    # Listeners
+
     def region_listeners(self, name: str) -> list[dict[str, Any]]:
         """The first one is that of the setting `listener`."""
         site, ports = self.site, self.site.ports
@@ -218,7 +219,8 @@ class Files:
         host = f"{name}.{parent}" if self.chosen["url host"] == "name" else REGIONS[name]
         return f"{scheme}://{host}:{self.site.ports['main']}"
 
-    # ------------------------------------------------------------ files
+    # Files
+
     def _cluster(self) -> dict[str, Any]:
         chosen, site = self.chosen, self.site
         service: dict[str, Any] = {

@@ -73,7 +73,9 @@ def report(kind="view", node="edge-1", incarnation=1, sequence=1, payload=None):
     return Report(kind, node, incarnation, sequence, payload or PAYLOADS[kind])
 
 
-# ---------------------------------------------------------------- against a model
+# Against a model
+
+
 class Promises(RuleBasedStateMachine):
     """Whatever is published in whatever order: per node and kind the greatest is there, whole, and nothing else."""
 
@@ -144,7 +146,9 @@ def test_the_greatest_of_a_node_wins(make):
     )
 
 
-# ---------------------------------------------------------------- one by one
+# One by one
+
+
 async def test_a_report_ends_by_itself_and_only_its_own_life_counts(store):
     await store.publish(report(node="short"), 0.15)
     await store.publish(report(node="long"), 60)

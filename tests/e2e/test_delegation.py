@@ -227,7 +227,9 @@ def test_the_resolver_is_silent(delegated, monkeypatch):
     )
 
 
-# ---------------------------------------------------------------- our servers
+# Our servers
+
+
 @pytest.fixture
 def with_faulty(delegated) -> Delegated:
     """The host `faulty` has the place of edge-2 in the delegation."""

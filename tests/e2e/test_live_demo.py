@@ -55,7 +55,9 @@ def wait_until_healthy(demo):
     until(lambda: query_dns(demo.box.dns, *brazil)[0] == US_EAST, START_S, "Brazil gets us-east")
 
 
-# ---------------------------------------------------------------- output and store
+# Output and store
+
+
 def test_it_prints_few_lines_with_the_dashboard_first_and_commands_that_work(demo):
     lines = demo.output.splitlines()
     assert len(lines) <= 9  # `make demo` adds one
@@ -89,7 +91,9 @@ def test_without_redis_an_override_reaches_both_edges_through_a_private_socket(d
     wait_until_healthy(demo)
 
 
-# ---------------------------------------------------------------- what the dashboard reads
+# What the dashboard reads
+
+
 def read(demo, path):
     status, body = request(demo.box.ports["9470"], "GET", f"/v1/{path}")
     assert status == 200, body
@@ -125,7 +129,9 @@ def test_the_input_of_the_api_is_limited(demo, path, status):
     assert request(demo.box.ports["9470"], "GET", f"/v1/{path}")[0] == status
 
 
-# ---------------------------------------------------------------- buttons
+# Buttons
+
+
 def wait_until_back(demo):
     """Fails at once if a process of the region has ended, or the demo has given up."""
     until(
@@ -234,7 +240,9 @@ def test_only_the_edges_of_a_demo_have_the_buttons(demo, small):
         assert found(small.ports["9470"]) == ({404}, False)
 
 
-# ---------------------------------------------------------------- bad input
+# Bad input
+
+
 def test_a_second_demo_names_the_first_and_leaves_it_alone(demo):
     with live_demo(demo.box, "second") as second:
         assert second.process.wait(START_S) == 2

@@ -41,7 +41,9 @@ def restart(region, cluster):
     region.wait()
 
 
-# ---------------------------------------------------------------- the way of an operator
+# The way of an operator
+
+
 def test_a_server_added_by_command_serves_and_survives_a_restart(started):
     region, cluster = started
     box, here = region.box, ("--region", "eu-west")
@@ -102,7 +104,8 @@ def test_a_server_added_by_command_serves_and_survives_a_restart(started):
     assert region.registry()["rows"] == 0
 
 
-# ---------------------------------------------------------------- leaving is draining
+# Leaving is draining
+
 SWITCH = b"HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n"
 
 
@@ -307,7 +310,9 @@ def test_a_new_server_gets_no_request_before_it_has_passed_a_check(small):
         assert set(reloaded.paths) == {b"/health"}
 
 
-# ---------------------------------------------------------------- what the files and rows say together
+# What the files and rows say together
+
+
 def test_a_reload_keeps_rows_and_shows_what_fits_nothing_any_more(started):
     region, _ = started
     assert region.register()[0] == 201
@@ -326,7 +331,9 @@ def test_a_reload_keeps_rows_and_shows_what_fits_nothing_any_more(started):
     assert region.ask("GET", "/v1/servers/web/extra")[1]["origin"] == "registered"
 
 
-# ---------------------------------------------------------------- what servers did
+# What servers did
+
+
 def test_every_server_is_counted_and_its_history_kept(small):
     equal_weights(small)
     west = small.file("eu-west.yaml")
@@ -391,7 +398,8 @@ def test_every_server_is_counted_and_its_history_kept(small):
         assert kept()[0]["total_requests"] >= seen[region.port("web-2")]
 
 
-# ---------------------------------------------------------------- what goes wrong
+# What goes wrong
+
 LOCK = """
 import sqlite3, sys
 held = sqlite3.connect(sys.argv[1], isolation_level=None, timeout=20)

@@ -207,7 +207,8 @@ services:
   solo.example.com: {{regions: [solo]}}
 """)
 
-    # ------------------------------------------------------------ the properties
+    # The properties
+
     def watch(self, ended):
         while not ended.wait(0.1):
             for server, port in self.ports.items():
@@ -257,7 +258,8 @@ services:
     def alerts(self):
         return {one["rule"] for one in self.box.status("edge-1")["alerts"]}
 
-    # ------------------------------------------------------------ the changes
+    # The changes
+
     def reload(self):
         self.write_files()
         return self.box.gslb("reload", "--accept")

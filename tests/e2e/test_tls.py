@@ -147,7 +147,9 @@ def secure(tmp_path_factory):
         yield one
 
 
-# ---------------------------------------------------------------- a region
+# A region
+
+
 def test_https_is_served_and_verified(secure):
     done = secure.curl("www.example.com", "--http1.1")
     assert (done.returncode, done.stderr) == (0, "")
@@ -365,7 +367,9 @@ def test_a_unix_socket_serves(secure):
     assert path.stat().st_mode & 0o777 == 0o600
 
 
-# ---------------------------------------------------------------- the front door
+# The front door
+
+
 def test_the_front_door_redirects_over_tls(secure):
     done = secure.curl("www.example.com", port="front", path="/x?y")
     assert done.stdout.startswith("HTTP/1.1 302 ")

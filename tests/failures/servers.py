@@ -147,7 +147,8 @@ class Server:
             os.close(self._log)
             self.pid = 0
 
-    # ------------------------------------------------------------ in the process
+    # In the process
+
     def count(self, cell: int, head: bytes, body: bytes, *, is_stream: bool = False) -> None:
         for one in (cell, len(self.ports)) if is_stream else (cell,):
             (count,) = CELL.unpack_from(self._cells, one * CELL.size)

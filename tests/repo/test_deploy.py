@@ -63,7 +63,8 @@ def environment_of(name):
     return found
 
 
-# ---------------------------------------------------------------- systemd
+# systemd
+
 UNITS = sorted((DEPLOY / "systemd").glob("*.service"))
 NODE_UNITS = [unit for unit in UNITS if "@" in unit.name]
 
@@ -139,7 +140,8 @@ def test_a_units_documentation_is_installed(unit):
     assert "cp -r docs /usr/share/doc/gslb\n" in (ROOT / "docs/deploy.md").read_text()
 
 
-# ---------------------------------------------------------------- the image
+# The image
+
 DOCKERFILE = (DEPLOY / "Dockerfile").read_text()
 STEPS = re.sub(r"\\\n", " ", DOCKERFILE).splitlines()
 
@@ -197,7 +199,8 @@ def test_images_have_a_version():
     assert ours["newTag"] == __version__
 
 
-# ---------------------------------------------------------------- compose
+# Compose
+
 COMPOSE = DEPLOY / "compose/compose.yaml"
 
 
@@ -265,7 +268,8 @@ def test_compose_keeps_state_and_rights_small():
         assert "healthcheck" in service or "GSLB_IMAGE" in service["image"]
 
 
-# ---------------------------------------------------------------- kubernetes
+# Kubernetes
+
 KUBERNETES = DEPLOY / "kubernetes"
 
 
@@ -382,7 +386,8 @@ def test_only_nodes_with_the_password_reach_redis(tmp_path):
     assert all(allowed.items() <= labels.items() for labels in nodes)
 
 
-# ---------------------------------------------------------------- prometheus and grafana
+# Prometheus and grafana
+
 RULES = DEPLOY / "prometheus/gslb.rules.yaml"
 BOARD = DEPLOY / "grafana/gslb.json"
 GIVEN = {"instance", "job", "le"}  # by Prometheus

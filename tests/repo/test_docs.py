@@ -67,7 +67,9 @@ def blocks(*languages: str) -> list[Block]:
     return [block for block in found if block.language in languages]
 
 
-# ---------------------------------------------------------------- commands
+# Commands
+
+
 def commands() -> Iterator[tuple[str, list[str]]]:
     """(where, words) of every `gslb` and `make` in the shell blocks, also behind `$`, sudo, a path, &&, | or ;."""
     for block in blocks("console", "bash", "sh"):
@@ -190,7 +192,9 @@ def test_the_configuration_in_the_readme_is_a_whole_cluster_of_20_lines(tmp_path
         assert [row.name for row in explained.regions if row.selected] == [region]
 
 
-# ---------------------------------------------------------------- examples in Python
+# Examples in Python
+
+
 def test_the_example_of_an_algorithm_is_one(monkeypatch: pytest.MonkeyPatch) -> None:
     """It has every method that the pool calls. (tests/unit/steering/test_policy.py has the example of a policy.)"""
     from gslb.balancer.selection import algorithm
@@ -211,7 +215,9 @@ def test_the_example_of_an_algorithm_is_one(monkeypatch: pytest.MonkeyPatch) -> 
     assert [name for name in called if not callable(getattr(picker, name, None))] == []
 
 
-# ---------------------------------------------------------------- configuration
+# Configuration
+
+
 def homes() -> list[tuple[str, tuple[str, ...]]]:
     """Where a part may belong: (file, the keys above it)."""
     region = f"{SAMPLE_REGION}.yaml"
@@ -317,7 +323,9 @@ def test_a_wrong_part_would_be_noticed(text: str, accepted: bool, tmp_path: Path
     assert (as_part(tmp_path, text) == []) is accepted
 
 
-# ---------------------------------------------------------------- links
+# Links
+
+
 def links() -> list[tuple[Path, str]]:
     found = []
     for page in PAGES:

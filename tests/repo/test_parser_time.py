@@ -184,7 +184,9 @@ def test_targets_with_many_addresses_become_few_servers() -> None:
     assert not grows_too_fast(make, lambda reply: servers_at_targets(*reply), RECORDS_MAX // 8)
 
 
-# ---------------------------------------------------------------- whether the table is complete
+# Whether the table is complete
+
+
 def parsers() -> Iterator[str]:
     """The functions of core modules that take bytes of a client, a server or another node."""
 

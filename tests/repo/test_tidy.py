@@ -124,19 +124,6 @@ def found(pattern: re.Pattern[str], names: list[str]) -> list[str]:
     ]
 
 
-def calls_itself_core(name: str) -> bool:
-    """Whether the first line of a module's docstring ends with, or says in a sentence of its own: core, or pure."""
-    return bool(
-        re.search(r"\b(Core|Pure)\b", (ast.get_docstring(tree(name)) or "").partition("\n")[0])
-    )
-
-
-def test_what_calls_itself_core_is_held_to_it() -> None:
-    names = [name for name in MODULES if calls_itself_core(name)]
-    assert len(names) > 50
-    assert [name for name in names if name not in held_as_core()] == []
-
-
 def tracked_text() -> list[str]:
     listed = subprocess.run(
         ["git", "ls-files", "-z"], cwd=ROOT, capture_output=True, text=True, check=False
@@ -147,7 +134,9 @@ def tracked_text() -> list[str]:
     return [name for name in names if b"\0" not in (ROOT / name).read_bytes()[:8192]]
 
 
-# ---------------------------------------------------------------- words
+# Words
+
+
 def test_a_module_says_what_it_is_for() -> None:
     assert [name for name in MODULES if not ast.get_docstring(tree(name))] == []
 
@@ -257,7 +246,9 @@ def test_the_patterns_match_what_they_are_for(
     assert not pattern.search(good)
 
 
-# ---------------------------------------------------------------- names
+# Names
+
+
 def wrong_name(name: str) -> str:
     """What is wrong with the name of a module or folder; "" if nothing is."""
     old = [f"{part} is now {OLD_NAMES[part]}" for part in name.split("_") if part in OLD_NAMES]
@@ -288,7 +279,9 @@ def test_a_public_class_name_stands_for_one_thing() -> None:
     assert {each: names for each, names in homes.items() if len(names) > 1} == {}
 
 
-# ---------------------------------------------------------------- modules
+# Modules
+
+
 def test_nobody_imports_what_another_module_keeps_to_itself() -> None:
     private = [
         f"{name}:{node.lineno}: {alias.name}"
@@ -385,7 +378,9 @@ def test_a_plug_in_has_a_heading_in_the_docs() -> None:
     assert [name for name in PLUGIN_FILES if f"`{Path(name).stem}`" not in text] == []
 
 
-# ---------------------------------------------------------------- tests
+# Tests
+
+
 def test_unit_tests_do_not_sleep() -> None:
     """But for a moment in a loop that polls."""
     sleeping = [

@@ -78,7 +78,8 @@ class ShopCluster:
             server.wait()
         self.nodes.stop()
 
-    # ------------------------------------------------------------ configuration
+    # Configuration
+
     def new_key(self, name: str) -> None:
         (self.box.config / f"{name}.key").write_text(secrets.token_hex(32))
 
@@ -89,7 +90,8 @@ class ShopCluster:
         )
         assert done.returncode == 0, f"gslb {' '.join(words)}: {done.stderr or done.stdout}"
 
-    # ------------------------------------------------------------ servers of the shop
+    # Servers of the shop
+
     def start_server(self, region: str, number: int) -> int:
         """Returns its port. It remembers nothing of an earlier life."""
         sample = f"{SAMPLE_PORTS[region][1]}{number}"
@@ -114,7 +116,8 @@ class ShopCluster:
         server.kill()
         server.wait()
 
-    # ------------------------------------------------------------ regions
+    # Regions
+
     def lose(self, region: str) -> None:
         """Kills all that is in a region."""
         self.nodes.kill(region)

@@ -40,7 +40,9 @@ def event(key: str, name: str, *, forgets: bool = False) -> Callable[..., None]:
     return register
 
 
-# ---------------------------------------------------------------- nodes
+# Nodes
+
+
 @event("reload", "the configuration is reloaded")
 def _(shop: ShopCluster, customers: Customers) -> Iterator[None]:
     west = shop.box.file("eu-west.yaml")
@@ -89,7 +91,9 @@ def _(shop: ShopCluster, customers: Customers) -> Iterator[None]:
     shop.gslb("reload")
 
 
-# ---------------------------------------------------------------- servers
+# Servers
+
+
 @event("weights", "weights of a server and a region change")
 def _(shop: ShopCluster, customers: Customers) -> Iterator[None]:
     for weight in ("10%", "auto"):
@@ -145,7 +149,9 @@ def _up(shop: ShopCluster, server: str) -> bool:
     return all(one["state"] == "up" for one in rows if one["server_id"] == server)
 
 
-# ---------------------------------------------------------------- regions
+# Regions
+
+
 @event("drained-region", "a region drains for a while")
 def _(shop: ShopCluster, customers: Customers) -> Iterator[None]:
     for command, region in (("drain", THERE), ("undrain", HERE)):

@@ -136,7 +136,8 @@ class SimulatedSocket:
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    # ------------------------------------------------------------ properties and options
+    # Properties and options
+
     def fileno(self) -> int:
         return self._descriptor
 
@@ -170,7 +171,8 @@ class SimulatedSocket:
             return self._error
         return bytes(size) if size else 0
 
-    # ------------------------------------------------------------ opening and closing
+    # Opening and closing
+
     def bind(self, address: Address) -> None:
         if address[1]:
             self._address = address
@@ -239,7 +241,8 @@ class SimulatedSocket:
             if isinstance(waiting, SimulatedSocket):
                 waiting.close()
 
-    # ------------------------------------------------------------ sending
+    # Sending
+
     def send(self, data: bytes) -> int:
         if self._error or self._peer is None:
             raise _error(errno.EPIPE)
@@ -282,7 +285,8 @@ class SimulatedSocket:
         while self._outbox:
             self._outbox.popleft()()
 
-    # ------------------------------------------------------------ receiving
+    # Receiving
+
     def recv(self, size: int, flags: int = 0) -> bytes:
         if self._error and not self._inbox:
             raise _error(self._error)

@@ -61,7 +61,8 @@ class Simulation:
         self._trace.duration_s = clock.elapsed_s
         return self._trace
 
-    # ------------------------------------------------------------ steps
+    # Steps
+
     async def _play(self, step: Step) -> None:
         await asyncio.sleep(step.at_s)
         self._log(f"begins: {step}")
@@ -117,7 +118,8 @@ class Simulation:
             status, _ = await admin_request(node, "POST /v1/overrides", body)
             self._log(f"{action} {region} at {node}: status {status}")
 
-    # ------------------------------------------------------------ the end
+    # The end
+
     async def _settle(self) -> None:
         deadline_s = clock.elapsed_s + SETTLE_MAX_S
         calm_since_s = clock.elapsed_s

@@ -90,7 +90,8 @@ class Reader(NamedTuple):
     made: tuple[Callable[[int], bytes], ...] = ()
 
 
-# ---------------------------------------------------------------- HTTP
+# HTTP
+
 TRUSTED = parse_networks(["0.0.0.0/0"])
 PATHS = PatternSet(("/a/[^/]*", ".*b.*c.*"))
 COMPRESSION = Compression(CompressionRule(types=frozenset({"text/*"}), min_bytes=0))
@@ -230,7 +231,9 @@ Transfer-Encoding: identity, chunked
 """
 
 
-# ---------------------------------------------------------------- DNS
+# DNS
+
+
 def read_query(data: bytes) -> None:
     """All that an edge does with a query before it knows the answer, and with an unsigned or signed update."""
     if len(data) < HEADER_BYTES:  # the responder drops it
@@ -300,7 +303,9 @@ def pointers(size: int, count_at: int, head: bytes, record: bytes, most: int = 6
     )
 
 
-# ---------------------------------------------------------------- health
+# Health
+
+
 def read_agent(data: bytes) -> None:
     AgentQuery().is_complete(data)
     update_reply(AgentReply(), data)
@@ -324,7 +329,8 @@ def read_probe(data: bytes) -> None:
     targets.record_probe("192.0.2.1", True, "", 1.0, 0.1, data)
 
 
-# ---------------------------------------------------------------- Redis
+# Redis
+
 SIGNER = Signer("cluster")
 SIGNER.configure(("secret",), required=False, node_key="11" * 32)
 SENDERS = Senders(edges=frozenset({"n"}), keys={"n": frozenset({SIGNER.public_key})})

@@ -206,7 +206,8 @@ class Sandbox:
             [sys.executable, "-m", "gslb", *words, "--config", str(self.config)], timeout_s
         )
 
-    # ------------------------------------------------------------ what clients see
+    # What clients see
+
     def region_of(self, subnet: str = "141.20.0.0/24", name: str = "www.example.com") -> str:
         """The region whose address a client in `subnet` gets from DNS (default: Berlin)."""
         addresses, _, _ = query_dns(self.dns, name, "A", subnet)

@@ -201,7 +201,7 @@ export async function start() {
   connectStream();
 }
 
-// ---------------------------------------------------------------- derived data
+// Derived data
 const countryNames = new Intl.DisplayNames(["en"], { type: "region" });
 
 export function countryName(code) {

@@ -44,7 +44,7 @@ export const clamp = (value, min, max) => Math.max(min, Math.min(max, value));
 
 export const sum = (values) => values.reduce((total, value) => total + value, 0);
 
-// ---------------------------------------------------------------- formats
+// Formats
 // An unknown value is shown as a dash.
 export const count = (number) => (number === null ? "–" : Math.round(number).toLocaleString("en"));
 
@@ -92,7 +92,7 @@ export function duration(milliseconds) {
   return `${Math.round(hours / 24)} days`;
 }
 
-// ---------------------------------------------------------------- icons
+// Icons
 // The label and the SVG path of each icon. States differ by shape first, and by colour second.
 // The API's states and levels are names in this table.
 const ICONS = {
@@ -121,7 +121,7 @@ export function icon(requestedName, { decorative = false } = {}) {
   return h(`svg.icon.is-${name}`, { viewBox: "0 0 16 16", ...aria }, h("path", { d: path }));
 }
 
-// ---------------------------------------------------------------- charts
+// Charts
 /** A bar for a fraction, with a tick at its `previous` value if that is given. */
 export const bar = (value, { previous, warn = false } = {}) =>
   h(

@@ -70,7 +70,7 @@ function shellCommand({ action, target, percent, duration, reason }) {
   return command;
 }
 
-// ---------------------------------------------------------------- the preview
+// The preview
 // `preview` is the response of a dry run. `receivers` are its regions that would gain clients.
 const gain = (region) => region.share_after - region.share;
 
@@ -192,7 +192,7 @@ function previewMap(preview, target) {
   return section("preview-map", "Affected clients", null, map(flows, markers, { zoom: true }));
 }
 
-// ---------------------------------------------------------------- the progress
+// The progress
 const errorMessage = (error) => h("p", {}, icon("down"), ` ${error.message}.`);
 
 // Shows in `container` how many requests the target still gets, and a button to undo the override.
@@ -242,7 +242,7 @@ function showProgress(form, container, onUndone) {
   updateStatus();
 }
 
-// ---------------------------------------------------------------- the form
+// The form
 // The controls that edit `form`. `onInput` is called while the user types, and `onChange` when a
 // value is complete. Another action or target is another URL.
 function formControls(form, onInput, onChange) {

@@ -88,7 +88,8 @@ class PeakEwmaPicker:
         self._sampler = WeightedSampler()
         self.update(servers)
 
-    # ------------------------------------------------------------ requests
+    # Requests
+
     def pick(self, key: bytes | int | None, now: float, skip: Container[str]) -> Server | None:
         order = self._order
         sampler = self._sampler
@@ -171,7 +172,8 @@ class PeakEwmaPicker:
             state.cost = state.cost * share + sample * (1.0 - share)
         state.sampled_at = now
 
-    # ------------------------------------------------------------ updates
+    # Updates
+
     def update(self, servers: tuple[Server, ...]) -> None:
         """See Picker. A server that leaves keeps only its count of active requests."""
         if servers == self._servers:

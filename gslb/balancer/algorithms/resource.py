@@ -77,7 +77,8 @@ class ResourcePicker:
         self._capacities: list[float] = []  # the capacities in use, sorted
         self.update(servers)
 
-    # ------------------------------------------------------------ requests
+    # Requests
+
     def pick(self, key: bytes | int | None, now: float, skip: Container[str]) -> Server | None:
         """See Picker. A skipped server loses its turn."""
         self._now = now
@@ -115,7 +116,8 @@ class ResourcePicker:
     def ended(self, server: Server) -> None:
         """Not used: the order does not depend on running requests."""
 
-    # ------------------------------------------------------------ reports
+    # Reports
+
     def report(self, server_id: str, load: LoadReport, now: float) -> None:
         """Record a server's load report. An unknown server is ignored."""
         state = self._states.get(server_id)
@@ -162,7 +164,8 @@ class ResourcePicker:
         del self._capacities[bisect_left(self._capacities, state.capacity)]
         state.used = False
 
-    # ------------------------------------------------------------ updates
+    # Updates
+
     def update(self, servers: tuple[Server, ...]) -> None:
         """See Picker. A server that leaves is forgotten: its load may differ when it returns."""
         if servers == self._servers:

@@ -1,4 +1,4 @@
-"""The circuit breaker of one server: closed, open or half-open. Core.
+"""The circuit breaker of one server: closed, open or half-open.
 
 It runs in control, for all workers of the node. docs/breaker.md#circuit-breaker has the rules.
 
@@ -81,7 +81,8 @@ class Breaker:
         self._leases.clear()
         self._expired.clear()
 
-    # ------------------------------------------------------------ results and time
+    # Results and time
+
     def count(self, successes: int, failures: int, run: int, now: float, tripped: str = "") -> None:
         """Count a batch of results. They are ignored unless the breaker is closed.
 
@@ -111,7 +112,8 @@ class Breaker:
         while len(self._expired) > EXPIRED_MAX:
             del self._expired[next(iter(self._expired))]
 
-    # ------------------------------------------------------------ probes
+    # Probes
+
     @property
     def free(self) -> int:
         """How many probes may be leased now."""

@@ -1,4 +1,4 @@
-"""Decides when a server fails too often: in a row, within a window, or by error rate. Core.
+"""Decides when a server fails too often: in a row, within a window, or by error rate.
 
 The same rule applies to a worker's own requests (`outcomes.py`) and, in control, to those of all
 workers (`breaker.py`).

@@ -1,4 +1,4 @@
-"""Counts the results of a worker's requests by server, until they are sent to control. Core.
+"""Counts the results of a worker's requests by server, until they are sent to control.
 
 A worker has one OutcomeTally for each pool with breakers or outlier ejection. A result counts only
 if its request began in the server's current epoch. If one worker's failures are enough to open the
@@ -90,7 +90,8 @@ class OutcomeTally:
             if count.epoch != self._epochs.get(server, 0):
                 del self._counts[server]
 
-    # ------------------------------------------------------------ results
+    # Results
+
     def _count(self, server: Server) -> _Count | None:
         """Return the counts for a result, or None if its request began in another epoch."""
         count = self._counts.get(server.id)
@@ -143,7 +144,8 @@ class OutcomeTally:
         """Clear the counts of a server that is back in use without a decision by control."""
         self._counts.pop(server_id, None)
 
-    # ------------------------------------------------------------ reports
+    # Reports
+
     def take(self) -> list[Outcome]:
         """Return all unreported results, and mark them as reported."""
         outcomes = []

@@ -1,4 +1,4 @@
-"""Outlier ejection: takes servers that do worse than the others out of their pool. Core.
+"""Outlier ejection: takes servers that do worse than the others out of their pool.
 
 It runs in control. The rules are those of Envoy ("Outlier detection" in its manual;
 `outlier_detection_impl.cc`); see docs/breaker.md. A server's count of ejections falls by one for
@@ -57,7 +57,8 @@ class OutlierDetector:
             return 0
         return max(1, int(total * self.rule.max_ejected))
 
-    # ------------------------------------------------------------ results
+    # Results
+
     def observe(
         self,
         server: str,
@@ -121,7 +122,8 @@ class OutlierDetector:
         self.reason[server] = reason
         return True
 
-    # ------------------------------------------------------------ time
+    # Time
+
     def is_due(self, now: float) -> bool:
         """Whether `tick` has anything to do."""
         return now >= self._due_s or any(

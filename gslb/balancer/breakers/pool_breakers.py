@@ -1,4 +1,4 @@
-"""The circuit breakers and the outlier detector of one pool. Core.
+"""The circuit breakers and the outlier detector of one pool.
 
 They run in control, for all workers of the node. `add` counts the workers' results, and `tick`
 advances the time. `lease` lets the workers take turns at probing half-open servers. `states` goes
@@ -75,7 +75,8 @@ class PoolBreakers:
         for server in tuple(self.states):
             self._refresh(server, now)
 
-    # ------------------------------------------------------------ results and time
+    # Results and time
+
     def add(self, outcome: Outcome, states: Mapping[str, State], now: float) -> None:
         """Count a worker's report, unless it is from another epoch.
 
@@ -120,7 +121,8 @@ class PoolBreakers:
         for breaker in self._breakers.values():
             breaker.lost(owner)
 
-    # ------------------------------------------------------------ probes
+    # Probes
+
     def lease(self, owners: Sequence[int], now: float) -> list[ProbeLease]:
         """Lease all probes that may be sent now, to the workers in `owners` in turn."""
         grants = []
@@ -138,7 +140,8 @@ class PoolBreakers:
         """Cancel a lease that could not be sent to its owner."""
         self._breakers[grant.server].result(grant.lease, None, 0.0)
 
-    # ------------------------------------------------------------ states
+    # States
+
     def _breaker(self, server: str) -> Breaker | None:
         """Return the server's breaker, which is created with its first result."""
         rule = self._pool.breaker

@@ -1,4 +1,4 @@
-"""The circuit breaker of a route in one worker. Core.
+"""The circuit breaker of a route in one worker.
 
 Control treats a route with a breaker as a pool with the route's name and one server, ALL (see
 `pools_of`). So `pool_breakers.py` keeps this breaker, its state reaches the workers with those of
@@ -82,7 +82,8 @@ class RouteBreaker:
         # The leases: epoch, number, and until when a request may use it.
         self._probes: deque[tuple[int, int, float]] = deque()
 
-    # ------------------------------------------------------------ requests
+    # Requests
+
     def admit(self, now: float) -> Permit | None:
         """Admit a request. Returns None if it must be refused with a 503."""
         phase = self._state.phase
@@ -107,7 +108,8 @@ class RouteBreaker:
         if failed or server.lease:
             self._wake()
 
-    # ------------------------------------------------------------ messages from control
+    # Messages from control
+
     def update(self, breakers: Mapping[str, BreakerState], now: float) -> None:
         new = of_pool(self.name, breakers).get(ALL, _CLOSED)
         self.tally.update({ALL: new} if new is not _CLOSED else {})

@@ -1,4 +1,4 @@
-"""Concurrency limits: a fixed limit for the whole node, or an adaptive one per worker. Core.
+"""Concurrency limits: a fixed limit for the whole node, or an adaptive one per worker.
 
 `ConcurrencyLimiter` counts this worker's requests in a cell of shared memory, and reads the cells
 of the other workers, so a fixed limit applies to the node (docs/limits.md#concurrency-limits).

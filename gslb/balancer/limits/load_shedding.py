@@ -1,4 +1,4 @@
-"""Load shedding: refuses requests of low priority first when a worker is overloaded. Core.
+"""Load shedding: refuses requests of low priority first when a worker is overloaded.
 
 There are two signals: a concurrency limit that is nearly reached, and an event loop that lags
 because the worker has more work than one core can do. docs/limits.md#load-shedding has the rules.

@@ -1,4 +1,4 @@
-"""Shared rate limits: workers spend quotas, and control or Redis keeps the buckets. Core.
+"""Shared rate limits: workers spend quotas, and control or Redis keeps the buckets.
 
 A worker never waits. For a new key, it spends an *opening quota* on credit. It requests more when
 half of a quota is left, and refuses a request for which it has no token. Control charges the
@@ -106,7 +106,8 @@ class QuotaSpender:
     def __len__(self) -> int:
         return len(self._held)
 
-    # ------------------------------------------------------------ requests
+    # Requests
+
     def admit(self, key: bytes, now: float) -> float:
         """Return 0.0 if the request is admitted, and otherwise the seconds to wait. O(1).
 
@@ -149,7 +150,8 @@ class QuotaSpender:
             return self.quota, 0.0
         return held.tokens, max(0.0, held.due - now) if held.advance else 0.0
 
-    # ------------------------------------------------------------ control
+    # Control
+
     def take_requests(self, count_max: int = REQUESTS_MAX) -> list[QuotaRequest]:
         """Turn the keys in `wanted` into quota requests for one message."""
         requests: list[QuotaRequest] = []

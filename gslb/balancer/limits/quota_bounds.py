@@ -1,4 +1,4 @@
-"""Limits the quotas that Redis grants, as anyone with write access can change them. Core.
+"""Limits the quotas that Redis grants, as anyone with write access can change them.
 
 Whatever Redis answers, a node admits at least its own share of the limit (1 / nodes), and never
 more than it would without Redis. While Redis counts correctly, a node uses its share only if Redis

@@ -1,4 +1,4 @@
-"""A rate limit that one process counts by itself, and the keys of requests. Core.
+"""A rate limit that one process counts by itself, and the keys of requests.
 
 `LocalRateLimiter` is used by a node's only worker, by control for its whole node, and by a worker
 for its share of the rate while control is unavailable. Several workers share a limit through quotas
@@ -43,7 +43,9 @@ def meter_of(limit: RateLimit) -> Meter:
     return TokenBucket(limit.count / limit.period_s, limit.burst)
 
 
-# ---------------------------------------------------------------- keys
+# Keys
+
+
 class LimitKey:
     """Finds the key of a request for one limit, such as its client or its route.
 
@@ -89,7 +91,9 @@ def network(address: bytes, prefix: int) -> bytes:
         return short(address)
 
 
-# ---------------------------------------------------------------- counting
+# Counting
+
+
 class LocalRateLimiter:
     """One rate limit that this process counts by itself."""
 

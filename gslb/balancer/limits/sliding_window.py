@@ -1,4 +1,4 @@
-"""A sliding window rate limit with two counters for each key. Core.
+"""A sliding window rate limit with two counters for each key.
 
 The number of requests in the last window is estimated as `previous * (1 - elapsed / window) +
 current`, as if the requests of the previous window had arrived evenly. A steady client gets exactly

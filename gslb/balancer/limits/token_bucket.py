@@ -1,4 +1,4 @@
-"""A token bucket, implemented as the generic cell rate algorithm (GCRA). Core.
+"""A token bucket, implemented as the generic cell rate algorithm (GCRA).
 
 A bucket holds `burst` tokens, and gains `rate` tokens a second. Its only state is the time at which
 it will be full again. If that time is in the past, the bucket is full. If it is `burst / rate`

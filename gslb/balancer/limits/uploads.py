@@ -1,4 +1,4 @@
-"""Decides how much of a request's body is buffered before it goes to a server. Core.
+"""Decides how much of a request's body is buffered before it goes to a server.
 
 A client that sends its body slowly would keep a server busy for nothing, so small bodies are
 buffered until they are complete. The rest of a body is streamed, with backpressure, if it is larger

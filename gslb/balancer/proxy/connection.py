@@ -129,7 +129,8 @@ class Connection(HttpConnection):
     def _new_stream(self) -> Stream:
         return Stream(self._shared, self, self.writer)
 
-    # ------------------------------------------------------------ the hot path
+    # The hot path
+
     def data_received(self, data: bytes, has_waited: bool = False) -> None:
         """Forward a plain request unchanged, in one write. All other requests are parsed.
 
@@ -196,7 +197,8 @@ class Connection(HttpConnection):
             self.phase = IDLE
             self.deadline = self.runtime.keepalive_deadline
 
-    # ------------------------------------------------------------ while the worker is congested
+    # While the worker is congested
+
     def _defer(self, data: bytes) -> None:
         """Queue a new request until the worker has time. Health probes have their own queue."""
         runtime = self.runtime
@@ -241,7 +243,8 @@ class Connection(HttpConnection):
         status, detail = ERRORS[reason]
         self.refuse(HttpError(detail, blame="us", status=status, reason=reason), data)
 
-    # ------------------------------------------------------------ requests that are not plain
+    # Requests that are not plain
+
     def _set_host(self, host: bytes) -> None:
         """Build the suffix for a Host that differs from that of the last request."""
         self._host = host
@@ -373,7 +376,8 @@ class Connection(HttpConnection):
         if data:
             self._data_slow(data)
 
-    # ------------------------------------------------------------ for the Stream (StreamConnection)
+    # For the Stream (StreamConnection)
+
     def addresses(self) -> ConnectionAddresses:
         """Return the addresses of this connection, for a PROXY header."""
         return self.socket.addresses(self.peer.address.decode(), has_port=not self._source)
@@ -435,7 +439,8 @@ class Connection(HttpConnection):
         self.request.upstream = None
         self.connection_lost(None)
 
-    # ------------------------------------------------------------ for the guard (GuardedConnection)
+    # For the guard (GuardedConnection)
+
     def client_address(self) -> bytes:
         """Return the address of the request's client, also behind a proxy or another node."""
         return (self.stream.extras or NO_EXTRAS).client or self.peer.address
@@ -529,7 +534,8 @@ class Connection(HttpConnection):
         self.request.deadline = deadline
         return True
 
-    # ------------------------------------------------------------ slow and departed clients
+    # Slow and departed clients
+
     def pause_writing(self) -> None:
         """Stop reading the server's response, because the client reads slowly."""
         self.write_paused = True
@@ -574,7 +580,8 @@ class Connection(HttpConnection):
         self.stream.close()
         del self.stream, self.request
 
-    # ------------------------------------------------------------ timeouts, draining and closing
+    # Timeouts, draining and closing
+
     def _close_after_response(self) -> None:
         """Make the current or the next response the last one, with `Connection: close`."""
         self.writer.closing = True

@@ -76,7 +76,8 @@ class Connector:
         self._is_closed = False
         self._close_idle = close_idle
 
-    # ------------------------------------------------------------ TLS
+    # TLS
+
     def configure(self, balancer: Balancer) -> None:
         """Apply the TLS settings of a new Plan. Unchanged contexts keep their TLS sessions."""
         self._contexts = self._renewed(self._contexts, balancer.server_tls, HTTP)
@@ -100,7 +101,8 @@ class Connector:
         """Return the TLS context for these settings."""
         return self._contexts.get(tls)
 
-    # ------------------------------------------------------------ connections
+    # Connections
+
     def connect(
         self,
         connections: ServerConnections,

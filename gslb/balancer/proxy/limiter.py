@@ -211,7 +211,8 @@ class Limiter:
         self._unanswered: dict[int, float] = {}  # when messages were sent, by their number
         self._cleared: set[int] = set()  # cells that this process has set to 0
 
-    # ------------------------------------------------------------ plans
+    # Plans
+
     def configure(self, balancer: Balancer, counters: Counters) -> None:
         """Take a new Plan. Limits that have not changed keep their state."""
         old = self._limits
@@ -290,7 +291,8 @@ class Limiter:
         else:
             self.limit_log.reached(BuiltinLimit.CONFIGURED_LIMIT, limit_name=name)
 
-    # ------------------------------------------------------------ quotas
+    # Quotas
+
     def flush_soon(self) -> None:
         """Request quotas after FLUSH_S, together for all limits that are low on tokens."""
         if not self._flushing:
@@ -338,7 +340,8 @@ class Limiter:
         if local and not self._unanswered and self._request_quotas(PING, ()):
             self._unanswered[PING] = now
 
-    # ------------------------------------------------------------ time
+    # Time
+
     def tick(self, now: float, late_s: float) -> None:
         """Update the adaptive limits and the metrics. `late_s` is how long work waits for CPU."""
         self.shedder.measure(late_s)

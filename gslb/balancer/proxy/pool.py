@@ -102,7 +102,8 @@ class ProxyPool:
         self.bind_pick()
         self._count_into(counters)
 
-    # ------------------------------------------------------------ plans
+    # Plans
+
     def update(
         self,
         pool: Pool,
@@ -233,7 +234,8 @@ class ProxyPool:
             regions = {name: name for name in plan.regions} | plan.former
             own_cookie.update(pool.name, pool.servers, plan.old_session_secrets, regions)
 
-    # ------------------------------------------------------------ load reports
+    # Load reports
+
     def take_report(self, server: Server, value: bytes) -> None:
         """Parse and count the load report that a server has sent in a response."""
         load, is_invalid = parse_report(value)
@@ -262,7 +264,8 @@ class ProxyPool:
             )
         self._loaded = busy
 
-    # ------------------------------------------------------------ counters
+    # Counters
+
     def _count_into(self, counters: Counters) -> None:
         """Find the cells of the pool's metrics, which change with the Plan."""
         name = self.name

@@ -1,4 +1,4 @@
-"""Chooses the HTTP version for a request to a server, and whether it shares a connection. Pure.
+"""Chooses the HTTP version for a request to a server, and whether it shares a connection.
 
 A server may close a whole HTTP/2 connection because of one request. nginx does so if a field has
 more than 8 KiB (4 KiB before 1.19.7), or if a request has trailers. Such a request must not take

@@ -147,7 +147,8 @@ class Proxy:
             if isinstance(pool.stickiness, StickTable)
         }
 
-    # ------------------------------------------------------------ worlds
+    # Worlds
+
     def swap(self, world: World) -> None:
         """Use this World from now on. Servers that stay keep their connections and counters."""
         balancer = world.plan.balancer
@@ -284,7 +285,8 @@ class Proxy:
             runtime.balancer, world.status, world.plan.generation, leaving
         )
 
-    # ------------------------------------------------------------ for the worker
+    # For the worker
+
     def protocol(self, scheme: bytes = b"http", source: str = "") -> asyncio.Protocol:
         """Return the protocol for one client connection. Connection describes the arguments."""
         return Connection(self._shared, scheme, source)
@@ -303,7 +305,8 @@ class Proxy:
         """Use these certificates and authorities for new connections to servers."""
         self.connector.certify(keys)
 
-    # ------------------------------------------------------------ time
+    # Time
+
     @property
     def connections(self) -> set[Connection]:
         return cast("set[Connection]", self.runtime.connections)
@@ -445,7 +448,8 @@ class Proxy:
         for transport in closed_by_peer(waiting):
             waiting[transport].leave()
 
-    # ------------------------------------------------------------ draining and closing
+    # Draining and closing
+
     def drain(self, grace_s: float, *, handover: bool = False) -> None:
         """Close each connection after its next response.
 

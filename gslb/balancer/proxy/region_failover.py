@@ -90,7 +90,8 @@ class RegionFailover:
         self._world: World | None = None
         self.locate(Locator(None, {}))
 
-    # ------------------------------------------------------------ worlds
+    # Worlds
+
     def swap(self, world: World, pools: Mapping[str, ProxyPool], counters: Counters) -> None:
         """Use this World from now on; `pools` have its other regions as servers."""
         balancer = world.plan.balancer
@@ -159,7 +160,8 @@ class RegionFailover:
             if name != self._rule.sessions
         )
 
-    # ------------------------------------------------------------ from another region
+    # From another region
+
     def forwarded_client(self, head: RequestHead, host: bytes, peer: Peer) -> Peer | None:
         """Return the client of a request that an edge or another region has forwarded.
 
@@ -190,7 +192,8 @@ class RegionFailover:
             )
         return None
 
-    # ------------------------------------------------------------ to another region
+    # To another region
+
     def applies(self, reason: str, request: UpstreamRequest) -> bool:
         """Whether a request that has failed may be sent to another region."""
         pool = request.pool

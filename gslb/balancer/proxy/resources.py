@@ -61,7 +61,8 @@ class ResourceGuard:
         self._large_holders: set[bytes] = set()  # of memory, when it was last exhausted
         self._large_holders_until = 0.0
 
-    # ------------------------------------------------------------ new requests
+    # New requests
+
     def refusing_limit(self, client: bytes, pool: ProxyPool | None) -> BuiltinLimit | None:
         """Return the limit that refuses a new request of this client, if there is one."""
         if client in self._large_holders and self.memory.is_scarce:
@@ -70,7 +71,8 @@ class ResourceGuard:
             return BuiltinLimit.SERVER_SLOTS
         return None
 
-    # ------------------------------------------------------------ uploads and WebSockets
+    # Uploads and WebSockets
+
     def hold_slot(self, client: bytes, pool: ProxyPool) -> bool:
         """Count a WebSocket or a streamed body for its client, until `release_slot`.
 
@@ -110,7 +112,8 @@ class ResourceGuard:
         """Whether these are at least half of this worker's part of the pool's slots."""
         return 0 < pool.slots <= 2 * self._workers * slots
 
-    # ------------------------------------------------------------ running requests
+    # Running requests
+
     def sweep(self, connections: Iterable[GuardedConnection], now: float) -> None:
         """Measure buffers and progress, and evict stalled requests where a resource is scarce."""
         if now - self._checked_at < CHECK_INTERVAL_S:

@@ -33,7 +33,8 @@ class ResponseWriter:
         self.sent_bytes = 0  # the size of the last response, for the access log
         self._encoder: ChunkedEncoder | None = None  # if the current body gets new chunks
 
-    # ------------------------------------------------------------ responses of servers
+    # Responses of servers
+
     def plain(self, data: bytes, end: int) -> None:
         """Write a plain response unchanged. This is on the hot path.
 
@@ -98,7 +99,8 @@ class ResponseWriter:
             self._write(self._encoder.finish())
             self._encoder = None
 
-    # ------------------------------------------------------------ gslb's own responses
+    # Gslb's own responses
+
     def respond(self, response: bytes) -> None:
         """Write a complete response, or its head."""
         self.runtime.sent += len(response)

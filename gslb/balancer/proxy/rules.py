@@ -284,7 +284,8 @@ class Rules:
             entry.inspects_request = entry.applies_rules or self._inspects_all
             entry.only_logs = entry.inspects_request and not (entry.applies_rules or self._strict)
 
-    # ------------------------------------------------------------ requests
+    # Requests
+
     def find_pool(self, request: Request) -> ProxyPool | None:
         """Return the first pool of the request's route; None if no server gets the request."""
         entry = self.find(request.host, request.path.decode("latin-1"))
@@ -438,7 +439,8 @@ class Rules:
         request.pool = routed.pool
         self._lookups.wait(routed.lookup, request, resume)
 
-    # ------------------------------------------------------------ sessions in a drain
+    # Sessions in a drain
+
     def leaves(self, entry: RouteEntry, request: Request) -> bool:
         """Whether a request leaves the draining region, because no session keeps it here.
 
@@ -468,7 +470,8 @@ class Rules:
         rule = pool.stickiness
         return b"" if rule is None else rule.session_here(request, pool.state, self._runtime.wall_s)
 
-    # ------------------------------------------------------------ responses
+    # Responses
+
     def edit_response_head(
         self, routed: RoutedRequest, head: bytes, server: Server, *, secure: bool
     ) -> bytes:

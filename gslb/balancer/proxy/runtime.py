@@ -50,7 +50,8 @@ class Runtime(HttpServer):
         # The worker is short of CPU time or of connections. See `Connection._defer`.
         self.is_congested = False
 
-    # ------------------------------------------------------------ plans
+    # Plans
+
     def configure(self, plan: Plan, balancer: Balancer, counters: Counters) -> None:
         self.balancer = balancer
         timeouts = balancer.timeouts
@@ -85,7 +86,8 @@ class Runtime(HttpServer):
         client, scheme = client_end(specials, address, self._trusted, self.balancer.real_ip_header)
         return str(client).encode(), scheme
 
-    # ------------------------------------------------------------ connections
+    # Connections
+
     def add(self, connection: HttpConnection) -> None:
         self._cells[self._connections] += 1
         super().add(connection)
@@ -100,7 +102,8 @@ class Runtime(HttpServer):
             via=self.balancer.via,
         )
 
-    # ------------------------------------------------------------ counters
+    # Counters
+
     def count_refused(self, status: int) -> None:
         self._cells[self._refused.get(status, self._refused_other)] += 1
 
@@ -111,7 +114,8 @@ class Runtime(HttpServer):
         self.received = 0
         self.sent = 0
 
-    # ------------------------------------------------------------ time
+    # Time
+
     def tick(self) -> None:
         super().tick()
         now = self.now

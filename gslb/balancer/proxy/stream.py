@@ -129,7 +129,8 @@ class Stream:
         self._logger = StreamLogger(self.request, connection.peer.address)
         self._known_session: KnownSession | None = None
 
-    # ------------------------------------------------------------ the hot path
+    # The hot path
+
     def dispatch(
         self, target: bytes, data: bytes, end: int, specials: Sequence[Field] = ()
     ) -> None:
@@ -183,7 +184,8 @@ class Stream:
             self._logger.client = self._connection.peer.address
         self._connection.response_done()
 
-    # ------------------------------------------------------------ the client and its request
+    # The client and its request
+
     def _make_extras(self) -> RequestExtras:
         if self.extras is None:
             self.extras = RequestExtras()
@@ -244,7 +246,8 @@ class Stream:
             data, head, peer, host, self._request_id, extras.upgrade, client, extras.scheme
         )
 
-    # ------------------------------------------------------------ uploads and upgrades
+    # Uploads and upgrades
+
     def begin(
         self,
         target: bytes,
@@ -321,7 +324,8 @@ class Stream:
         unfinished = (self.extras or NO_EXTRAS).unfinished
         return unfinished is not None and unfinished.is_grpc_call
 
-    # ------------------------------------------------------------ requests that rules inspect
+    # Requests that rules inspect
+
     def _inspect(
         self, entry: RouteEntry, target: bytes, data: bytes, end: int, specials: Sequence[Field]
     ) -> bool:
@@ -456,7 +460,8 @@ class Stream:
             write = partial(self._writer.fixed, answer, received, scheme)
             self._respond(answer.status, "route", write)
 
-    # ------------------------------------------------------------ responses that are not plain
+    # Responses that are not plain
+
     def response_head(self, data: bytes, head: ResponseHead, length: int) -> None:
         """Write a final response head. `length` is that of the body, CHUNKED or UNTIL_CLOSE."""
         request = self.request
@@ -498,7 +503,8 @@ class Stream:
             upstream, data[head.end :], session, websocket=head.upgrade == b"websocket"
         )
 
-    # ------------------------------------------------------------ failures and region failover
+    # Failures and region failover
+
     def fail(self, reason: str) -> None:
         """Answer with one of `own_responses.ERRORS`, unless another region takes the request."""
         self._restore_extras()
@@ -616,7 +622,8 @@ class Stream:
                 decision.status, "region_failover", lambda _: self._writer.redirect(decision.start)
             )
 
-    # ------------------------------------------------------------ gslb's own responses
+    # Gslb's own responses
+
     def shed(self, reason: str) -> None:
         """Answer with one of `own_responses.ERRORS` because this worker lacks a resource."""
         status, detail = ERRORS[reason]
@@ -674,7 +681,8 @@ class Stream:
             self._writer.closing = True
         return request_id
 
-    # ------------------------------------------------------------ releasing
+    # Releasing
+
     def cancelled(self, reason: str, server: Server | None, upstream: Upstream | None) -> None:
         """Release a request that has ended without a complete response.
 

@@ -297,7 +297,8 @@ class Upstream(SocketReader, asyncio.Protocol):
         self.idle_until = 0.0
         self.keep_until = math.inf  # on the clock of `ServerConnections.add_idle`
 
-    # ------------------------------------------------------------ the connection
+    # The connection
+
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.established = True
         self.transport = cast("asyncio.Transport", transport)
@@ -364,7 +365,8 @@ class Upstream(SocketReader, asyncio.Protocol):
         if self.request is not None:
             self.request.resume_body()
 
-    # ------------------------------------------------------------ a request
+    # A request
+
     def begin(self, request: ResponseReceiver) -> None:
         """Serve `request` from now on. The request writes itself to the connection."""
         self.request = request
@@ -416,7 +418,8 @@ class Upstream(SocketReader, asyncio.Protocol):
         self.connections.add_idle(self, request.runtime.idle_deadline)
         request.response_done(data)
 
-    # ------------------------------------------------------------ responses that are not plain
+    # Responses that are not plain
+
     def _data_slow(self, data: bytes) -> None:
         """Handle all data but the start of a plain response."""
         request = self.request

@@ -163,7 +163,8 @@ class UpstreamRequest:
         self.retries: RequestRetries | None = None
         self.private: PrivateConnections | None = None
 
-    # ------------------------------------------------------------ the hot path
+    # The hot path
+
     def try_server(self, pool: ProxyPool, server: Server) -> None:
         """Send the request to `server`, on an idle connection if there is one."""
         pool.started(server)
@@ -209,7 +210,8 @@ class UpstreamRequest:
         self.phase = IDLE
         self._stream.response_done(status_line, seconds, server)
 
-    # ------------------------------------------------------------ waiting for a server
+    # Waiting for a server
+
     def enqueue(self, pool: ProxyPool) -> bool:
         """Queue or fail the request because all servers are full. Return whether it waits."""
         self.pool = pool
@@ -307,7 +309,8 @@ class UpstreamRequest:
         """Whether the server may switch protocols."""
         return self._stream.wants_upgrade
 
-    # ------------------------------------------------------------ bodies and parsed responses
+    # Bodies and parsed responses
+
     def send_body(self, pieces: Sequence[bytes | memoryview]) -> None:
         """Forward a part of the request's body. `body_left` is what is still to come."""
         self.message = b""
@@ -378,7 +381,8 @@ class UpstreamRequest:
             if pool.recorder is not None:
                 pool.recorder.answered(server, data, self._tried_at)
 
-    # ------------------------------------------------------------ when a try fails
+    # When a try fails
+
     @property
     def repeatable(self) -> bool:
         """Whether the request may be sent twice, and all of it is still in memory.
@@ -506,7 +510,8 @@ class UpstreamRequest:
         if not self.make_retries().retry(kind, reason):
             self.fail(reason)
 
-    # ------------------------------------------------------------ timeouts and cancellation
+    # Timeouts and cancellation
+
     @property
     def idle_s(self) -> float:
         """How long ago the last part of the request came."""

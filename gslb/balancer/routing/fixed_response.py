@@ -1,4 +1,4 @@
-r"""Redirects and fixed responses, which a route sends without a server. Pure.
+r"""Redirects and fixed responses, which a route sends without a server.
 
 There are no open redirects. The host is either configured, or that of the request if the route
 lists its hosts (validation checks this). A location without a host always begins with exactly one

@@ -1,4 +1,4 @@
-"""Normalizes paths (RFC 3986 §6.2.2), so that no other spelling bypasses a route. Core.
+"""Normalizes paths (RFC 3986 §6.2.2), so that no other spelling bypasses a route.
 
 Servers read `/%61dmin`, `//admin`, `/./admin` and `/x/..%2fadmin` as `/admin`. As for the locations
 of nginx, escapes are decoded once, repeated slashes are merged, and dot segments are resolved. A

@@ -1,4 +1,4 @@
-"""Maps a region's pools to the services that they serve, by the hosts of the routes. Core."""
+"""Maps a region's pools to the services that they serve, by the hosts of the routes."""
 
 from __future__ import annotations
 

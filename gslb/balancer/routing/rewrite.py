@@ -1,4 +1,4 @@
-"""Rewrites the target, the Host and other headers of forwarded messages. Pure.
+"""Rewrites the target, the Host and other headers of forwarded messages.
 
 The input is the head that `http/forwarding.py` has built for sending. Headers that frame the
 message, belong to one connection, or tell the server where the request came from can't be edited:
@@ -54,7 +54,9 @@ def canonical(name: bytes) -> bytes:
     return name.lower().replace(b"_", b"-")
 
 
-# ---------------------------------------------------------------- fields
+# Fields
+
+
 class HeaderEdits:
     """Sets, adds and removes headers."""
 
@@ -80,7 +82,9 @@ class HeaderEdits:
         return self.apply(message[:end]) + message[end:]
 
 
-# ---------------------------------------------------------------- targets
+# Targets
+
+
 def replaced_prefix(path: str, stem: str, prefix: str) -> str:
     """Replace `stem` with `prefix`, joining the parts with exactly one `/`.
 
@@ -177,7 +181,9 @@ class TargetRewrite:
         )
 
 
-# ---------------------------------------------------------------- a request
+# A request
+
+
 class RequestRewrite:
     """All changes that one route makes to requests. An empty `host` keeps the client's Host."""
 

@@ -1,4 +1,4 @@
-"""Finds the route of a request: the first one that matches, in declared order. Core.
+"""Finds the route of a request: the first one that matches, in declared order.
 
 The proxy calls it for each request. A thousand routes cost little more than ten: each host has its
 paths in dictionaries, with one lookup for each distinct prefix length, and its patterns in a set

@@ -1,4 +1,4 @@
-"""Splits the requests of a route among several pools by weight. Core.
+"""Splits the requests of a route among several pools by weight.
 
 Without a key, this is the smooth weighted round robin of nginx: add each pool's weight to its
 credit, pick the highest credit, and subtract the total weight from it.

@@ -1,4 +1,4 @@
-"""The base of the hashing algorithms: finding a usable server, and bounded loads. Core.
+"""The base of the hashing algorithms: finding a usable server, and bounded loads.
 
 The hash of a key leads to one of the configured servers, usable or not. If that server is down,
 tried, full or over its bound, the key leads on to another one. So when a server goes down, only its
@@ -100,7 +100,8 @@ class KeyedPicker(ABC):
         self._cumulative: list[int] = []  # cumulative weights of the usable servers
         self.update(servers)
 
-    # ------------------------------------------------------------ defined by an algorithm
+    # Defined by an algorithm
+
     @abstractmethod
     def _build(self, servers: tuple[Server, ...]) -> None:
         """Prepare for a changed list of configured servers. There is at least one."""
@@ -117,7 +118,8 @@ class KeyedPicker(ABC):
         """Return the next point for a key (Knuth and Lewis's generator, TAOCP 2, §3.3.4)."""
         return (point * 1664525 + 1013904223) & _MASK
 
-    # ------------------------------------------------------------ picking
+    # Picking
+
     def pick(self, key: bytes | int | None, now: float, skip: Container[str]) -> Server | None:
         if not self._usable:
             return None
@@ -197,7 +199,8 @@ class KeyedPicker(ABC):
         own = self._active.get(server_id, 0)
         return own + self.inflight.others(server_id) if self.inflight is not None else own
 
-    # ------------------------------------------------------------ running requests
+    # Running requests
+
     def started(self, server: Server) -> None:
         if self._factor:
             self._count(server.id, 1)

@@ -1,4 +1,4 @@
-"""Counts the active requests of all workers of a node, in shared memory. Core.
+"""Counts the active requests of all workers of a node, in shared memory.
 
 This is used for servers with max_connections, and by algorithms with bounded loads. Each worker
 writes its counts, per server and in total (`ALL`), into its own cells, and reads those of the other

@@ -1,4 +1,4 @@
-"""Parses the load that a server reports in a response header, in the ORCA format. Pure.
+"""Parses the load that a server reports in a response header, in the ORCA format.
 
 The algorithm `resource` uses these reports. The value of the header FIELD is either `TEXT
 cpu_utilization=0.3, eps=2` or `JSON {"cpu_utilization": 0.3}`. These are the per-request reports of

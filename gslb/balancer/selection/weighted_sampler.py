@@ -1,4 +1,4 @@
-"""Weighted random sampling in O(1), by the alias method. Core.
+"""Weighted random sampling in O(1), by the alias method.
 
 `random`, `power_of_two` and `peak_ewma` use it. The core has no source of randomness, so every
 picker has its own generator: the 64-bit linear congruential generator of Knuth's MMIX (TAOCP 2,

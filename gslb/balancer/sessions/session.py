@@ -1,4 +1,4 @@
-"""A sticky session in a signed cookie: its region, its server and its history. Core.
+"""A sticky session in a signed cookie: its region, its server and its history.
 
 The cookie is the only authoritative record, so no node has to be queried: all nodes of the cluster
 have the same secret, and can read it. If the session's server is down, weighted rendezvous hashing

@@ -1,4 +1,4 @@
-"""Finds the server of a sticky session, by a signed cookie or in a stick table. Core.
+"""Finds the server of a sticky session, by a signed cookie or in a stick table.
 
 A pool with sticky sessions has a CookieStickiness or a StickTable in each worker. A table that
 learns the cookies of servers uses our own cookie, too.

@@ -1,4 +1,4 @@
-"""Formats the lines of the access log. Core."""
+"""Formats the lines of the access log."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Compiles the templates of log lines. Core.
+"""Compiles the templates of log lines.
 
 A log declares its fields in the order of their values, each with its conversion. Values that
 clients choose pass through `escaped`, so that they can't forge or break a line.

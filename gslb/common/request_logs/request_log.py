@@ -93,7 +93,8 @@ class RequestLog(Generic[Lines]):
         self._write_at = self._loop.time() + FLUSH_S
         self._timer = self._loop.call_later(FLUSH_S, self._tick)
 
-    # ------------------------------------------------------------ in the event loop
+    # In the event loop
+
     def _format(self) -> None:
         size = BATCH_RECORDS * self.lines.width
         values = self._values[:size]
@@ -181,7 +182,8 @@ class RequestLog(Generic[Lines]):
         if not ended and within_s > 0:
             self._loop.call_later(FLUSH_S, self._count_rest, within_s - FLUSH_S)
 
-    # ------------------------------------------------------------ in the thread
+    # In the thread
+
     def _run(self) -> None:
         while (batch := self._batches.get()) is not None:
             texts, size, lines = batch

@@ -1,4 +1,4 @@
-"""Encodes queries to a resolver, and parses the addresses and SRV targets in its replies. Pure.
+"""Encodes queries to a resolver, and parses the addresses and SRV targets in its replies.
 
 This is for names that gslb itself looks up (control/servers/discovery.py). The authoritative server
 is in edge/dns/.

@@ -1,4 +1,4 @@
-"""Keeps the last good addresses of a host name. Core.
+"""Keeps the last good addresses of a host name.
 
 A name that can't be resolved, or no longer has an address, keeps its addresses for `KEEP_S`, since
 its DNS may be down while its servers are up. After that, they may belong to someone else.

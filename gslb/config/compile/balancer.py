@@ -1,4 +1,4 @@
-"""Compiles a region's `Balancer`: routes, pools, limits and timeouts. Pure; used by plan.py."""
+"""Compiles a region's `Balancer`: routes, pools, limits and timeouts."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Fingerprints of the configuration and the keys, which must be equal on all nodes. Pure.
+"""Fingerprints of the configuration and the keys, which must be equal on all nodes.
 
 They ignore comments, the order of keys, and settings that may differ between hosts: sockets, paths,
 logs and the nearest Redis. Everything is hashed with the cluster's key (BLAKE2b, RFC 7693), so that

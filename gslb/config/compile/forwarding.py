@@ -1,4 +1,4 @@
-"""Compiles the front door's proxy, whose servers are regions. Pure; used by plan.py."""
+"""Compiles the front door's proxy, whose servers are regions."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Compiles a `Config` into the `Plan` and the settings of a node. Pure.
+"""Compiles a `Config` into the `Plan` and the settings of a node.
 
 Equal configurations give equal Plans on every node. The configuration is already validated, so the
 only possible error is an unknown name of a region or an edge.
@@ -193,7 +193,9 @@ def admin_addresses(
     return tuple((url.hostname or "", url.port or 0) for url in urls)
 
 
-# ---------------------------------------------------------------- one node's settings
+# One node's settings
+
+
 def edge_settings(config: Config, name: str, *, cpu_count: int = 1) -> NodeSettings:
     """Return an edge's settings: those in ``edge``, overridden by its entry in ``edges``.
 
@@ -277,7 +279,9 @@ def _workers(configured: int | str, cpu_count: int) -> int:
     return configured if isinstance(configured, int) else max(1, min(cpu_count, CPU_WORKERS_MAX))
 
 
-# ---------------------------------------------------------------- regions and services
+# Regions and services
+
+
 def _region(region: RegionFile) -> Region:
     ipv4, ipv6 = by_family((*region.addresses, *region.literal_targets))
     return Region(
@@ -329,7 +333,9 @@ def _with_addresses(region: Region, addresses: Iterable[str]) -> Region:
     return replace(region, ipv4=ipv4, ipv6=ipv6, names=(), alias="", internal=None, of_service=True)
 
 
-# ---------------------------------------------------------------- zones
+# Zones
+
+
 def compile_zone(
     origin: str, zone: ZoneSection, image: SharedBytes, services: Collection[Service]
 ) -> Zone:

@@ -1,4 +1,4 @@
-"""Compiles region failover: a region's services, restricted to the other regions. Pure."""
+"""Compiles region failover: a region's services, restricted to the other regions."""
 
 from __future__ import annotations
 

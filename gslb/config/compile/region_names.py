@@ -1,4 +1,4 @@
-"""Creates a steered service for each region name. Pure.
+"""Creates a steered service for each region name.
 
 A region name is the host of a region's URL, if it is in one of our zones. DNS answers it with the
 region's addresses or, while the region is down or draining, with those of the client's next region.

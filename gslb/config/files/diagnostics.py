@@ -59,7 +59,9 @@ def _path_in_file(document: Document, location: KeyPath) -> KeyPath:
     return location
 
 
-# ---------------------------------------------------------------- messages
+# Messages
+
+
 def _explain(
     document: Document, model: type[BaseModel], error: ErrorDetails, path: KeyPath
 ) -> tuple[str, str]:
@@ -139,7 +141,9 @@ def _show_value(document: Document, path: KeyPath) -> str:
     return text if len(text) <= SHOWN_MAX else f"{text[:SHOWN_MAX]}…"
 
 
-# ---------------------------------------------------------------- the schema
+# The schema
+
+
 def _type_at(model: type[BaseModel], path: KeyPath) -> Any:
     """Return the type of the value at ``path``, or None if the schema has none."""
     kind: Any = model
@@ -164,7 +168,9 @@ def _description(model: type[BaseModel], path: KeyPath) -> str:
     return (field.description or "") if field else "it has no default"
 
 
-# ---------------------------------------------------------------- recovery
+# Recovery
+
+
 def remove_invalid(document: Document, errors: Iterable[ErrorDetails]) -> bool:
     """Remove invalid values from the tree, so that the rest can be checked.
 

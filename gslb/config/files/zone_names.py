@@ -1,4 +1,4 @@
-"""Converts names in a zone to absolute, lower-case names without the trailing dot. Pure."""
+"""Converts names in a zone to absolute, lower-case names without the trailing dot."""
 
 from __future__ import annotations
 

@@ -62,7 +62,9 @@ Alertmanagers = Annotated[
 ]
 
 
-# ---------------------------------------------------------------- receivers
+# Receivers
+
+
 class EmailSection(Section):
     """Notification by mail."""
 
@@ -140,7 +142,9 @@ class ReceiverSection(Section):
         return self
 
 
-# ---------------------------------------------------------------- rules
+# Rules
+
+
 @dataclass(frozen=True, slots=True)
 class ErrorRateRule(AlertRule):
     """Too many requests to a pool fail: 5xx, or a TCP connection without a server."""

@@ -65,7 +65,9 @@ CORRECTIONS_MAX = 10_000
 NODE_KEYS_MAX = 64  # keys of an edge or a region
 
 
-# ---------------------------------------------------------------- nodes
+# Nodes
+
+
 class StateSection(Section):
     """State that nodes share, and what they keep over a restart."""
 
@@ -185,7 +187,9 @@ class EdgeSection(Section):
     )
 
 
-# ---------------------------------------------------------------- zones
+# Zones
+
+
 class ZoneSection(Section):
     """A zone for which the edges are authoritative."""
 
@@ -253,7 +257,8 @@ class ZoneSection(Section):
         return value
 
 
-# ---------------------------------------------------------------- drills
+# Drills
+
 CLOCK = fitting(
     re.compile(r"([01]\d|2[0-3]):([0-5]\d)").fullmatch,
     "is not a time of day",
@@ -306,7 +311,9 @@ class DrillSection(Section):
         return int(hour) * 60 + int(minute)
 
 
-# ---------------------------------------------------------------- secrets, reloads and logs
+# Secrets, reloads and logs
+
+
 def _private_key(text: str) -> str:
     if not re.fullmatch("[0-9a-f]{64}", text):
         raise refusal("this is not the private key of a node", "generate one with `gslb keys`")

@@ -72,7 +72,8 @@ class QueryLog(RequestLogRule):
     sample: Annotated[Percentage, doc("the share of the queries that are logged")] = 0.01
 
 
-# ---------------------------------------------------------------- shared by front door and balancer
+# Shared by front door and balancer
+
 TrustedProxies = Annotated[
     tuple[Network, ...],
     MaxLen(PROXIES_MAX),

@@ -50,7 +50,9 @@ def regex(value: object) -> str:
     return value
 
 
-# ---------------------------------------------------------------- host, path, method
+# Host, path, method
+
+
 def _host_pattern(text: str) -> str:
     """Validate a host name. With a leading ``*.``, it matches all names below it."""
     if text.startswith("*.") and len(text) <= HOST_NAME_MAX:
@@ -102,7 +104,9 @@ def _methods(value: object) -> tuple[str, ...]:
     return tuple(methods)
 
 
-# ---------------------------------------------------------------- fields and parameters
+# Fields and parameters
+
+
 def field_value(value: object) -> str:
     """Validate the value of a header field (RFC 9110 §5.5). It must not contain line breaks."""
     if (

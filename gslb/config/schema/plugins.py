@@ -45,7 +45,9 @@ def suggest(word: str, choices: Iterable[str]) -> str:
     return f"{hint}known: {', '.join(names[:KNOWN_SHOWN_MAX])}{more}"
 
 
-# ---------------------------------------------------------------- errors in nested values
+# Errors in nested values
+
+
 def refusal_at(path: KeyPath, text: str, remedy: str) -> ValidationError:
     """Create an error for the value at ``path``, relative to the value being validated."""
     details = InitErrorDetails(type=refusal(text, remedy), loc=path, input=None)
@@ -68,7 +70,9 @@ def errors_below(error: ValidationError, prefix: KeyPath) -> list[InitErrorDetai
     return details
 
 
-# ---------------------------------------------------------------- building
+# Building
+
+
 def validate(cls: Any, value: Any, context: Any = None) -> Any:
     """Validate ``value`` as a ``cls``, strictly: text is not a number, nor a number a boolean."""
     return adapter_of(cls).validate_json(json.dumps(value), strict=True, context=context)

@@ -139,7 +139,9 @@ def by_family(addresses: Iterable[str]) -> tuple[tuple[str, ...], tuple[str, ...
     return ipv4, ipv6
 
 
-# ---------------------------------------------------------------- the balancer
+# The balancer
+
+
 class RegistrySection(Section):
     """A node's database of servers added at run time, and of traffic samples."""
 
@@ -233,7 +235,9 @@ class BalancerSection(Section):
     )
 
 
-# ---------------------------------------------------------------- a balancer that is not ours
+# A balancer that is not ours
+
+
 def _check(value: Any, info: ValidationInfo) -> CheckRule:
     if not isinstance(value, Mapping):
         raise refusal(

@@ -66,7 +66,9 @@ NewPath = Annotated[str, AfterValidator(_new_path), Hint("path")]
 Prefix = Annotated[str, AfterValidator(_prefix), Hint("path")]
 
 
-# ---------------------------------------------------------------- redirects and fixed responses
+# Redirects and fixed responses
+
+
 def _location_template(text: str) -> str:
     if len(text) > URL_MAX:
         raise refusal("this is longer than a URL may be", f"write at most {URL_MAX} characters")
@@ -167,7 +169,9 @@ class RespondSection(Section):
         )
 
 
-# ---------------------------------------------------------------- rewrites and header edits
+# Rewrites and header edits
+
+
 class RewriteSection(Section):
     """Changes the path for the server; the query stays."""
 

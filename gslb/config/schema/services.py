@@ -226,7 +226,8 @@ class ServiceSection(Section):
     )
 
 
-# ---------------------------------------------------------------- records of zones
+# Records of zones
+
 _OWNER_LABEL = re.compile(r"[a-z0-9_]([a-z0-9_/-]{0,61}[a-z0-9_])?")
 
 
@@ -304,7 +305,9 @@ class RecordSection(Section):
     )
 
 
-# ---------------------------------------------------------------- dynamic updates
+# Dynamic updates
+
+
 def _owner_pattern(text: str) -> str:
     _owner(text.replace("*", "x"))
     return text.lower()

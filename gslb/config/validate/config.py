@@ -120,7 +120,9 @@ def _config(
     return Config.model_construct(**fields, regions=models, zone_images=zones, zone_notes=notes)
 
 
-# ---------------------------------------------------------------- helpers
+# Helpers
+
+
 def _check_unique(document: Document, path: KeyPath, values: Sequence[str], kind: str) -> None:
     seen: dict[str, int] = {}
     for index, value in enumerate(values):
@@ -170,7 +172,9 @@ def _check_listens(
         seen.append((path, listen))
 
 
-# ---------------------------------------------------------------- regions
+# Regions
+
+
 def _check_regions(regions: Sequence[Source[RegionFile]]) -> None:
     """Report names and URLs that two regions share."""
     names: dict[str, Source[RegionFile]] = {}
@@ -344,7 +348,9 @@ def _check_limits(document: Document, balancer: BalancerSection, limits: frozens
         _check_known(document, ("balancer", "pools", name, "limits"), pool.limits, "limit", limits)
 
 
-# ---------------------------------------------------------------- the cluster
+# The cluster
+
+
 def _check_geo(document: Document, cluster: ClusterFile, regions: set[str], *, files: bool) -> None:
     for network, correction in cluster.geo.corrections.items():
         _check_network(document, ("geo", "corrections"), network)

@@ -55,7 +55,9 @@ def check_reachability(
                 _check_service(main.document, cluster, name, region, has_keys=has_keys)
 
 
-# ---------------------------------------------------------------- URLs and listeners
+# URLs and listeners
+
+
 def _url_conflict(
     region: RegionFile, url: str, ca: str | None, *, has_keys: bool, by_nodes: bool = True
 ) -> Conflict | None:
@@ -184,7 +186,9 @@ def _certificate_conflict(
     return f"whose certificate nodes can't verify ({error.verify_message})", remedy
 
 
-# ---------------------------------------------------------------- services
+# Services
+
+
 def _check_service(
     document: Document, cluster: ClusterFile, name: str, region: RegionFile, *, has_keys: bool
 ) -> None:
@@ -266,7 +270,9 @@ def _check_conflict(
     return _with_listener(listener, url, conflict)
 
 
-# ---------------------------------------------------------------- pools
+# Pools
+
+
 def _check_pools(document: Document, balancer: BalancerSection) -> None:
     """Report checks of the type ``tls`` that no server of the pool can pass."""
     # The clients of TCP listeners may speak TLS with the servers.

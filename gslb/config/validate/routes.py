@@ -65,7 +65,9 @@ def _pools_named(route: RouteSection) -> Iterator[tuple[KeyPath, str]]:
         yield ("mirror", "pool"), route.mirror.pool
 
 
-# ---------------------------------------------------------------- routes that are never reached
+# Routes that are never reached
+
+
 def _unreachable(
     document: Document, balancer: BalancerSection, aliases: Mapping[str, str]
 ) -> Iterator[tuple[int, int]]:

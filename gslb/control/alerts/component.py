@@ -202,7 +202,8 @@ class AlertManager(Component):
             alerts=[replace(event, link=link(dashboard_url, event)) for event in events],
         )
 
-    # ------------------------------------------------------------ reports between nodes
+    # Reports between nodes
+
     def _on_sent(self, receiver: str, notification: Notification) -> None:
         """Record that a receiver has accepted a notification."""
         self._deduplicator.mark_sent(receiver, notification.alerts, self._context.unix_s())
@@ -233,7 +234,8 @@ class AlertManager(Component):
             )
             self._save()
 
-    # ------------------------------------------------------------ silence
+    # Silence
+
     def silence(self, body: SilenceRequest) -> SilenceResponse:
         """Start a silence, or end those of exactly this rule. Raises ChangeRefused."""
         response = self._set_silence(self._silences, body)
@@ -288,7 +290,8 @@ class AlertManager(Component):
         }
         self._context.directory.save("alerts", to_json(state) | self._context.clock.mark())
 
-    # ------------------------------------------------------------ status and metrics
+    # Status and metrics
+
     def describe(self) -> AlertsStatus:
         alerts = self._alerts.describe(time.monotonic())
         return AlertsStatus([alert for alert in alerts if alert.has_fired])

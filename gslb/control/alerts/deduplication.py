@@ -1,4 +1,4 @@
-"""Sends each alert once for the whole cluster, although all nodes know it. Core.
+"""Sends each alert once for the whole cluster, although all nodes know it.
 
 Nodes share what they have sent to each receiver. If a receiver doesn't know the current state of an
 alert, the first node sends it: edges come first, then region nodes, each in the order of their
@@ -92,7 +92,8 @@ class AlertDeduplicator:
             if len(self._sent) > SENT_MAX:
                 del self._sent[next(iter(self._sent))]
 
-    # ------------------------------------------------------------ sending
+    # Sending
+
     def _rank(self, now: float, fresh_s: float = FRESH_S) -> int:
         """Return the number of nodes that come before this one."""
         return sum(peer < self._own_key and now - at <= fresh_s for peer, at in self._peers.items())
@@ -159,7 +160,8 @@ class AlertDeduplicator:
             for key, sent in self._sent.items()
         )
 
-    # ------------------------------------------------------------ reports and persistence
+    # Reports and persistence
+
     def report(self, now: float, unix_s: float) -> list[SentNotification]:
         """Drop expired entries, and return the notifications that this node has sent.
 

@@ -1,4 +1,4 @@
-"""Formats notifications for Slack, PagerDuty and Alertmanager. Pure.
+"""Formats notifications for Slack, PagerDuty and Alertmanager.
 
 The results stay within the limits of these services, and contain no markup. The texts of a
 notification may come from a hostile server.

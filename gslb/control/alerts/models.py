@@ -32,7 +32,9 @@ class AlertState(StrEnum):
     ENDING = "ending"
 
 
-# ---------------------------------------------------------------- notifications
+# Notifications
+
+
 @dataclass(frozen=True, slots=True)
 class AlertEvent:
     """The state of an alert, as receivers get it.
@@ -84,7 +86,9 @@ class Notification:
     alerts: Sequence[AlertEvent]
 
 
-# ---------------------------------------------------------------- admin API
+# Admin API
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AlertSummary:
     """An alert that is pending, firing or ending."""
@@ -141,7 +145,9 @@ class AlertsStatus:
     alerts: Annotated[Sequence[AlertSummary], doc("the alerts that are firing or ending")] = ()
 
 
-# ---------------------------------------------------------------- reports
+# Reports
+
+
 class SentNotification(NamedTuple):
     """The last notification that a receiver got about an alert.
 

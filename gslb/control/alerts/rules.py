@@ -1,4 +1,4 @@
-"""The states of alerts: pending, firing, resolved. Each change gives one event. Pure.
+"""The states of alerts: pending, firing, resolved. Each change gives one event.
 
                  the problem holds           for `for_s`
      (nothing) ───────────────> pending ─────────────────> firing
@@ -274,7 +274,8 @@ class Alerts:
             )
         return summaries
 
-    # ------------------------------------------------------------ persistence
+    # Persistence
+
     def dump(self, now: float) -> list[SavedAlert]:
         """Return the alerts that have fired, for `restore` after a restart."""
         return [

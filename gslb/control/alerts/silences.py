@@ -1,4 +1,4 @@
-"""Silences: alert rules that send no notifications for a while. Core.
+"""Silences: alert rules that send no notifications for a while.
 
 An operator can set a silence at any node. Nodes share them, and the newest silence of a rule wins
 (common/lww_map.py). A silence that has ended remains as a tombstone for a day.

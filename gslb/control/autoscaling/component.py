@@ -94,7 +94,8 @@ class Autoscaler(Component):
         context.directory.restore("scaling", self._restore)
         registry.removed.connect(self._on_server_removed)
 
-    # ------------------------------------------------------------ lifecycle
+    # Lifecycle
+
     def configure(self, plan: Plan) -> None:
         """Apply a Plan. A pool whose rule is unchanged keeps its measurements."""
         self._balancer = plan.balancer
@@ -204,7 +205,8 @@ class Autoscaler(Component):
         """Mark a call as interrupted, unless the reconciler has received its result."""
         reconciler.interrupted(action, time.monotonic())
 
-    # ------------------------------------------------------------ the registry
+    # The registry
+
     async def _change_registry(self, pool: str, actions: Iterable[ScalingAction]) -> None:
         """Register, drain and remove machines. The reconciler repeats actions that fail."""
         for action in actions:
@@ -245,7 +247,8 @@ class Autoscaler(Component):
             reconciler.journal.mark_terminating(machine, time.monotonic(), dismissed=True)
             self._save()
 
-    # ------------------------------------------------------------ the driver
+    # The driver
+
     async def _call(self, pool: str, action: ScalingAction) -> None:
         """Call the driver, and pass the result to the reconciler."""
         reconciler = self._pools[pool]
@@ -302,7 +305,8 @@ class Autoscaler(Component):
                 event, "failed", f"{machine.server_id} is not terminated yet: {failure}"
             )
 
-    # ------------------------------------------------------------ state and events
+    # State and events
+
     def _restore(self, document: JsonObject) -> None:
         """Read the journals that `_save` wrote."""
         state = from_json(SavedScaling, document)
@@ -358,7 +362,8 @@ class Autoscaler(Component):
             extra={"reason": event.reason or "", "outcome": outcome},
         )
 
-    # ------------------------------------------------------------ status and metrics
+    # Status and metrics
+
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
         """Report pools that can't be scaled, and servers that gslb didn't start."""
         region = self._context.region

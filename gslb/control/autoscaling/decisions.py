@@ -1,4 +1,4 @@
-"""Decides when a pool needs more or fewer servers. Core.
+"""Decides when a pool needs more or fewer servers.
 
 The decision depends on the mean load over a window, upper and lower thresholds, and cooldowns.
 Control measures a pool once a second and calls `decide`.

@@ -1,4 +1,4 @@
-"""The journal of a pool's start requests, and of the machines that they started. Core.
+"""The journal of a pool's start requests, and of the machines that they started.
 
 A machine is a server that the driver has started for this node. Control saves the journal before
 every call to the driver, so machines that a slow driver or a crash leaves behind can be recovered:
@@ -56,7 +56,8 @@ class MachineJournal:
         """Return a new id for a call at the Unix time `at`."""
         return f"{self.name}/{iso_time(at)}/{next(self._serial)}"
 
-    # ------------------------------------------------------------ queries
+    # Queries
+
     def running(self) -> Iterator[Machine]:
         """Yield the machines that have not been terminated."""
         return (machine for machine in self.machines.values() if not machine.terminated)
@@ -101,7 +102,8 @@ class MachineJournal:
         settled = (request for request in self.start_requests.values() if not request.is_open)
         return {server_id for request in settled for server_id in request.replaces}
 
-    # ------------------------------------------------------------ start requests
+    # Start requests
+
     def add_request(self, count: int, at: float, now: float) -> StartRequest:
         """Add a request for `count` servers at the Unix time `at`."""
         request = StartRequest(self.new_id(at), count, at, now)
@@ -217,7 +219,8 @@ class MachineJournal:
     def _surplus(request: StartRequest) -> str:
         return f"only {request.count} were requested" if request.found >= request.count else ""
 
-    # ------------------------------------------------------------ other nodes of the region
+    # Other nodes of the region
+
     def learn(self, start_requests: Iterable[PeerStartRequest], now: float) -> None:
         """Add the requests of other nodes, to recognize their servers in the driver's list."""
         for request in start_requests:
@@ -253,7 +256,8 @@ class MachineJournal:
             if machine.terminating
         ]
 
-    # ------------------------------------------------------------ the driver's list
+    # The driver's list
+
     def record_list(
         self,
         servers: Sequence[OfferedServer],
@@ -369,7 +373,8 @@ class MachineJournal:
                 del self.machines[machine.server_id]
                 self.changed = True
 
-    # ------------------------------------------------------------ removing machines
+    # Removing machines
+
     def mark_terminating(self, machine: Machine, until: float, *, dismissed: bool = False) -> None:
         """Mark a machine for removal.
 
@@ -400,7 +405,8 @@ class MachineJournal:
             machine.tries = 0
         self.changed = True
 
-    # ------------------------------------------------------------ serialization
+    # Serialization
+
     def dump(self, now: float) -> SavedJournal:
         """Return a copy of the journal to save.
 

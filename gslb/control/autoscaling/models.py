@@ -1,4 +1,4 @@
-"""The value types of autoscaling: servers, start requests, and the reports of peers. Core.
+"""The value types of autoscaling: servers, start requests, and the reports of peers.
 
 A machine is a server that a driver has started. machine_journal.py keeps requests and machines.
 """

@@ -1,4 +1,4 @@
-"""Computes the actions that give a pool the servers that it needs. Core.
+"""Computes the actions that give a pool the servers that it needs.
 
 Once a second, control passes in a `PoolView` and receives actions. They follow from comparing the
 journal with that view: a machine that is missing from the pool is registered, an unneeded machine
@@ -116,7 +116,8 @@ class Reconciler:
             # The driver may still be processing the call that control was waiting for.
             request.retry_at = now + self.rule.driver.timeout_s
 
-    # ------------------------------------------------------------ deciding
+    # Deciding
+
     def decide(self, view: PoolView, now: float) -> list[ScalingAction]:
         """Return the actions to perform now.
 
@@ -224,7 +225,8 @@ class Reconciler:
             return f"no server of the last start request has passed a health check: {last.id}"
         return ""
 
-    # ------------------------------------------------------------ actions from the journal
+    # Actions from the journal
+
     def _listings(self, now: float) -> Iterator[ScalingAction]:
         """Request a list periodically, and more often while it is expected to change."""
         if self._list_failures:
@@ -293,7 +295,8 @@ class Reconciler:
                 machine.retry_at = now + RETRY_S
                 yield ScalingAction("remove", machines=(machine,))
 
-    # ------------------------------------------------------------ scaling up and down
+    # Scaling up and down
+
     def _scale(self, now: float) -> Iterator[ScalingAction]:
         last = self.journal.last_request()
         if last is None or last.passed:  # otherwise a new server is still starting
@@ -389,7 +392,8 @@ class Reconciler:
         """
         return self.rule.max + self.rule.step.up - self.journal.total(self._view.servers)
 
-    # ------------------------------------------------------------ responses of the driver
+    # Responses of the driver
+
     def _refusal(self, address: Address) -> str:
         """Return why a machine can't have this address; "" if it can."""
         if is_own_address(*address, self._view.own):
@@ -440,7 +444,8 @@ class Reconciler:
         if action.verb == "list" and self._listing:
             self.list_failed("interrupted", now)
 
-    # ------------------------------------------------------------ status
+    # Status
+
     def problems(self) -> list[str]:
         """Return a message for each problem that needs an operator."""
         problems = [self.check_problem] if self.check_problem else []

@@ -48,7 +48,8 @@ class RegionPeers:
         # The peers when the store was last reachable. They are saved on disk.
         self.known: tuple[str, ...] = ()
 
-    # ------------------------------------------------------------ reports
+    # Reports
+
     def report(
         self, pools: Mapping[str, Reconciler], loads: Mapping[str, tuple[float, float]]
     ) -> dict[str, JsonObject]:
@@ -86,7 +87,8 @@ class RegionPeers:
             if report.node in self._peers or len(self._peers) < PEERS_MAX:
                 self._peers[report.node] = _Peer(now, pools)
 
-    # ------------------------------------------------------------ queries
+    # Queries
+
     def problem(self, now: float) -> str:
         """Expire silent peers, update `known`, and return why the peers may be incomplete.
 

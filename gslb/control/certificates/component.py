@@ -207,7 +207,8 @@ class CertificateWatcher(Component):
                 expiry = _describe_expiry(left_s)
                 log.warning("the certificate %s %s: renew it", pair.certificate, expiry)
 
-    # ------------------------------------------------------------ for operators
+    # For operators
+
     def _in_use(self) -> Iterator[tuple[str, str, CertificateInfo]]:
         """Yield the user, the name and the contents of a certificate, for each of its uses."""
         for pair, users in self._users.items():

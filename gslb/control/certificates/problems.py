@@ -1,4 +1,4 @@
-"""Certificates that expire soon, or have expired. Pure."""
+"""Certificates that expire soon, or have expired."""
 
 from __future__ import annotations
 

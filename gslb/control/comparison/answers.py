@@ -1,4 +1,4 @@
-"""Calculates the answers that a Plan gives to a sample of clients if all regions are up. Pure.
+"""Calculates the answers that a Plan gives to a sample of clients if all regions are up.
 
 The clients of a service are the subnets that have queried it recently (see recent_clients.py). If
 these are unknown, a sample that is spread evenly over the IPv4 address space is used. That sample

@@ -1,4 +1,4 @@
-"""Compares two Plans: which clients move to another region, and which names lose answers. Pure."""
+"""Compares two Plans: which clients move to another region, and which names lose answers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Recent client subnets by service, so that comparisons reflect where the clients are. Pure.
+"""Recent client subnets by service, so that comparisons reflect where the clients are.
 
 A subnet is stored as a client unit (see steering/hashing.py), so no client's address is kept.
 """

@@ -1,4 +1,4 @@
-"""Prepares Statuses for a comparison that shows which clients a change moves. Pure."""
+"""Prepares Statuses for a comparison that shows which clients a change moves."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Finds the clients that a change of Status moves between regions, by country. Pure.
+"""Finds the clients that a change of Status moves between regions, by country.
 
 The clients are the subnets of recent DNS queries (see control/comparison/recent_clients.py).
 """

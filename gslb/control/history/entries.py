@@ -1,4 +1,4 @@
-"""Stored events: their timestamps, their encoding in Redis, and the grouping of duplicates. Core.
+"""Stored events: their timestamps, their encoding in Redis, and the grouping of duplicates.
 
 An event is identified by its node, the boot of its host (`boot`) and the time since then
 (`tick_us`). It therefore counts once, however often and through however many Redis servers it
@@ -155,7 +155,9 @@ def _details(details: Mapping[str, str]) -> dict[str, str]:
     }
 
 
-# ---------------------------------------------------------------- encoding in Redis
+# Encoding in Redis
+
+
 def encode(node: str, entries: Sequence[Entry], signer: Signer) -> bytes:
     """Return a signed batch of events.
 
@@ -233,7 +235,9 @@ def _parse_entry(node: str, row: object, now_ms: int) -> Entry | None:
     return entry
 
 
-# ---------------------------------------------------------------- filtering and grouping
+# Filtering and grouping
+
+
 def concerns(name: str, entry: Entry) -> bool:
     """Return whether an event is about a region, service, pool, server or node, or a part of it."""
     names = {entry.subject, *re.split(r"[/@ ]", entry.subject)}

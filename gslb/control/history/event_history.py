@@ -87,7 +87,8 @@ class EventHistory(SharedHistory[Entry]):
         self._collect_from = 0.0
         await super().stop()
 
-    # ------------------------------------------------------------ replication
+    # Replication
+
     def _encode(self, rows: Sequence[Entry]) -> tuple[tuple[str, bytes], str]:
         batch = first_batch(rows)
         node = self._context.node
@@ -102,7 +103,8 @@ class EventHistory(SharedHistory[Entry]):
     def _received(self, rows: Sequence[Entry]) -> None:
         self._clock.receive(rows)
 
-    # ------------------------------------------------------------ status, metrics and queries
+    # Status, metrics and queries
+
     def describe(self) -> HistoryStatus:
         return HistoryStatus(HistoryStorage(self.storage_error, self.dropped))
 

@@ -17,7 +17,9 @@ READ_MAX = 5_000  # the highest `limit`
 UNUSUAL_MAX = 10  # findings in a report
 
 
-# ---------------------------------------------------------------- queries
+# Queries
+
+
 class PeriodQuery(QueryModel):
     """A time range, in the formats that period.py parses."""
 
@@ -37,7 +39,9 @@ class EventsQuery(PeriodQuery):
     ] = "no"
 
 
-# ---------------------------------------------------------------- GET /events
+# GET /events
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EventResponse:
     """A change of state, or an operator's action."""
@@ -64,7 +68,9 @@ class EventsResponse:
     storage_error: Annotated[str | None, doc("why this node can't store its history, if it can't")]
 
 
-# ---------------------------------------------------------------- GET /history
+# GET /history
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ServiceImpact:
     """A period in which a noticeable share of a service's requests failed."""
@@ -135,7 +141,9 @@ class HistoryResponse(EventsResponse):
     ]
 
 
-# ---------------------------------------------------------------- GET /timeline
+# GET /timeline
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TimelineResponse:
     """Time series of the traffic. Each has a value for each of `times`; null means unknown."""
@@ -152,7 +160,9 @@ class TimelineResponse:
     regions: Annotated[Mapping[str, Sequence[float | None]], doc("requests a second, by region")]
 
 
-# ---------------------------------------------------------------- GET /status
+# GET /status
+
+
 @dataclass(frozen=True, slots=True)
 class HistoryStorage:
     """The state of the database of events."""
@@ -168,7 +178,9 @@ class HistoryStatus:
     history: HistoryStorage = field(default_factory=HistoryStorage)
 
 
-# ---------------------------------------------------------------- reports
+# Reports
+
+
 @dataclass(frozen=True, slots=True)
 class UnusualRow:
     """Unusual traffic of a service in the sender's region. See Unusual in problems.py."""

@@ -1,4 +1,4 @@
-"""Parses the times that users enter: `03:00`, `2h`, or an ISO 8601 time. Core."""
+"""Parses the times that users enter: `03:00`, `2h`, or an ISO 8601 time."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Detects services with unusual traffic in a region. Pure.
+"""Detects services with unusual traffic in a region.
 
 The current traffic must differ clearly both from an hour ago and from the same time a week ago,
 so daily and weekly patterns aren't reported. More requests alone are not a problem: an email to

@@ -129,7 +129,8 @@ class RowTable(SqliteFile, Generic[R]):
             f"{self.path} has a row that can't be read: {error}", corrupt=True
         )
 
-    # ------------------------------------------------------------ replication
+    # Replication
+
     def newest_key(self, node: str) -> str:
         """Return the key of the last row that was added for a node, or "" if there is none."""
         query = f"SELECT {self.key} FROM {self.table} WHERE node = ? ORDER BY number DESC LIMIT 1"  # noqa: S608 - ours

@@ -111,7 +111,8 @@ class SharedHistory(Component, Generic[R]):
     def _received(self, rows: Sequence[R]) -> None:
         """Handle rows that were read from Redis."""
 
-    # ------------------------------------------------------------ lifecycle
+    # Lifecycle
+
     async def run(self) -> None:
         """Write new rows and exchange them with each Redis, until cancelled."""
         self._redis = self._redis or self._open_redis()
@@ -171,7 +172,8 @@ class SharedHistory(Component, Generic[R]):
             await self._handle_failure(error)
             return default
 
-    # ------------------------------------------------------------ storage
+    # Storage
+
     def _put(self, row: R) -> None:
         """Queue a row of this node for the disk."""
         self._pending.append(row)
@@ -223,7 +225,8 @@ class SharedHistory(Component, Generic[R]):
             with contextlib.suppress(DatabaseUnavailable):
                 await self.in_thread(self._table.delete)
 
-    # ------------------------------------------------------------ replication
+    # Replication
+
     async def _share(self, redis: RedisMessages) -> None:
         """Exchange rows with one Redis, until cancelled."""
         is_up = True
@@ -293,7 +296,8 @@ class SharedHistory(Component, Generic[R]):
                 return stored
         return pending
 
-    # ------------------------------------------------------------ unreachable nodes
+    # Unreachable nodes
+
     def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
         self._reported_at.update({report.node: now for report in reports})
         if len(self._reported_at) > NODES_MAX:

@@ -1,4 +1,4 @@
-"""Summarizes a time range: its failed requests, traffic, problems and overrides. Core."""
+"""Summarizes a time range: its failed requests, traffic, problems and overrides."""
 
 from __future__ import annotations
 

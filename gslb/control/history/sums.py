@@ -1,4 +1,4 @@
-"""The traffic of a node in one minute or hour, and its encoding in Redis and on disk. Core.
+"""The traffic of a node in one minute or hour, and its encoding in Redis and on disk.
 
 A region node counts the requests of each service (COUNTED). An edge counts the answers for each
 service by region. A row has a list of numbers for each column, and its labels name the columns and
@@ -266,7 +266,9 @@ def read(node: str, at_s: int, labels: Labels, data: bytes) -> Sums | None:
     return Sums(node, at_s, labels, counts, times)
 
 
-# ---------------------------------------------------------------- aggregation
+# Aggregation
+
+
 def added(rows: Sequence[Sums], node: str, at_s: int) -> Sums | None:
     """Add up rows. Return None if they have no columns.
 

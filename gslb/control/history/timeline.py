@@ -1,4 +1,4 @@
-"""Turns the traffic of a time range into series for the dashboard's timeline. Core."""
+"""Turns the traffic of a time range into series for the dashboard's timeline."""
 
 from __future__ import annotations
 

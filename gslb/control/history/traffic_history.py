@@ -93,7 +93,8 @@ class TrafficHistory(Component):
             if sums is not None:
                 await self._hours.add(sums)
 
-    # ------------------------------------------------------------ unusual traffic
+    # Unusual traffic
+
     async def _find_unusual(self, at_s: int) -> list[Unusual]:
         """Compare the last minutes before `at_s` that all nodes have sent with the past."""
         last_s = at_s - DELAY_MINUTES * MINUTE_S

@@ -65,7 +65,8 @@ class BreakerControl(Component):
             breakers.configure(self._pools[name], now)
         self._panic_checked_for = None
 
-    # ------------------------------------------------------------ evidence
+    # Evidence
+
     def _receive_outcomes(self, slot: int, message: Outcomes) -> None:
         """Record a worker's outcomes. If a breaker changes, make a new Status at once."""
         del slot
@@ -102,7 +103,8 @@ class BreakerControl(Component):
                 if not self._publisher.send_to(grant.owner, message):
                     breakers.cancel(grant)
 
-    # ------------------------------------------------------------ results
+    # Results
+
     def states(self) -> dict[str, BreakerState]:
         """Return the state of each breaker by `pool/server id`, as in `Status.breakers`."""
         return {
@@ -157,7 +159,8 @@ class BreakerControl(Component):
                 emit(log, "pool", name, state, text, reason=reason)
         self._panic = by_pool
 
-    # ------------------------------------------------------------ status and metrics
+    # Status and metrics
+
     def describe(self) -> BreakersSection:
         """Return the breakers that aren't closed, and the pools that have a panic threshold."""
         now = time.monotonic()

@@ -126,7 +126,8 @@ class NameServerMonitor(Component):
             views[self._context.node] = self._own_views
         return silent_name_servers(self._zone, views)
 
-    # ------------------------------------------------------------ reports between nodes
+    # Reports between nodes
+
     def report(self) -> Mapping[str, Sequence[NameServerRow]]:
         if self._isolated():
             return {}

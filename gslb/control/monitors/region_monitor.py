@@ -168,7 +168,8 @@ class RegionMonitor(Component):
             elif old_addresses[name] != [*self.targets[name].trackers]:
                 self._view_changed(False)
 
-    # ------------------------------------------------------------ evidence
+    # Evidence
+
     def record_probe(
         self, key: Hashable, ok: bool, reason: str, body: bytes | None, now: float
     ) -> None:
@@ -242,7 +243,8 @@ class RegionMonitor(Component):
             if status.state is State.DOWN
         }
 
-    # ------------------------------------------------------------ evaluation
+    # Evaluation
+
     def evaluate(
         self, now: float, overrides: Mapping[str, tuple[State, str]]
     ) -> Mapping[str, RegionStatus]:
@@ -348,7 +350,8 @@ class RegionMonitor(Component):
         uptimes = self.health.uptimes.saved_state(time.monotonic(), time.time())
         return SavedRegions(dict(self.health.last_good), uptimes)
 
-    # ------------------------------------------------------------ problems
+    # Problems
+
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
         status = snapshot.status
         is_edge = self._context.role == "edge"
@@ -378,7 +381,8 @@ class RegionMonitor(Component):
         if not snapshot.is_starting:
             yield from fences_down(services, status)
 
-    # ------------------------------------------------------------ status and metrics
+    # Status and metrics
+
     def _excluded_addresses_text(self, name: str) -> str:
         """Return a suffix for a region's reason that lists the addresses omitted from answers."""
         excluded = self.targets[name].excluded() if name in self.targets else {}

@@ -10,8 +10,9 @@ from gslb.health.evidence import RegionEvidence
 from gslb.model import BreakerPhase, State
 from gslb.model.keys import doc
 
+# Regions
 
-# ---------------------------------------------------------------- regions
+
 @dataclass(frozen=True, slots=True)
 class MonitoredRegion:
     """The state of a region, as this node sees it."""
@@ -74,7 +75,9 @@ class CapacityShareSection:
     capacity_share: OwnCapacityShare = field(default_factory=OwnCapacityShare)
 
 
-# ---------------------------------------------------------------- services
+# Services
+
+
 @dataclass(frozen=True, slots=True)
 class ServiceCheckSummary:
     """The health checks of services. Each service has one for each of its regions."""
@@ -110,7 +113,9 @@ class LeadersSection:
     leaders: Annotated[Mapping[str, ServiceLeader], doc("by service")] = field(default_factory=dict)
 
 
-# ---------------------------------------------------------------- servers
+# Servers
+
+
 @dataclass(frozen=True, slots=True)
 class AgentStatus:
     """The last reply of a server's agent."""

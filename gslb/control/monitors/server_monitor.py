@@ -161,7 +161,8 @@ class ServerMonitor(Component):
                 )
         self.probes.runner.set_targets(server_targets(plan.balancer.pools.values()))
 
-    # ------------------------------------------------------------ evidence
+    # Evidence
+
     def _record_result(
         self, key: Hashable, ok: bool, reason: str, body: bytes | None, now: float
     ) -> None:
@@ -193,7 +194,8 @@ class ServerMonitor(Component):
     def _is_changing(self, key: Hashable) -> bool:
         return self._watched[str(key)].tracker.changing
 
-    # ------------------------------------------------------------ evaluation
+    # Evaluation
+
     def evaluate(self, overrides: Mapping[str, tuple[State, str]]) -> Mapping[str, State]:
         """Return the state of every server that isn't up, by `pool/server id`.
 
@@ -252,7 +254,8 @@ class ServerMonitor(Component):
                 "%d more servers changed their state: see gslb servers", len(logged) - LOGGED_MAX
             )
 
-    # ------------------------------------------------------------ problems
+    # Problems
+
     def failing(self) -> dict[str, str]:
         """Return the servers that are forced up although their checks fail, with the errors."""
         errors = {}
@@ -308,7 +311,8 @@ class ServerMonitor(Component):
                     fenced=fenced,
                 )
 
-    # ------------------------------------------------------------ status and metrics
+    # Status and metrics
+
     def has_servers(self) -> bool:
         """Return whether this node could serve its region's clients, even while it drains."""
         return self._balancer is not None and has_servers(self._balancer, self._publisher.status)

@@ -126,7 +126,8 @@ class ServiceMonitor(Component):
         }
         self.probes.runner.set_targets(targets)
 
-    # ------------------------------------------------------------ evidence
+    # Evidence
+
     def _record_result(
         self, key: Hashable, ok: bool, reason: str, body: bytes | None, now: float
     ) -> None:
@@ -149,7 +150,8 @@ class ServiceMonitor(Component):
     def report(self) -> Mapping[str, JsonObject]:
         return {SERVICE_CHECKS.name: self.health.report()} if self.health.options else {}
 
-    # ------------------------------------------------------------ evaluation
+    # Evaluation
+
     def evaluate(self, regions: Mapping[str, RegionStatus], now: float) -> dict[str, RegionStatus]:
         """Return `Status.services` according to the checks alone, and log the changes."""
         if not self.health.options:

@@ -177,7 +177,8 @@ class TargetNames(Component):
             {name: json_fields(resolved) for name, resolved in cached.items() if resolved.at},
         )
 
-    # ------------------------------------------------------------ addresses
+    # Addresses
+
     def addresses(self, region: Region) -> RegionAddresses:
         """Return a region's static addresses, and the usable addresses of its host names."""
         return self._addresses_of(
@@ -230,7 +231,8 @@ class TargetNames(Component):
             f"{name}: {resolved.problem}" for name, resolved in names if resolved.problem
         )
 
-    # ------------------------------------------------------------ status and metrics
+    # Status and metrics
+
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
         """Report the names that can't be resolved."""
         for name, resolved in self.known.items():

@@ -110,7 +110,8 @@ class TrafficMonitor(Component):
             self.compare(*self._measure(), time.monotonic())
             await asyncio.sleep(COMPARE_S)
 
-    # ------------------------------------------------------------ servers
+    # Servers
+
     def compare(
         self,
         old: TrafficSample,
@@ -181,7 +182,8 @@ class TrafficMonitor(Component):
                 self.shared_fault,
             )
 
-    # ------------------------------------------------------------ services
+    # Services
+
     def _build_report(self, old: TrafficSample, new: TrafficSample) -> TrafficReport:
         """Return the traffic summary that `report` sends to the other nodes."""
         window_s = max(new.at - old.at, COMPARE_S)

@@ -1,4 +1,4 @@
-"""Compares what must be equal on all nodes: configuration, keys, GeoIP data and version. Pure.
+"""Compares what must be equal on all nodes: configuration, keys, GeoIP data and version.
 
 Each node reports a summary of itself. A node that differs from the majority is named. Without a
 majority, none is, because nothing shows which one is wrong. Nodes differ for a while during the

@@ -34,7 +34,9 @@ STOPPED_BY: ReportField[str | None] = declare_field(
 )
 
 
-# ---------------------------------------------------------------- GET /status
+# GET /status
+
+
 @dataclass(frozen=True, slots=True)
 class ServiceStateSummary:
     """The state of a service in one region."""

@@ -46,7 +46,8 @@ class NodePresence(Component):
         self._missing: dict[_Site, float] = {}
         self._shared_since: float | None = None  # when the store began to answer
 
-    # ------------------------------------------------------------ reports between nodes
+    # Reports between nodes
+
     def leave(self, author: str = "") -> None:
         """Announce at once that this node is stopping at the request of `author`."""
         self._stopped_by = self._stopped_by or author
@@ -69,7 +70,8 @@ class NodePresence(Component):
         """Return whether another node has announced its stop, and hasn't started since."""
         return node in self._left
 
-    # ------------------------------------------------------------ problems
+    # Problems
+
     def stopped(self) -> set[str]:
         """Return the edges that were stopped on purpose while others run. They cause no page."""
         if not self._running_edges():

@@ -1,4 +1,4 @@
-"""Problems with nodes: missing, lost, different from the others, or short of resources. Pure."""
+"""Problems with nodes: missing, lost, different from the others, or short of resources."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Problems with the processes of one node: behind, replaced, failing or overloaded. Pure."""
+"""Problems with the processes of one node: behind, replaced, failing or overloaded."""
 
 from __future__ import annotations
 

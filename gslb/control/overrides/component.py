@@ -73,7 +73,8 @@ class OverrideControl(Component):
     def _restore(self, saved: JsonObject) -> None:
         self.overrides.restore(saved.get("overrides", ()), *self._context.clock.resume(saved))
 
-    # ------------------------------------------------------------ changes
+    # Changes
+
     def apply(self, change: OverrideChange, target: OverrideTarget, violation: str) -> None:
         """Set or remove an override, save it, and make a new Status.
 
@@ -173,7 +174,8 @@ class OverrideControl(Component):
         emit(log, "failback", target, "pending", text, author=FAILBACK, reason=drain.reason)
         return True
 
-    # ------------------------------------------------------------ among nodes
+    # Among nodes
+
     def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
         changed = False
         for report in reports:
@@ -203,7 +205,8 @@ class OverrideControl(Component):
             "overrides", {"overrides": self.overrides.rows(), **self._context.clock.mark()}
         )
 
-    # ------------------------------------------------------------ effects
+    # Effects
+
     def regions(self) -> dict[str, tuple[State, str]]:
         """Return the forced states by region, each with the reason and its author."""
         return {
@@ -289,7 +292,8 @@ class OverrideControl(Component):
             return 1.0, None
         return override.session_share(now_ms), override.sessions_end_in_s(now_ms)
 
-    # ------------------------------------------------------------ for operators
+    # For operators
+
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
         now_ms = self._context.now_ms()
         active = self.overrides.active(now_ms)

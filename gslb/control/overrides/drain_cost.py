@@ -1,4 +1,4 @@
-"""Finds the users whom a drain would log out, since no region can forward them. Pure.
+"""Finds the users whom a drain would log out, since no region can forward them.
 
 Only the nodes of a `gslb region` forward requests to the region of their session. Where another
 balancer serves a region, nobody knows who is logged in. But an edge knows the networks that

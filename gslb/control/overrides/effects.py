@@ -1,4 +1,4 @@
-"""Applies overrides to the regions, services and servers of a Plan. Pure."""
+"""Applies overrides to the regions, services and servers of a Plan."""
 
 from __future__ import annotations
 

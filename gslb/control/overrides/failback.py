@@ -1,4 +1,4 @@
-"""Decides what stays drained after it has recovered, according to the key `failback`. Pure."""
+"""Decides what stays drained after it has recovered, according to the key `failback`."""
 
 from __future__ import annotations
 

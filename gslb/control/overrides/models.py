@@ -92,7 +92,9 @@ class OverrideRequest(StrictModel):
         )
 
 
-# ---------------------------------------------------------------- responses
+# Responses
+
+
 @dataclass(frozen=True, slots=True)
 class OverrideList:
     """The active overrides, the oldest first."""
@@ -159,7 +161,8 @@ class DrainStatus:
     drain: Annotated[DrainReport | None, doc("null unless this is a draining region node")] = None
 
 
-# ---------------------------------------------------------------- reports
+# Reports
+
 # Other nodes accept a region node's overrides only for its own region: see store/senders.py.
 OVERRIDES: ReportField[tuple[Override, ...]] = declare_field(
     "overrides",

@@ -1,4 +1,4 @@
-"""Overrides that may be forgotten, keep up something unhealthy, or wait for an operator. Pure."""
+"""Overrides that may be forgotten, keep up something unhealthy, or wait for an operator."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The safety rules that an override must not break, unless the operator uses --break-glass. Pure.
+"""The safety rules that an override must not break, unless the operator uses --break-glass.
 
 They are evaluated with what this node knows of the regions, without querying other nodes.
 """

@@ -1,4 +1,4 @@
-"""Checks that an override names something that exists, and that it can have an effect. Pure."""
+"""Checks that an override names something that exists, and that it can have an effect."""
 
 from __future__ import annotations
 

@@ -167,7 +167,8 @@ class Plans(Component):
         """Return what a sample of clients gets with the current Plan. Raises GeoError."""
         return await self.in_thread(partial(sample_answers, self.plan, self.recent.sample()))
 
-    # ------------------------------------------------------------ building Plans
+    # Building Plans
+
     def renew(self) -> None:
         """Build the next Plan of a region node after `rows`, `found` or `weights` has changed."""
         assert self.plan.balancer is not None
@@ -264,7 +265,8 @@ class Plans(Component):
         pools, excluded = without_own(pools, (*self._listening, *admins))
         return replace(balancer, pools=pools, admins=admins), excluded
 
-    # ------------------------------------------------------------ for the rollout
+    # For the rollout
+
     async def read(self, saved: PackedTexts | None = None) -> tuple[Config, PackedTexts]:
         """Load the files on disk, or a `saved` copy, and return the configuration and its texts.
 
@@ -361,7 +363,8 @@ class Plans(Component):
         ):
             self._context.directory.save(STATE_FILE, self.accepted.to_json())
 
-    # ------------------------------------------------------------ for operators
+    # For operators
+
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
         if self.geo.problem:
             services = snapshot.plan.services.values()

@@ -1,4 +1,4 @@
-"""Adds discovered servers, the registry's changes and weights to the configured pools. Pure.
+"""Adds discovered servers, the registry's changes and weights to the configured pools.
 
 The configuration files are never changed: control merges again for every new Plan.
 """

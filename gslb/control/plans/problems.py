@@ -1,4 +1,4 @@
-"""Settings and GeoIP databases that a node can't apply. Pure."""
+"""Settings and GeoIP databases that a node can't apply."""
 
 from __future__ import annotations
 

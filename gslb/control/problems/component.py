@@ -206,7 +206,8 @@ class ProblemList(Component):
         }
         return list(detected.values())
 
-    # ------------------------------------------------------------ persistence
+    # Persistence
+
     def dump(self) -> list[ProblemStart]:
         """Return when this node's problems began, for `restore` after a restart."""
         return [ProblemStart(*key, seen.since_unix_s) for key, seen in self._seen.items()]
@@ -222,7 +223,8 @@ class ProblemList(Component):
             for row in from_json(list[ProblemStart], rows or [])
         }
 
-    # ------------------------------------------------------------ among nodes
+    # Among nodes
+
     def report(self) -> Mapping[str, object]:
         now = time.monotonic()
         keys = [(problem.key, problem.level) for problem in self._own]

@@ -1,4 +1,4 @@
-"""Tracks when counters last changed, for problems that last a while after an incident. Pure."""
+"""Tracks when counters last changed, for problems that last a while after an incident."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Merges the problems that all nodes see into one list for the whole cluster. Pure.
+"""Merges the problems that all nodes see into one list for the whole cluster.
 
 Each node reports its own problems, the worst first. A region node may report problems of its own
 region, and those that belong to no region. An edge may report any problem.
@@ -78,7 +78,9 @@ def worst_first(problems: Iterable[ClusterProblem]) -> list[ClusterProblem]:
     )
 
 
-# ---------------------------------------------------------------- in reports
+# In reports
+
+
 def to_rows(problems: Iterable[ClusterProblem]) -> list[ProblemRow]:
     """Return as many problems as fit into this node's report."""
     rows: list[ProblemRow] = []
@@ -115,7 +117,9 @@ def from_rows(rows: Iterable[ProblemRow], unix_s: float) -> list[ClusterProblem]
     return problems
 
 
-# ---------------------------------------------------------------- the list of the cluster
+# The list of the cluster
+
+
 def names_in(component: str) -> frozenset[str]:
     """Return the names in a component, such as `api` and `eu-west` for `api@eu-west`."""
     return frozenset(_SEPARATORS.split(component)) - {""}

@@ -1,4 +1,4 @@
-"""Links symptoms to their root causes. Only a root cause is listed and sent as an alert. Pure."""
+"""Links symptoms to their root causes. Only a root cause is listed and sent as an alert."""
 
 from __future__ import annotations
 

@@ -124,7 +124,8 @@ class Quotas(Component):
         for bounds in self._bounds.values():
             bounds.set_nodes(len(self._peers) + 1)
 
-    # ------------------------------------------------------------ requests
+    # Requests
+
     def _receive_requests(self, slot: int, message: QuotaRequests) -> None:
         """Reply to a worker at once with the local grants. Those from Redis follow later."""
         now = time.monotonic()
@@ -218,7 +219,8 @@ class Quotas(Component):
             text = "shared rate limits are counted locally"
             emit(log, "limits", "shared", "local", text, reason=reason)
 
-    # ------------------------------------------------------------ status and metrics
+    # Status and metrics
+
     def describe(self) -> QuotasStatus:
         """Return the scope of each limit, and whether it is currently shared."""
         limits = {
@@ -241,7 +243,8 @@ class Quotas(Component):
         for (name, source), count in self.granted.items():
             put("gslb_limit_quotas_total", count, limit=name, source=source)
 
-    # ------------------------------------------------------------ shutdown
+    # Shutdown
+
     async def stop(self) -> None:
         if self._task is not None:
             self._task.cancel()

@@ -1,4 +1,4 @@
-"""Decides when a node may apply a new configuration: after its canary on another node. Pure.
+"""Decides when a node may apply a new configuration: after its canary on another node.
 
 Edges follow the first edge. The nodes of a region follow the first one of them, which follows the
 first node of the first region. No coordinator is needed: the first edge or region is the first one

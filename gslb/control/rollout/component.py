@@ -128,7 +128,8 @@ class Reloads(Component):
     def _pending_version(self) -> str:
         return "" if self._pending is None else self._pending.texts.version
 
-    # ------------------------------------------------------------ reloads
+    # Reloads
+
     async def reload(self, request: ReloadRequest | None = None) -> ReloadResult:
         """Read the files as they are now or later, and apply them or start their canary.
 
@@ -233,7 +234,8 @@ class Reloads(Component):
             reason=reason,
         )
 
-    # ------------------------------------------------------------ canaries
+    # Canaries
+
     async def _reload_with_canary(
         self, config: Config, texts: PackedTexts, *, confirmed: bool
     ) -> ReloadResult:
@@ -317,7 +319,8 @@ class Reloads(Component):
                 self._pending = None
                 self._refuse(error.summary, str(error))
 
-    # ------------------------------------------------------------ rollbacks
+    # Rollbacks
+
     async def roll_back(self, author: str = "") -> ReloadResult:
         """Return to the previous configuration, here and at all nodes with the same version.
 
@@ -372,7 +375,8 @@ class Reloads(Component):
             await self.plans.open_databases(config)
         return await self.plans.apply(config, replace(accepted, current=texts))
 
-    # ------------------------------------------------------------ clients without servers
+    # Clients without servers
+
     async def _check_servers(self, config: Config, texts: PackedTexts) -> None:
         """Raise ConfigError if clients would lose their last server, or did with this version."""
         accepted = self.plans.accepted
@@ -403,7 +407,8 @@ class Reloads(Component):
                 "the previous configuration can't be used any more", extra={"reason": str(error)}
             )
 
-    # ------------------------------------------------------------ among nodes
+    # Among nodes
+
     def _canary_problems(self) -> Iterator[str]:
         """Yield why other nodes must not follow this one to the active configuration."""
         is_isolated = self._context.role == "edge" and self._regions.health.isolated
@@ -438,7 +443,8 @@ class Reloads(Component):
                 latest = Rollback(rollback.version, rollback.at_ms, rollback.author)
                 self._rollback = latest
 
-    # ------------------------------------------------------------ for operators
+    # For operators
+
     def _describe_decision(self, decision: CanaryDecision) -> str:
         if not decision.until_ms:
             return decision.reason

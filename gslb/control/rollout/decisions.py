@@ -1,4 +1,4 @@
-"""Decides what a reload or a rollback does with the versions of the configuration. Pure.
+"""Decides what a reload or a rollback does with the versions of the configuration.
 
 canary.py decides when a node may follow the others, and component.py carries both out.
 """
@@ -29,7 +29,9 @@ class ReloadRequest:
     author: str = ""
 
 
-# ---------------------------------------------------------------- reloads
+# Reloads
+
+
 def canary_order(config: Config, role: str) -> tuple[str, ...]:
     """Return the edges, or the regions that have nodes, in the order of the configuration."""
     return tuple(config.edges if role == "edge" else config.balancers)
@@ -80,7 +82,9 @@ def canary_problems(
         yield "it sees no region up"
 
 
-# ---------------------------------------------------------------- rollbacks
+# Rollbacks
+
+
 def new_rollback(accepted: Accepted, version: str, author: str, now_ms: int) -> Rollback:
     """Return a rollback that is newer than the last one, even if the clock was set back."""
     return Rollback(version, max(now_ms, accepted.rollback.at_ms + 1), author)
@@ -117,7 +121,9 @@ def must_roll_back(accepted: Accepted, pending: str, rollback: Rollback) -> bool
     return accepted.current.version == rollback.version and bool(accepted.previous.version)
 
 
-# ---------------------------------------------------------------- errors
+# Errors
+
+
 def rolled_back_error(directory: str, rollback: Rollback) -> ConfigProblem:
     """Return the error for a configuration that an operator has rolled back."""
     author = rollback.author or "an operator"

@@ -1,4 +1,4 @@
-"""Finds the pools that leave clients without servers after a change of the configuration. Pure."""
+"""Finds the pools that leave clients without servers after a change of the configuration."""
 
 from __future__ import annotations
 

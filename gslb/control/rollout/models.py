@@ -49,7 +49,9 @@ ROLLBACK: ReportField[RollbackReport | None] = declare_field(
 )
 
 
-# ---------------------------------------------------------------- status
+# Status
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConfigurationState:
     """The active configuration of a node, and the state of a new one."""

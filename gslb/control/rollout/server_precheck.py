@@ -142,7 +142,8 @@ class ServerPreCheck:
                 )
             )
 
-    # ------------------------------------------------------------ after a reload
+    # After a reload
+
     def watch(self, for_s: float, *, confirmed: bool = False) -> None:
         """Start to watch the servers, just before a new configuration is applied.
 

@@ -99,7 +99,8 @@ class ServersApi(Component):
     async def _history(self, pool: str, server_id: str) -> ServerMetricsHistory:
         return ServerMetricsHistory(await self._registry.history(ServerKey(pool, server_id)))
 
-    # ------------------------------------------------------------ changes and their previews
+    # Changes and their previews
+
     async def _register(self, body: NewServer) -> Reply[ServerDetails]:
         key = ServerKey(body.pool, body.id)
         is_new = await self._registry.register(key, body.host, body.port, body.changes())

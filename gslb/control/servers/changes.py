@@ -1,4 +1,4 @@
-"""Computes a server's row in the registry after a change at run time. Core.
+"""Computes a server's row in the registry after a change at run time.
 
 Control stores the result. Settings that are omitted keep their value, and None restores the
 configured value. An invalid change raises ChangeRefused, which carries the HTTP status.

@@ -102,7 +102,8 @@ class ServerRegistry(Component):
         self._record_at = time.monotonic()
         self._opening: asyncio.Task[None] | None = None
 
-    # ------------------------------------------------------------ lifecycle
+    # Lifecycle
+
     async def prepare(self) -> None:
         """Load the rows for the first Plan, waiting at most LOAD_S."""
         self._opening = run_once("opening the registry", self._open())
@@ -211,7 +212,8 @@ class ServerRegistry(Component):
             log.info("opened the server registry: %s", self._table.path)
         self.reason = ""
 
-    # ------------------------------------------------------------ changes
+    # Changes
+
     async def register(
         self, key: ServerKey, host: str, port: int, changes: PartialSettings
     ) -> bool:
@@ -346,7 +348,8 @@ class ServerRegistry(Component):
         self._plans.renew()
         log.info("servers changed at run time: plan %d", self._plans.plan.generation)
 
-    # ------------------------------------------------------------ traffic
+    # Traffic
+
     async def _record(self) -> None:
         """Save a sample of each server with new traffic."""
         settings = self._plans.config.balancer_of(self._context.name).registry
@@ -367,7 +370,8 @@ class ServerRegistry(Component):
             mark_saved()
             self._succeeded()
 
-    # ------------------------------------------------------------ status and metrics
+    # Status and metrics
+
     def active_servers(self) -> dict[str, int]:
         """Return the number of servers that accept new requests, by pool."""
         states = self._publisher.status.servers

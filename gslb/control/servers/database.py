@@ -119,7 +119,8 @@ class ServerTable(SqliteFile):
             self.close()
             raise
 
-    # ------------------------------------------------------------ servers
+    # Servers
+
     def put(self, rows: Iterable[Registration]) -> None:
         """Insert rows, or replace those with the same keys, in one transaction."""
         with self._changing() as connection:
@@ -131,7 +132,8 @@ class ServerTable(SqliteFile):
                 "DELETE FROM servers WHERE pool = ? AND server_id = ?", (pool, server_id)
             )
 
-    # ------------------------------------------------------------ metrics
+    # Metrics
+
     def record(self, samples: Iterable[ServerMetrics], oldest: float, rows_max: int) -> None:
         """Add samples, and delete old ones.
 

@@ -73,7 +73,8 @@ class ServerDiscovery(Component):
         """The servers of each pool that has any."""
         return {name: pool.servers for name, pool in self.known.items() if pool.servers}
 
-    # ------------------------------------------------------------ lifecycle
+    # Lifecycle
+
     async def prepare(self) -> None:
         """Put the saved servers into the first Plan."""
         self._plans.found = self.found
@@ -146,7 +147,8 @@ class ServerDiscovery(Component):
                 self._plans.renew()
             await asyncio.sleep(delay_s)
 
-    # ------------------------------------------------------------ state and status
+    # State and status
+
     def _save(self) -> None:
         pools = {
             name: [

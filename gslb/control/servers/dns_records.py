@@ -1,4 +1,4 @@
-"""Converts DNS records to the servers of a pool. Core.
+"""Converts DNS records to the servers of a pool.
 
 Each address, of the name itself or of an SRV target, is a server with the id `host:port`. Weights
 are taken from the SRV records, and their priorities are renumbered from 0 in the same order.

@@ -1,4 +1,4 @@
-"""Lists the configured and the registered servers for the admin API. Core.
+"""Lists the configured and the registered servers for the admin API.
 
 plans/pools.py merges both into the Plan. A row of the registry whose pool or server is no longer
 configured is kept, and listed as an orphan.

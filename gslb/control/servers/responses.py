@@ -105,7 +105,9 @@ class ServerMetricsHistory:
     metrics: Sequence[ServerMetricsSample]
 
 
-# ---------------------------------------------------------------- sections of /status
+# Sections of /status
+
+
 @dataclass(frozen=True, slots=True)
 class SettingDifference:
     """A setting that was changed at run time."""

@@ -99,7 +99,8 @@ class Traffic:
         # A difference can be negative if the cells belonged to another server before.
         return [max(0, count - old) for count, old in changes]
 
-    # ------------------------------------------------------------ the window
+    # The window
+
     def sample(self) -> None:
         """Sample the counters of all pools, at most once in SAMPLE_INTERVAL_S."""
         now = time.monotonic()
@@ -177,7 +178,8 @@ class Traffic:
         for (service, result), cell in series.series("gslb_service_requests_total"):
             self._services.setdefault(service, {})[result] = cell
 
-    # ------------------------------------------------------------ history
+    # History
+
     def unsaved(self, at: float) -> tuple[list[ServerMetrics], Callable[[], None]]:
         """Collect the samples to save at the Unix time `at`.
 

@@ -150,7 +150,8 @@ class SessionSync(Component):
                 table = StickTable(pool.sticky)
             self._tables[name] = table
 
-    # ------------------------------------------------------------ new workers
+    # New workers
+
     def _initial_sessions(self) -> list[Sessions]:
         """Return the most recently renewed sessions, for a new worker."""
         newest = self._newest().items()
@@ -200,7 +201,8 @@ class SessionSync(Component):
                     table.remember(bytes.fromhex(key), server, at)
         self._directory.save("sessions", {})
 
-    # ------------------------------------------------------------ new sessions
+    # New sessions
+
     def _receive_sessions(self, slot: int, message: Sessions) -> None:
         table = self._tables.get(message.pool)
         if table is None:
@@ -236,7 +238,8 @@ class SessionSync(Component):
             for row in rows
         ]
 
-    # ------------------------------------------------------------ lookups
+    # Lookups
+
     def _queue_lookup(self, slot: int, message: WantSessions) -> None:
         """Queue a worker's lookup. Keys that arrive during a query go into the next batch."""
         if len(self._lookups) + len(message.keys) <= WANTED_MAX:

@@ -88,7 +88,8 @@ class AdminView:
             lambda: context.scoreboard.counters, reloads.plans.series, self._gauges
         )
 
-    # ------------------------------------------------------------ endpoints
+    # Endpoints
+
     def status(self) -> JsonObject:
         """Return the state of this node: the fields of all `status_sections`."""
         response = json_fields(self._node_status())
@@ -239,7 +240,8 @@ class AdminView:
         ready = [process.ready for process in self._processes() if process.role == "worker"]
         return Readiness(ok=bool(ready) and all(ready), workers=len(ready), ready=sum(ready))
 
-    # ------------------------------------------------------------ metrics
+    # Metrics
+
     def metrics(self) -> bytes:
         """Return this node's metrics in the Prometheus text format, summed over its workers."""
         put = self._gauges.set

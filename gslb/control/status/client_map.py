@@ -1,4 +1,4 @@
-"""Locates clients and finds their regions, for the dashboard's map and tables. Pure.
+"""Locates clients and finds their regions, for the dashboard's map and tables.
 
 An edge reports one subnet for each location, with the number of recent client subnets there (see
 control/comparison/recent_clients.py). Each node then uses its own Status to find out where these

@@ -91,7 +91,8 @@ class ClientMap(Component):
                 self._own = await asyncio.to_thread(_gathered, self._plans.plan, recent)
             await asyncio.sleep(TICK_S)
 
-    # ------------------------------------------------------------ reports
+    # Reports
+
     def report(self) -> Mapping[str, Sequence[tuple[int, int]]]:
         return {CLIENTS.name: list(self._own.items())} if self._own else {}
 
@@ -107,7 +108,8 @@ class ClientMap(Component):
             if now - received_at < REPORT_TTL_S
         }
 
-    # ------------------------------------------------------------ queries
+    # Queries
+
     @property
     def status(self) -> Status:
         """The current Status, including a region node's own region and the leaders."""

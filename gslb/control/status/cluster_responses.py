@@ -1,4 +1,4 @@
-"""The responses of `GET /cluster` and `GET /nodes`. Pure.
+"""The responses of `GET /cluster` and `GET /nodes`.
 
 A value that no node reports is unknown (None), never zero.
 """
@@ -35,7 +35,9 @@ class ClientImpact:
     unknown: Annotated[Sequence[str], doc("sentences that say where there is no data")] = ()
 
 
-# ---------------------------------------------------------------- traffic
+# Traffic
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RequestStats:
     """The HTTP requests of one or more nodes."""
@@ -149,7 +151,9 @@ class ClusterServerSummary:
     others_not_up: Annotated[int, doc("the servers that are not up, apart from the outliers")]
 
 
-# ---------------------------------------------------------------- nodes
+# Nodes
+
+
 class ClusterNodeState(StrEnum):
     """Whether a node reports.
 
@@ -200,7 +204,9 @@ class ClusterNodesResponse:
     nodes: Annotated[Sequence[ClusterNode], doc("edges first")]
 
 
-# ---------------------------------------------------------------- the cluster
+# The cluster
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterOverride:
     """An active override."""

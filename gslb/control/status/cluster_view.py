@@ -1,4 +1,4 @@
-"""Builds the responses of `GET /cluster` and `GET /nodes` from the last reports of all nodes. Core.
+"""Builds the responses of `GET /cluster` and `GET /nodes` from the last reports of all nodes.
 
 cluster_responses.py defines their types.
 """
@@ -173,7 +173,9 @@ def cluster_view(facts: ClusterFacts) -> ClusterResponse:
     )
 
 
-# ---------------------------------------------------------------- traffic
+# Traffic
+
+
 def _traffic_reports(facts: ClusterFacts) -> Iterator[tuple[str, str, TrafficReport]]:
     """Yield the name, region and traffic of each region node that reports its traffic."""
     for name, node in facts.nodes.items():
@@ -451,7 +453,9 @@ def _server_count(facts: ClusterFacts, count: Callable[[TrafficReport], int]) ->
     return sum(by_region.values())
 
 
-# ---------------------------------------------------------------- nodes
+# Nodes
+
+
 def node_table(facts: ClusterFacts) -> list[ClusterNode]:
     """Return the rows of `GET /nodes`: the recently seen and the missing nodes, edges first."""
     rows = [_node_row(name, node) for name, node in facts.nodes.items()]
@@ -538,7 +542,9 @@ def _data_gaps(facts: ClusterFacts) -> list[_DataGap]:
     return gaps
 
 
-# ---------------------------------------------------------------- texts
+# Texts
+
+
 def percent(share: float) -> str:
     """Format a share as a percentage, such as `4 %` or `0.03 %`."""
     return f"{100 * share:.0f} %" if share >= 0.01 else f"{100 * share:.1g} %"

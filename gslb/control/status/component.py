@@ -203,7 +203,8 @@ class ClusterMonitor(Component):
         nodes = self._nodes(time.monotonic()).values()
         return any(node.region == region and node.is_reporting for node in nodes)
 
-    # ------------------------------------------------------------ health
+    # Health
+
     def _region_facts(self) -> dict[str, RegionFacts]:
         """Return the regions as this node sees them. A node doesn't check its own region."""
         regions = {}

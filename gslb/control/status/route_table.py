@@ -1,4 +1,4 @@
-"""Lists the routes of a region: which requests each one matches, and where it sends them. Core.
+"""Lists the routes of a region: which requests each one matches, and where it sends them.
 
 Everyone with read access sees this table. It therefore omits the values of conditions, which may
 be secrets, and the bodies of fixed responses.

@@ -1,4 +1,4 @@
-"""The table of a region's servers, which its nodes send so that any node can show it. Core."""
+"""The table of a region's servers, which its nodes send so that any node can show it."""
 
 from __future__ import annotations
 

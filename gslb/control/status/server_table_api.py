@@ -128,7 +128,8 @@ class ServerTables(Component):
                 self._copies.append((time.monotonic(), self._registry.traffic.copy()))
             await asyncio.sleep(STEP_S)
 
-    # ------------------------------------------------------------ reports
+    # Reports
+
     def report(self) -> Mapping[str, object]:
         now = time.monotonic()
         self._subscriptions = {
@@ -176,7 +177,8 @@ class ServerTables(Component):
         if not self._received:
             self._unpacked = {}
 
-    # ------------------------------------------------------------ this node's servers
+    # This node's servers
+
     def _rows(self, now: float) -> Iterator[ServerRow]:
         assert self._registry is not None
         latest = self._registry.traffic.servers()
@@ -228,7 +230,8 @@ class ServerTables(Component):
             rows=await _in_turns(row._replace(p95_s=p95_s(row)) for row in table.rows)
         )
 
-    # ------------------------------------------------------------ endpoints
+    # Endpoints
+
     def add_routes(self, api: Operations) -> None:
         api.get(
             "/regions/{name}", "The evidence for a region's state, and its servers", self._region

@@ -194,7 +194,8 @@ class ReportSync(Component):
     async def stop(self) -> None:
         await self.sync.close(farewell=self.farewell)
 
-    # ------------------------------------------------------------ for people and Prometheus
+    # For people and Prometheus
+
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
         node = self._context.node
         now = snapshot.now

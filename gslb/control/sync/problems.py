@@ -1,4 +1,4 @@
-"""Detects problems with the shared store, or with the keys of those who write to it. Pure."""
+"""Detects problems with the shared store, or with the keys of those who write to it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Histograms of response times, as nodes exchange and store them, and their percentiles. Core.
+"""Histograms of response times, as nodes exchange and store them, and their percentiles.
 
 Percentiles can't be averaged: if 90 % of the requests take 10 ms and 10 % take 5 s, the p95 is 5 s,
 but the weighted mean of the two is 0.5 s. Services, nodes and minutes are therefore combined by

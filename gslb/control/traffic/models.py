@@ -32,7 +32,9 @@ Share = Annotated[Quantity, AfterValidator(lambda share: min(share, 1.0))]
 ReportedHistogram = Annotated[list[Count], MaxLen(BUCKETS + 1), Predicate(is_histogram)]
 
 
-# ---------------------------------------------------------------- GET /summary
+# GET /summary
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RequestStatistics:
     """The recent requests of a pool or a region. In a TCP pool, a request is a connection."""
@@ -55,7 +57,9 @@ class TrafficSummary(RequestStatistics):
     pools: Mapping[str, RequestStatistics]
 
 
-# ---------------------------------------------------------------- reports
+# Reports
+
+
 @dataclass(frozen=True, slots=True)
 class ServiceRate:
     """The requests of one service at one node."""

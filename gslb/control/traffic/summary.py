@@ -1,4 +1,4 @@
-"""Summarizes a region's request rate, success rate and percentiles over a sliding window. Core.
+"""Summarizes a region's request rate, success rate and percentiles over a sliding window.
 
 Control samples the workers' counters once a second. A summary is the difference of two samples.
 """

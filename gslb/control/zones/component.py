@@ -230,7 +230,8 @@ class UpdateControl(Component):
             self._zones = zones
         return self._save() if save else True
 
-    # ------------------------------------------------------------ updates
+    # Updates
+
     def _take(self, slot: int, update: DnsUpdate) -> None:
         """Handle an update that a worker has verified. The worker limits the rate of each key."""
         if len(self._tasks) < TASKS_MAX:
@@ -419,7 +420,8 @@ class UpdateControl(Component):
         newest = [self._records.entries.get(record.key, record) for record in records]
         return self._edges.behind(newest, time.monotonic())
 
-    # ------------------------------------------------------------ among edges
+    # Among edges
+
     def _all_edges_report(self) -> bool:
         """Whether all edges of the configuration learn of changes through the store."""
         alive = {self._context.node, *self._edges.alive(time.monotonic())}
@@ -558,7 +560,8 @@ class UpdateControl(Component):
                 ", ".join(regions),
             )
 
-    # ------------------------------------------------------------ metrics
+    # Metrics
+
     def gauge(self, put: Callable[..., None]) -> None:
         put("gslb_dns_update_records", sum(len(zone.names) for zone in self._zones.values()))
 

@@ -1,4 +1,4 @@
-"""Finds the ALIAS targets and host names that must resolve before a new Plan is used. Pure."""
+"""Finds the ALIAS targets and host names that must resolve before a new Plan is used."""
 
 from __future__ import annotations
 

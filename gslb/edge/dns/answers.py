@@ -1,4 +1,4 @@
-"""Finds the records that answer a question, and encodes them. Pure.
+"""Finds the records that answer a question, and encodes them.
 
 `resolve` follows RFC 1034 §4.3.2, with wildcards (RFC 4592), negative answers (RFC 2308) and
 minimal answers to ANY (RFC 8482). For a steered name it sets `Response.steered`, and the responder
@@ -263,7 +263,9 @@ def _chaos(name: bytes, kind: int, node_id: bytes) -> Response:
     return Response(answer=[RRset(name, TXT, 0, (bytes((len(text),)) + text,), CLASS_CH)])
 
 
-# ---------------------------------------------------------------- encoding
+# Encoding
+
+
 @lru_cache(maxsize=HEADS_CACHED)
 def heads(flags: int, answers: int, authorities: int, additionals: int) -> tuple[bytes, ...]:
     """Encode bytes 2 to 12 of the header for each variant of a query (see `variant_of`)."""

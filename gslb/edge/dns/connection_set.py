@@ -1,4 +1,4 @@
-"""A set of TCP connections that selects the one to evict in constant time. Pure.
+"""A set of TCP connections that selects the one to evict in constant time.
 
 The rule is that of `fair_share.eviction_order`. DNS connections report each change of their state,
 so they need no ranking.

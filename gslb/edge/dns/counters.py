@@ -1,4 +1,4 @@
-"""The counters of the DNS server, in the worker's row of the scoreboard. Pure."""
+"""The counters of the DNS server, in the worker's row of the scoreboard."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""EDNS: the OPT record, with client subnet, cookies and NSID. Pure.
+"""EDNS: the OPT record, with client subnet, cookies and NSID.
 
 Sources: RFC 6891 (EDNS), RFC 7871 (client subnet), RFC 7873 and 9018 (cookies), RFC 5001 (NSID),
 RFC 8914 (extended errors), RFC 7828 (TCP keepalive). Unknown options are ignored (RFC 6891 §6.1.2).

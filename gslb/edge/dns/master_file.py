@@ -1,4 +1,4 @@
-"""Reads master files (RFC 1035 §5.1), including the common extensions. Pure.
+"""Reads master files (RFC 1035 §5.1), including the common extensions.
 
 Reading continues after an error, so that all errors are reported at once, each with its line.
 Irregularities that other servers accept, such as duplicate records, are merged and noted. Most
@@ -150,7 +150,8 @@ class MasterFileReader:
             )
         self._open_files.pop()
 
-    # ------------------------------------------------------------ entries
+    # Entries
+
     def _read_entry(self, context: _Context, tokens: list[str], *, indented: bool) -> None:
         """Read a record or a directive. Raises ValueError."""
         if tokens[0][0] == "$":
@@ -214,7 +215,8 @@ class MasterFileReader:
                 raise
             self.findings.merge(conflict.note, context.file, context.line)
 
-    # ------------------------------------------------------------ directives
+    # Directives
+
     def _directive(self, context: _Context, tokens: list[str]) -> None:
         name = tokens[0].upper()
         if name == "$ORIGIN" and len(tokens) == 2:
@@ -381,7 +383,9 @@ def parse_ttl(text: str) -> int:
     return total
 
 
-# ---------------------------------------------------------------- $GENERATE
+# $GENERATE
+
+
 def _expand_generate(tokens: list[str]) -> Iterator[list[str]]:
     """Expand a directive like `$GENERATE 1-20/2 host-$ A 10.0.0.$` into entries, as BIND does."""
     first, last, step = _parse_range(tokens[1])

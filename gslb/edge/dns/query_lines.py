@@ -1,4 +1,4 @@
-"""Formats the lines of the query log. Pure."""
+"""Formats the lines of the query log."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Parses resource records from text into wire form. Pure.
+"""Parses resource records from text into wire form.
 
 The common types are parsed here, because dnspython, which knows all types, needs 100 µs for a
 record. In all texts, one character is one byte. Every error is a ValueError with a message of one
@@ -69,7 +69,9 @@ class RR(NamedTuple):
     rdata: bytes
 
 
-# ---------------------------------------------------------------- types
+# Types
+
+
 @lru_cache(maxsize=_TYPES_CACHED)
 def type_number(text: str) -> int:
     """Return the number of a record type such as `mx` or `TYPE65400`.
@@ -98,7 +100,9 @@ def type_name(number: int) -> str:
     return dns.rdatatype.to_text(dns.rdatatype.RdataType.make(number))
 
 
-# ---------------------------------------------------------------- records
+# Records
+
+
 def parse_record(record: Record, origin: str) -> RR:
     """Convert a record of the zone `origin` to wire form.
 
@@ -257,7 +261,9 @@ def parse_rdata(kind: int, wire: bytes, at: int, length: int) -> bytes:
         raise ValueError(f"this is not valid {type_name(kind)} data: {error}") from None
 
 
-# ---------------------------------------------------------------- the SOA
+# The SOA
+
+
 class Soa(NamedTuple):
     """The fields of an SOA record. Names are absolute, in presentation format."""
 

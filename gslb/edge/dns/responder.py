@@ -1,4 +1,4 @@
-"""Answers DNS queries, on a fast path from a cache and on a slow path that fills it. Pure.
+"""Answers DNS queries, on a fast path from a cache and on a slow path that fills it.
 
 gslb.edge.dns.server calls `Responder.respond` for every packet. A query takes one of three paths,
 listed from the fastest to the slowest:
@@ -253,7 +253,8 @@ class Responder:
     def recent_networks(self, where: float) -> Mapping[str, AbstractSet[int]]:
         return self._steered_answers.recent_networks(where)
 
-    # ------------------------------------------------------------ the fast path
+    # The fast path
+
     # `respond` and `_with_options` run for nearly every query. They are dense on purpose: offsets
     # are literals and look-ups are inlined, since each call, global name or allocation costs
     # throughput. Measure any change with `make bench`.
@@ -373,7 +374,8 @@ class Responder:
             return shape.answer
         return self._steered_answers.by_source(shape.steered, source, now)
 
-    # ------------------------------------------------------------ the slow path
+    # The slow path
+
     def _slow(self, wire: bytes, source: str, transport: str, now: float) -> bytes | None:
         """Parse any packet in full, and answer it."""
         counters = self.counters

@@ -1,4 +1,4 @@
-"""Caches the steering engine's answers for the clients of steered names. Pure.
+"""Caches the steering engine's answers for the clients of steered names.
 
 Only `gslb.edge.dns.responder` uses this module. It holds every `SteeredName`, and limits the number
 of clients in their caches.

@@ -1,4 +1,4 @@
-"""DNS messages as bytes: encodes names, parses queries, writes compressed records. Pure.
+"""DNS messages as bytes: encodes names, parses queries, writes compressed records.
 
 Names are kept in wire form and lower case: packets contain them in this form, the zones are keyed
 by them, and their suffixes are their ancestors.
@@ -185,7 +185,9 @@ def suffixes(name: bytes) -> Iterator[bytes]:
     yield b"\0"
 
 
-# ---------------------------------------------------------------- reading
+# Reading
+
+
 def error_response(wire: bytes, rcode: int, opt: bytes = b"") -> bytes:
     """Build a response that has only a header and the OPT record `opt`, if one is given.
 
@@ -335,7 +337,9 @@ def skip_name(wire: bytes, at: int) -> int:
     raise WireError("truncated name", FORMERR)
 
 
-# ---------------------------------------------------------------- writing
+# Writing
+
+
 @dataclass(frozen=True, slots=True)
 class RRset:
     """The records of one owner and type.

@@ -1,4 +1,4 @@
-"""Builds a zone's image from its records, and rejects conflicting ones. Pure."""
+"""Builds a zone's image from its records, and rejects conflicting ones."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A zone's records as one flat block of bytes, which workers map instead of building objects. Pure.
+"""A zone's records as one flat block of bytes, which workers map instead of building objects.
 
 `pack` writes it, and `ZoneImage` reads it. Offsets and the hash table are in the machine's byte
 order. All else is as on the wire, so that a compiled loop could read it, too:

@@ -1,4 +1,4 @@
-"""Looks up names in zones: their images, plus steered names, dynamic updates and the SOA. Pure.
+"""Looks up names in zones: their images, plus steered names, dynamic updates and the SOA.
 
 Sources: RFC 1034 §4.3.2 (the algorithm), RFC 4592 (wildcards and empty non-terminals).
 """

@@ -239,7 +239,8 @@ class ForwardingStream(Stream):
         request.inspects_response = self._writer.closing or request.private is not None
         self._send(pool, choice)
 
-    # ------------------------------------------------------------ forward or redirect
+    # Forward or redirect
+
     def _admit(self, target: bytes, data: bytes, end: int, specials: Sequence[Field]) -> bool:
         """Return True if the request is to be forwarded. Otherwise answers it."""
         request = self.request
@@ -310,7 +311,8 @@ class ForwardingStream(Stream):
             status.value, reason, lambda _: self._writer.respond(start + self._writer.ending)
         )
 
-    # ------------------------------------------------------------ choosing the region
+    # Choosing the region
+
     def _choose_region(self, target: bytes, data: bytes, end: int) -> PreparedRedirect | None:
         """Return the region to which a redirect would lead."""
         redirects = self._proxy.redirects

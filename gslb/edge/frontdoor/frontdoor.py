@@ -129,7 +129,8 @@ class FrontDoorConnection(RedirectConnection):
         self.host = b""  # the host of the last plain request, and its redirect
         self.redirect: PreparedRedirect | None = None
 
-    # ------------------------------------------------------------ the hot path
+    # The hot path
+
     def data_received(self, data: bytes) -> None:
         """Redirect one complete plain GET or HEAD. All other requests are parsed."""
         if self.phase or self.closing:
@@ -185,7 +186,8 @@ class FrontDoorConnection(RedirectConnection):
                     self.redirect.is_special = True
         return self.redirect
 
-    # ------------------------------------------------------------ other requests
+    # Other requests
+
     def _accept(self, data: bytes, head: RequestHead) -> None:
         service_host = self.runtime.redirects.service_host(head.host)
         if service_host is not None and is_forwarded(

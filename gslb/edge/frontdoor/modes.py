@@ -1,4 +1,4 @@
-"""Decides which requests the front door redirects, and limits those that it forwards. Core.
+"""Decides which requests the front door redirects, and limits those that it forwards.
 
 A redirect is the cheapest answer, but not every request survives it. Browsers refuse it for a
 preflight and for a WebSocket, and send `Origin: null` after it. Clients don't send `Authorization`

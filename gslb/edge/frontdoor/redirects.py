@@ -1,4 +1,4 @@
-"""Prepares the steering engine's decisions as the bytes of redirects. Pure.
+"""Prepares the steering engine's decisions as the bytes of redirects.
 
 A decision is made once for each service and client class (see `steering/decision_cache.py`), so
 most requests cost a few lookups. A World that changes decisions gets new `Redirects`.
@@ -246,7 +246,8 @@ class Redirects:
         redirect = self._without[excluded].find(service, client, now)
         return redirect and redirect.next_in_rotation()
 
-    # ------------------------------------------------------------ sessions
+    # Sessions
+
     def has_session_cookies(self, service: str) -> bool:
         """Whether requests for the service may have the cookie of a session."""
         return service in self._plan.session_cookies

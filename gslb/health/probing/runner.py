@@ -100,7 +100,8 @@ class ProbeRunner:
         self._probing = False
         self._send_probe = probe or Prober().probe
 
-    # ------------------------------------------------------------ what to probe
+    # What to probe
+
     def set_targets(self, targets: Mapping[Hashable, ProbeTarget]) -> None:
         """Probe exactly these targets from now on. Existing targets keep their schedule.
 
@@ -176,7 +177,8 @@ class ProbeRunner:
                 for key in shared.members:
                     yield key, shared.certificate_ends - now, shared.certificate
 
-    # ------------------------------------------------------------ probing
+    # Probing
+
     async def _keep_probing(self, shared: _ProbeGroup, delay_s: float) -> None:
         """Probe one address until cancelled, at the shortest interval of its targets."""
         await asyncio.sleep(delay_s)

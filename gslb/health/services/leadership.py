@@ -1,4 +1,4 @@
-"""Finds the leader of an active/standby service from the results of its check. Pure.
+"""Finds the leader of an active/standby service from the results of its check.
 
 gslb holds no election. The service does, as with Patroni, and its check passes only at the leader.
 The result changes only on positive evidence: the check passes in one region, and is known to fail

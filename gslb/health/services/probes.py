@@ -1,4 +1,4 @@
-"""Builds the probe that checks a service in a region, along the path of its clients. Pure.
+"""Builds the probe that checks a service in a region, along the path of its clients.
 
 The probe connects to the same address as the region's own probes. Its request has the service's
 public name, also in the TLS handshake, because another balancer may know only that name. If the

@@ -1,4 +1,4 @@
-"""Encodes and decodes the results of service checks that observers exchange. Pure.
+"""Encodes and decodes the results of service checks that observers exchange.
 
 A report has one letter for each service in each region, and uses short names for services. So it
 has room for the checks of hundreds of services, even if one observer runs them all.

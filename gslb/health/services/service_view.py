@@ -1,4 +1,4 @@
-"""The evidence that one observer has about services in regions. Pure.
+"""The evidence that one observer has about services in regions.
 
 The evidence consists of its own checks and the views of other observers. Control passes it in, and
 calls `evaluate`; quorum.py defines the precedence.
@@ -96,7 +96,8 @@ class ServiceHealth:
         }
         self._choose()
 
-    # ------------------------------------------------------------ assignment of checks
+    # Assignment of checks
+
     def choose(self, now: float) -> bool:
         """Choose this node's checks again if observers have joined or left; return True if so."""
         for node in [node for node in self.views if now - self._received_at[node] > FRESH_S]:
@@ -135,7 +136,8 @@ class ServiceHealth:
         self._report = None
         self._scope = None
 
-    # ------------------------------------------------------------ evidence
+    # Evidence
+
     def record_probe(self, pair: Pair, ok: bool, reason: str, now: float) -> bool:
         """Record the result of a check, and return whether it changes this observer's view."""
         observation = self.observations.get(pair)
@@ -186,7 +188,8 @@ class ServiceHealth:
             self._report = write_report(results, {region for _, region in self.options})
         return self._report
 
-    # ------------------------------------------------------------ evaluation
+    # Evaluation
+
     def evaluate(
         self,
         regions: Mapping[str, RegionStatus],

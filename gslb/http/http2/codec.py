@@ -124,7 +124,8 @@ class Http2Codec:
         self._errors = 0
         self._resets = b""  # RST_STREAM frames for streams that nghttp2 has forgotten
 
-    # ------------------------------------------------------------ bytes
+    # Bytes
+
     def receive(self, data: bytes, heads_max: int = NUMBER_MAX) -> Sequence[object]:
         """Decode `data`, and return its events.
 
@@ -165,7 +166,8 @@ class Http2Codec:
         except NGH2Error:
             return b""
 
-    # ------------------------------------------------------------ state
+    # State
+
     @property
     def is_over(self) -> bool:
         """Whether nothing is to be read or written any more."""
@@ -208,7 +210,8 @@ class Http2Codec:
         has_window = self.send_window_bytes(stream) > 0 and self._connection.remote_window_size > 0
         return has_window and not self.queued_bytes(stream)
 
-    # ------------------------------------------------------------ streams
+    # Streams
+
     def send_request(self, fields: Fields, *, end: bool) -> int:
         """Open a stream to a server, and return its id; 0 if the connection takes no more."""
         try:
@@ -255,7 +258,8 @@ class Http2Codec:
         with suppress(NGH2Error):
             self._connection.reset_stream(stream, error)
 
-    # ------------------------------------------------------------ closing
+    # Closing
+
     def announce_end(self) -> None:
         """Ask the client to open no more streams. Those in flight are served (RFC 9113 §6.8)."""
         with suppress(NGH2Error):

@@ -1,4 +1,4 @@
-"""Finds the frames of a client that violate RFC 9113, and that nghttp2 would ignore. Pure.
+"""Finds the frames of a client that violate RFC 9113, and that nghttp2 would ignore.
 
 It reads only the frame headers, which takes about 1 µs for each.
 

@@ -1,4 +1,4 @@
-"""Translates message heads between HTTP/1.1 and HTTP/2. Pure.
+"""Translates message heads between HTTP/1.1 and HTTP/2.
 
 The HTTP/1.1 heads that it reads are our own, so they are complete and valid. Those that it writes
 are parsed again.

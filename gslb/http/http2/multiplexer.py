@@ -86,7 +86,8 @@ class Multiplexer(asyncio.Protocol, ABC):
     def remove(self, transport: StreamTransport) -> None:
         """Remove a transport that has closed."""
 
-    # ------------------------------------------------------------ receiving
+    # Receiving
+
     def data_received(self, data: bytes) -> None:
         if not self.is_closed:
             self._input += data
@@ -118,7 +119,8 @@ class Multiplexer(asyncio.Protocol, ABC):
         for transport in tuple(self.transports):
             transport.connection_lost(exc)
 
-    # ------------------------------------------------------------ the steps of a turn
+    # The steps of a turn
+
     def flush_soon(self) -> None:
         """Decode, deliver and write at the end of this turn of the loop."""
         if not self._is_scheduled:

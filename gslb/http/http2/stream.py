@@ -106,7 +106,8 @@ class StreamTransport(asyncio.Transport, ABC):
     def stream_closed(self, error: int) -> None:
         """Called when both sides have ended the stream, or one has reset it."""
 
-    # ------------------------------------------------------------ receiving
+    # Receiving
+
     def receive(self, data: bytes, *, end: bool) -> None:
         """Take a part of the body. `deliver` gives the protocol the parts of one turn together."""
         self._unacknowledged += len(data)
@@ -201,7 +202,8 @@ class StreamTransport(asyncio.Transport, ABC):
     def is_reading(self) -> bool:
         return not self._paused and not self._closing
 
-    # ------------------------------------------------------------ sending
+    # Sending
+
     def write(self, data: Any) -> None:
         """Send a message, or a part of it. A head must be written as a whole."""
         if self._closing or not data:
@@ -269,7 +271,8 @@ class StreamTransport(asyncio.Transport, ABC):
             self._write_paused = False
             self._protocol.resume_writing()
 
-    # ------------------------------------------------------------ closing
+    # Closing
+
     def _leave_stream(self, error: int = CANCEL) -> None:
         """Forget the current stream, and reset it if it is still open."""
         connection = self.connection
@@ -326,7 +329,8 @@ class StreamTransport(asyncio.Transport, ABC):
     def close(self) -> None:
         self.abort()
 
-    # ------------------------------------------------------------ the rest of asyncio.Transport
+    # The rest of asyncio.Transport
+
     def set_protocol(self, protocol: asyncio.BaseProtocol) -> None:
         assert isinstance(protocol, asyncio.Protocol)
         self._protocol = protocol

@@ -1,4 +1,4 @@
-"""Flow control: how much a peer may send that we have not passed on yet. Pure.
+"""Flow control: how much a peer may send that we have not passed on yet.
 
 Only the window of each stream limits this. The window of the connection is larger than all of them
 together, so a paused stream never holds what the others need (as in nginx).

@@ -1,4 +1,4 @@
-"""Counts a worker's client connections, and chooses which to close when it is full. Core.
+"""Counts a worker's client connections, and chooses which to close when it is full.
 
 Each connection takes file descriptors and memory. While there is room, any client may use it. When
 room is scarce, idle and stalled connections are closed in favour of new ones (see
@@ -110,7 +110,8 @@ class ClientConnections:
     def is_overflow(self, connection: ClientConnection) -> bool:
         return connection in self._overflow
 
-    # ------------------------------------------------------------ connections come and go
+    # Connections come and go
+
     def add(
         self,
         connection: ClientConnection,
@@ -219,7 +220,8 @@ class ClientConnections:
             return PROXY
         return PROXY if self._forwarders and address in self._forwarders else client_of(address)
 
-    # ------------------------------------------------------------ when there is no room
+    # When there is no room
+
     def _lacks_room(self, client: bytes) -> Scope | None:
         held = len(self._of_client.get(client, ()))
         if 0 < self.client_max <= held:

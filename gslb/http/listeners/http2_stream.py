@@ -59,7 +59,8 @@ class RequestStream(StreamTransport):
     __slots__ = ("_held_head", "_is_grpc", "_is_last", "_is_tunnel", "_to_head")
     connection: RequestCarrier
 
-    # ------------------------------------------------------------ requests
+    # Requests
+
     def begin(self, stream: int, headers: Fields, *, end: bool) -> None:
         """Start a new stream with the head of its request."""
         self.stream = stream
@@ -201,7 +202,8 @@ class RequestStream(StreamTransport):
         ):
             self.close()
 
-    # ------------------------------------------------------------ responses
+    # Responses
+
     def write(self, data: Any) -> None:
         """Write a response. The hot path is a whole one with a length, to a complete request."""
         connection = self.connection
@@ -284,7 +286,8 @@ class RequestStream(StreamTransport):
         elif not self._is_ended and self.connection.codec.is_flushed(self.stream):
             self._lose(NO_ERROR)  # the rest of the request isn't wanted (RFC 9113 §8.1)
 
-    # ------------------------------------------------------------ the end
+    # The end
+
     def stream_closed(self, error: int) -> None:
         if self._closing or self._is_last or not (self._is_sent and self._is_read):
             self._lose()

@@ -184,7 +184,8 @@ class HttpConnection(asyncio.Protocol, ABC):
         waits_for_next = self.phase == IDLE and self.deadline != self._first_deadline
         return self.deadline - (self.runtime.keepalive_s if waits_for_next else self.runtime.head_s)
 
-    # ------------------------------------------------------------ what subclasses do
+    # What subclasses do
+
     def _begin(self) -> None:
         """Called when a head has begun, or has grown."""
 
@@ -196,7 +197,8 @@ class HttpConnection(asyncio.Protocol, ABC):
     def _refuse(self, error: HttpError, data: bytes) -> None:
         """Answer an invalid request, and then close the connection."""
 
-    # ------------------------------------------------------------ requests
+    # Requests
+
     def data_received(self, data: bytes) -> None:
         if self.phase:
             self._data_slow(data)
@@ -291,7 +293,8 @@ class HttpConnection(asyncio.Protocol, ABC):
             return
         self.socket.resume(PIPELINED)
 
-    # ------------------------------------------------------------ slow and disconnected clients
+    # Slow and disconnected clients
+
     def pause_writing(self) -> None:
         """The client reads slowly: its next request waits."""
         self.write_paused = True
@@ -308,7 +311,8 @@ class HttpConnection(asyncio.Protocol, ABC):
         self.phase = CLOSED
         self.runtime.remove(self)
 
-    # ------------------------------------------------------------ the end
+    # The end
+
     def expire(self) -> None:
         """Handle an expired deadline. Within a head it is an error; between requests it isn't."""
         if self.phase == PARTIAL:

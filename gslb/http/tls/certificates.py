@@ -1,4 +1,4 @@
-"""Parses certificates and keys, and checks that they match. Pure.
+"""Parses certificates and keys, and checks that they match.
 
 This uses `cryptography`, because Python's ssl module returns neither the names and the expiry of a
 certificate, nor a precise reason for an error. Only validation and control use this module; workers

@@ -1,4 +1,4 @@
-"""Certificates, keys and CAs as values that control sends to the workers. Pure.
+"""Certificates, keys and CAs as values that control sends to the workers.
 
 Control loads and checks them (see loader.py). Workers read no files, so all of them use exactly
 what control has checked.

@@ -164,7 +164,8 @@ class Supervisor:
                 control.channel.send(pickle.dumps(event), socket.MSG_DONTWAIT)
             self._events_sent_s = event.at_s
 
-    # ------------------------------------------------------------ starting
+    # Starting
+
     def _start(self, child: Child) -> None:
         """Fork one child, and give it and its peers their new links."""
         ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
@@ -239,7 +240,8 @@ class Supervisor:
                 except OSError as error:
                     log.warning("can't send %s its link: %s", child.row.title, error)
 
-    # ------------------------------------------------------------ watching
+    # Watching
+
     def _reap(self, now: float) -> None:
         """Collect children that have ended, and schedule their replacement."""
         for child in self.children:
@@ -336,7 +338,8 @@ class Supervisor:
     def _control_and_prober(self) -> list[Child]:
         return [child for child in self.children if not child.slot or child.row.serves == PROBER]
 
-    # ------------------------------------------------------------ restarting
+    # Restarting
+
     def _restart(self, now: float) -> None:
         """Continue a restart in place, and stop the old workers of a completed one."""
         serving = [
@@ -359,7 +362,8 @@ class Supervisor:
             control.restarts += 1
         control.row.header[REFUSED] = self.restart.refused
 
-    # ------------------------------------------------------------ stopping
+    # Stopping
+
     def _stop(self, reason: signal.struct_siginfo) -> int:
         """Stop the workers, which drain, and then control. A second signal kills them."""
         deadline = time.monotonic() + STOP_GRACE_S

@@ -160,7 +160,8 @@ class Worker:
                 self._reported = total
             await asyncio.sleep(FAILURES_INTERVAL_S)
 
-    # ------------------------------------------------------------ messages
+    # Messages
+
     def send(self, message: Message) -> bool:
         """Send a message to control.
 
@@ -228,7 +229,8 @@ class Worker:
             gc.freeze()
             header[READY] = 1
 
-    # ------------------------------------------------------------ life cycle
+    # Life cycle
+
     async def _beat(self) -> None:
         """Write the heartbeat. If the event loop stalls, the supervisor replaces this process."""
         while True:

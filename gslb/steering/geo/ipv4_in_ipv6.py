@@ -1,4 +1,4 @@
-"""Finds IPv4 addresses embedded in IPv6 addresses: 6to4, IPv4-mapped, NAT64, Teredo. Pure.
+"""Finds IPv4 addresses embedded in IPv6 addresses: 6to4, IPv4-mapped, NAT64, Teredo.
 
 A client subnet option may contain only a prefix of the client's address. It is read as the first
 address of that prefix, since the other bits are zero (RFC 7871 §6). Every client in the scope of an

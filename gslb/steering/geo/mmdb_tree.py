@@ -1,4 +1,4 @@
-"""Reads the search tree of a MaxMind DB file: finds one address, or walks all networks. Pure.
+"""Reads the search tree of a MaxMind DB file: finds one address, or walks all networks.
 
 The readers of maxminddb are not sufficient. The one in C crashes the process on a damaged file
 (version 3.2.0: segmentation faults in lookups and iterations after a few bytes were changed). Both

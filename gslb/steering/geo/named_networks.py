@@ -1,4 +1,4 @@
-"""The networks that the configuration names. Pure.
+"""The networks that the configuration names.
 
 Policies have rules for networks (`networks_named`), regions have separate addresses for internal
 networks, and `geo.corrections` has the true locations of networks.

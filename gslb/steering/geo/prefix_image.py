@@ -1,4 +1,4 @@
-"""Prefix tables as one flat image, which workers map instead of building objects. Pure.
+"""Prefix tables as one flat image, which workers map instead of building objects.
 
 All numbers are in the machine's byte order. Each column is aligned to the size of its numbers, so
 that compiled code could read it, too:

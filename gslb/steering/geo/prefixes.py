@@ -1,4 +1,4 @@
-"""Prefix tables: the class and the scope of any client address, as sorted intervals. Pure.
+"""Prefix tables: the class and the scope of any client address, as sorted intervals.
 
 A chain of policies distinguishes few classes of clients, so most neighbouring networks merge, and a
 table takes a few hundred kilobytes. One `bisect` and two XORs find a client's class and its scope

@@ -1,4 +1,4 @@
-"""Estimates how long each kind of client waits when an address and its network fail. Pure.
+"""Estimates how long each kind of client waits when an address and its network fail.
 
 The figures come from docs/failover-times.md, where a client sends a request every 3 s and times out
 after 5 s. They describe the worst case: the client uses the dead address, and has just cached the

@@ -1,4 +1,4 @@
-"""The answers that an audit collects from the name servers of a name. Pure."""
+"""The answers that an audit collects from the name servers of a name."""
 
 from __future__ import annotations
 

@@ -102,7 +102,9 @@ def _host_name(text: str) -> str:
     return name
 
 
-# ---------------------------------------------------------------- finding the servers
+# Finding the servers
+
+
 async def _find_zone(name: str) -> tuple[str, Servers]:
     """Find the longest suffix of a name that has NS records, and return it with its servers."""
     full_name = dns.name.from_text(name)
@@ -152,7 +154,9 @@ async def _referral(zone: str) -> Answers | None:
     return None
 
 
-# ---------------------------------------------------------------- querying the servers
+# Querying the servers
+
+
 class _Referred(Exception):
     """The server refers to a child zone with these name servers."""
 

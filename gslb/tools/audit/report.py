@@ -1,4 +1,4 @@
-"""Builds the result of an audit, and formats it in twenty lines. Pure."""
+"""Builds the result of an audit, and formats it in twenty lines."""
 
 from __future__ import annotations
 

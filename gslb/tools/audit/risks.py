@@ -1,4 +1,4 @@
-"""Finds further risks for the users of a name in the answers of its name servers. Pure.
+"""Finds further risks for the users of a name in the answers of its name servers.
 
 Sources: RFC 2182 §3.1 (name servers in several networks), RFC 9471 (glue), RFC 7766 (TCP).
 """
@@ -73,7 +73,9 @@ def _common_network(addresses: Iterable[str]) -> str:
     return str(networks.pop()) if len(networks) == 1 else ""
 
 
-# ---------------------------------------------------------------- the answer
+# The answer
+
+
 def _ttl_risks(records: Sequence[Record]) -> Iterator[Finding]:
     ttl_s = max(record.ttl_s for record in records if record.type != "CNAME")
     if ttl_s > ADDRESS_TTL_MAX_S:
@@ -127,7 +129,9 @@ def _locations(addresses: Sequence[str], locate: Locate) -> dict[str, Location]:
     return locations
 
 
-# ---------------------------------------------------------------- the name servers
+# The name servers
+
+
 def _server_risks(zone: QueriedZone) -> Iterator[Finding]:
     failed: dict[tuple[str, str], list[str]] = {}
     for reply in zone.replies:

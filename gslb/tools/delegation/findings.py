@@ -1,4 +1,4 @@
-"""Finds problems in a delegation from the answers of the parent's servers and ours. Pure.
+"""Finds problems in a delegation from the answers of the parent's servers and ours.
 
 Sources: RFC 1034 §4.2 (delegation and glue), RFC 9471 (glue in referrals), RFC 4035 §2.4 (DS),
 RFC 7766 (TCP).
@@ -171,7 +171,9 @@ def _address_problems(
             )
 
 
-# ---------------------------------------------------------------- the parent's servers
+# The parent's servers
+
+
 def _parent_problems(expected: Delegation, answers: Answers) -> Iterator[Finding]:
     zone = expected.zone
     if (
@@ -240,7 +242,9 @@ def _glue_problems(expected: Delegation, answers: Answers) -> Iterator[Finding]:
             yield Finding("glue_wrong", message, remedy)
 
 
-# ---------------------------------------------------------------- our servers
+# Our servers
+
+
 def _own_server_problems(expected: Delegation, udp: Answers, tcp: Answers) -> Iterator[Finding]:
     zone = expected.zone
     if udp.error and tcp.error:
@@ -309,7 +313,9 @@ def _too_large(subject: str) -> Finding:
     return Finding("truncated", f"{subject} is too long for UDP", remedy)
 
 
-# ---------------------------------------------------------------- between servers
+# Between servers
+
+
 def _consistency_problems(
     expected: Delegation, parents: Iterable[NameServer], ours: Iterable[NameServer]
 ) -> Iterator[Finding]:

@@ -1,4 +1,4 @@
-"""Formats records for the parent zone: as a zone file, Route 53 JSON, or Terraform. Pure."""
+"""Formats records for the parent zone: as a zone file, Route 53 JSON, or Terraform."""
 
 from __future__ import annotations
 

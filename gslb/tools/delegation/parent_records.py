@@ -1,4 +1,4 @@
-"""Builds the records that the parent zone needs to delegate one of our zones. Pure."""
+"""Builds the records that the parent zone needs to delegate one of our zones."""
 
 from __future__ import annotations
 

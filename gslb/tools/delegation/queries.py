@@ -109,7 +109,9 @@ async def observe(expected: Delegation, parent: tuple[str, int] | None) -> Obser
     return Observed(parent_name, results[: len(parents)], results[len(parents) :], unresolved)
 
 
-# ---------------------------------------------------------------- finding the servers
+# Finding the servers
+
+
 async def parent_servers(zone: str, unresolved: dict[str, str]) -> tuple[str, list[ServerAddress]]:
     """Find the name of the parent zone and its servers.
 
@@ -160,7 +162,9 @@ def resolver_failure(error: Exception) -> str:
     return str(error)
 
 
-# ---------------------------------------------------------------- querying one server
+# Querying one server
+
+
 async def _query_parent(expected: Delegation, server: ServerAddress) -> NameServer:
     kinds = ("NS", "DS")
     answers = await query_zone(expected.zone, server, kinds, tcp=False)

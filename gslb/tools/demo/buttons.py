@@ -115,7 +115,8 @@ class RegionButtons:
     def _running(self, region: str) -> list[bool]:
         return [self._cluster.members[name].running for name in (region, f"{region}-backends")]
 
-    # ------------------------------------------------------------ the buttons (idempotent)
+    # The buttons (idempotent)
+
     def _kill(self, region: str) -> None:
         if any(self._running(region)):
             clients = [
@@ -133,7 +134,8 @@ class RegionButtons:
             self._clicks[region] = _Click("start", time.monotonic())
             self._cluster.start_region(region)
 
-    # ------------------------------------------------------------ what clients see
+    # What clients see
+
     def _measure(self, region: str, click: _Click) -> None:
         if click.action == "kill":
             done = self._has_left(region, click)

@@ -181,7 +181,8 @@ class Cluster:
         servers = (server for pool in region.balancer.pools.values() for server in pool.servers)
         return list(dict.fromkeys(f"{server.host}:{server.port}" for server in servers))
 
-    # ------------------------------------------------------------ starting and stopping
+    # Starting and stopping
+
     def check_ports(self) -> None:
         """Check that all addresses of the cluster are free.
 

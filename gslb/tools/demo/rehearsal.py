@@ -98,7 +98,8 @@ class Rehearsal:
             steps[-1].ok, self._failing_region.name if self._failing_region else "", steps
         )
 
-    # ------------------------------------------------------------ what clients see
+    # What clients see
+
     def _dns_region(self, client: ClientLocation) -> str:
         addresses, _, _ = query_dns(self._dns, self._service, "A", client.subnet)
         for region in self._regions.values():
@@ -164,7 +165,8 @@ class Rehearsal:
             if not member.running:
                 raise NoAnswer(f"{name} has exited: {self._cluster.log_tail(name) or 'no output'}")
 
-    # ------------------------------------------------------------ the steps
+    # The steps
+
     # Each step fills `measurements`, and returns a description of what it observed.
     def _wait_until_ready(self, measurements: dict[str, float]) -> str:
         def all_up() -> bool:

@@ -93,7 +93,8 @@ class ClientSimulator:
         ):
             step()
 
-    # ------------------------------------------------------------ watchers
+    # Watchers
+
     def _watcher(self, source: str, query_region: Callable[[], str]) -> Callable[[], None]:
         def step() -> None:
             at = self.clock()
@@ -120,7 +121,8 @@ class ClientSimulator:
         reply = self.environment.get(self.environment.front_door_url, self.environment.host)
         return reply.headers.get("x-gslb-region", "")
 
-    # ------------------------------------------------------------ clients
+    # Clients
+
     def _dns_client(
         self, client: str, location: ClientLocation, cache_s: float | None
     ) -> Callable[[], None]:

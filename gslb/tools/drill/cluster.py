@@ -151,7 +151,8 @@ class DemoTarget:
         self.environment = make_environment(config, self.plan, spec, region_urls)
         self.edge = DrilledEdge(f"http://{edge_settings(config, cluster.edges[0]).admin}")
 
-    # ------------------------------------------------------------ faults
+    # Faults
+
     def inject(self) -> str:
         """Inject the fault, and return its description."""
         kind = self._spec.kind

@@ -1,4 +1,4 @@
-"""Computes a drill's measurements from its clients' records, and decides if it passed. Core.
+"""Computes a drill's measurements from its clients' records, and decides if it passed.
 
 All times are in seconds since the injection of the fault; earlier times are negative.
 """

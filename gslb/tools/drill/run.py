@@ -107,7 +107,9 @@ class LiveTarget:
 DrillTarget = DemoTarget | LiveTarget
 
 
-# ---------------------------------------------------------------- pre-checks
+# Pre-checks
+
+
 def _unmet_preconditions(
     status: DrilledEdgeStatus, target: DrillTarget, spec: DrillSpec
 ) -> list[str]:
@@ -194,7 +196,9 @@ def _silenced(target: DrillTarget, spec: DrillSpec) -> Iterator[None]:
             silence(0.0)
 
 
-# ---------------------------------------------------------------- one drill
+# One drill
+
+
 def run_drill(
     target: DrillTarget, spec: DrillSpec, progress: Progress
 ) -> tuple[DrillReport, Drill]:

@@ -1,4 +1,4 @@
-"""The locations of the AWS regions. Pure.
+"""The locations of the AWS regions.
 
 Region names appear in latency records and in the host names of AWS load balancers.
 """

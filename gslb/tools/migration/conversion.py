@@ -1,4 +1,4 @@
-"""Converts the record sets of a Route 53 zone into ordinary records and services. Pure."""
+"""Converts the record sets of a Route 53 zone into ordinary records and services."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Rewrites the zone exports of DNS providers as RFC 1035 master files. Pure.
+"""Rewrites the zone exports of DNS providers as RFC 1035 master files.
 
 Each line keeps its number, so errors are reported at their position in the export. A line that
 isn't understood is left unchanged for the master file parser to validate.
@@ -115,7 +115,9 @@ def standard_text(text: str, zone: str, notes: ImportNotes) -> str:
     return "\n".join(result)
 
 
-# ---------------------------------------------------------------- reading
+# Reading
+
+
 def _lines(text: str) -> Iterator[_Line]:
     """Iterate over the lines on which records and directives begin."""
     depth = 0
@@ -199,7 +201,9 @@ def _full_name(name: str, origin: str) -> str:
     return full.lower().removesuffix(".")[: 4 * STRING_BYTES_MAX]
 
 
-# ---------------------------------------------------------------- the dialects
+# The dialects
+
+
 def _is_from_cloudflare(text: str, records: list[_Line]) -> bool:
     servers = (
         record.data[0].lower() for record in records if record.type in {"SOA", "NS"} and record.data

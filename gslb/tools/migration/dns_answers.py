@@ -1,4 +1,4 @@
-"""Compares another DNS server's answers with those of an edge with our configuration. Pure.
+"""Compares another DNS server's answers with those of an edge with our configuration.
 
 Two answers are equal if clients end up with the same data. The order of records, letter case and
 the CNAME chain are ignored, as is the difference between NODATA and NXDOMAIN. Where a hash of the
@@ -115,7 +115,9 @@ class DnsDifference:
     ours: tuple[str, ...]
 
 
-# ---------------------------------------------------------------- reading answers
+# Reading answers
+
+
 def read_answer(reply: dns.message.Message, zone: str) -> DnsAnswer:
     """Extract the final answer from a reply.
 
@@ -161,7 +163,9 @@ def _record_data(rrset: dns.rrset.RRset) -> frozenset[str]:
     return frozenset(rdata.to_text().lower() for rdata in rrset)
 
 
-# ---------------------------------------------------------------- our answers
+# Our answers
+
+
 class OwnAnswers:
     """Computes the answers of an edge with a given plan while all regions are up.
 
@@ -255,7 +259,9 @@ def client_networks(locator: Locator) -> dict[str, tuple[str, ClientNetwork]]:
     return {country: first_in[country] for country in countries[:COUNTRIES_MAX] or [""]}
 
 
-# ---------------------------------------------------------------- the comparison
+# The comparison
+
+
 def questions(
     zone: str, ours: Names, theirs: Names | None, hosts: Collection[str]
 ) -> list[Question]:

@@ -1,4 +1,4 @@
-"""Renders an imported zone as `gslb.yaml`, a file for each region, and a master file. Pure."""
+"""Renders an imported zone as `gslb.yaml`, a file for each region, and a master file."""
 
 from __future__ import annotations
 
@@ -227,7 +227,9 @@ def flow(value: object) -> str:
     return json.dumps(value, ensure_ascii=False)
 
 
-# ---------------------------------------------------------------- the master file
+# The master file
+
+
 def master_file(zone: str, records: Iterable[Record]) -> str:
     """Render records as a master file (RFC 1035 §5.1), one on each line.
 

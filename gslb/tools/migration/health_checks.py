@@ -1,4 +1,4 @@
-"""Translates Route 53 health checks. Pure.
+"""Translates Route 53 health checks.
 
 Source: Amazon Route 53 Developer Guide, "How Amazon Route 53 determines whether a health check is
 healthy" and "Values that you specify when you create or update health checks".

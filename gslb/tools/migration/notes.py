@@ -1,4 +1,4 @@
-"""Collects what an import couldn't translate exactly: notes, and differences to accept. Pure."""
+"""Collects what an import couldn't translate exactly: notes, and differences to accept."""
 
 from __future__ import annotations
 

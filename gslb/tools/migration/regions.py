@@ -1,4 +1,4 @@
-"""Assigns a region to each endpoint of an imported zone, sharing regions where possible. Pure."""
+"""Assigns a region to each endpoint of an imported zone, sharing regions where possible."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Parses the output of `aws route53 list-resource-record-sets` and `list-health-checks`. Pure.
+"""Parses the output of `aws route53 list-resource-record-sets` and `list-health-checks`.
 
 Record data is written as in a zone file, with two differences: escapes are octal, and names need
 no trailing dot (Amazon Route 53 Developer Guide, "DNS domain name format" and "Supported DNS record
@@ -44,7 +44,9 @@ Route53Policy = Literal[
 ]
 
 
-# ---------------------------------------------------------------- the format of the export
+# The format of the export
+
+
 def _require_printable(text: str) -> str:
     if not text.isprintable():
         raise PydanticCustomError("printable", "Input should be one line of printable characters")
@@ -155,7 +157,9 @@ class _HealthCheckList(_AwsObject):
     health_checks: Annotated[list[_HealthCheck], Field(fail_fast=True)]
 
 
-# ---------------------------------------------------------------- reading an export
+# Reading an export
+
+
 @dataclass(frozen=True, slots=True)
 class RecordSet:
     """A resource record set. Names are absolute, in lower case and without the trailing dot.

@@ -1,4 +1,4 @@
-"""Flattens a tree of Route 53 records into a route: tiers of endpoints for one location. Pure.
+"""Flattens a tree of Route 53 records into a route: tiers of endpoints for one location.
 
 A record with a routing policy may be an alias of other such records. For the clients in one
 location, geolocation records only define an order of preference, like failover records. Most trees
@@ -192,7 +192,8 @@ class RoutingPolicies:
     def _add_difference(self, query: _Query, problem: str, result: str) -> None:
         self._notes.add_difference(query.service, problem, result)
 
-    # ------------------------------------------------------------ one record
+    # One record
+
     def _record_route(self, record: RecordSet, query: _Query) -> TierList:
         target = _target_name(record)
         conditions = [self._checks.of_record(record, self._server_of)]
@@ -243,7 +244,8 @@ class RoutingPolicies:
             host = _target_name(group[0])
         return None
 
-    # ------------------------------------------------------------ the records of one name and type
+    # The records of one name and type
+
     def _group_route(self, name: str, query: _Query) -> TierList:
         if name in query.path or len(query.path) >= DEPTH_MAX:
             self._add_difference(

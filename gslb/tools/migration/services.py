@@ -1,4 +1,4 @@
-"""Converts the names that have a Route 53 routing policy into services with policy chains. Pure."""
+"""Converts the names that have a Route 53 routing policy into services with policy chains."""
 
 from __future__ import annotations
 
@@ -81,7 +81,9 @@ def _endpoints(routes: Routes) -> list[Endpoint]:
     return list(dict.fromkeys(endpoint for route in all_routes for endpoint in route.endpoints))
 
 
-# ---------------------------------------------------------------- IPv4 and IPv6
+# IPv4 and IPv6
+
+
 def _family_routes(
     name: str, kind: str, policies: RoutingPolicies, notes: ImportNotes
 ) -> dict[GeoScope, TierList]:
@@ -180,7 +182,9 @@ def _has_host_names(routes: Iterable[TierList]) -> bool:
     )
 
 
-# ---------------------------------------------------------------- health checks
+# Health checks
+
+
 def _with_one_check(name: str, routes: Routes, notes: ImportNotes) -> Routes:
     """Reduce the conditions of each endpoint to at most one check, since a region has only one."""
     has_choice = len(_endpoints(routes)) > 1  # otherwise, no answer depends on health
@@ -210,7 +214,9 @@ def _with_one_check(name: str, routes: Routes, notes: ImportNotes) -> Routes:
     }
 
 
-# ---------------------------------------------------------------- policies
+# Policies
+
+
 @dataclass(slots=True)
 class _Steering:
     """The steering for one location: groups of regions by preference, and the policy in a group."""

@@ -165,7 +165,9 @@ async def guarded(serve):
     return await serve("sesame", access=lambda: access)
 
 
-# ---------------------------------------------------------------- what it says
+# What it says
+
+
 async def test_the_answers_are_json(own):
     assert await said(own, "/v1/status") == (200, own.node.status())
     assert await said(own, "/v1/explain?name=www.example.com&client=81.2.69.142") == (
@@ -227,7 +229,9 @@ async def test_curl_gets_the_metrics_and_health(serve):
     assert (await curl("/healthz", "-I"))[0].startswith("HTTP/1.1 503")
 
 
-# ---------------------------------------------------------------- bad input
+# Bad input
+
+
 @pytest.mark.parametrize(
     ("method", "path", "status", "says"),
     [
@@ -390,7 +394,8 @@ async def test_who_guesses_a_short_token_is_refused_with_the_right_one_too(serve
     assert api.node.reloads == 0
 
 
-# ---------------------------------------------------------------- who may
+# Who may
+
 PATHS = (
     "/healthz",
     "/version",
@@ -636,7 +641,9 @@ def test_who_is_on_this_host(remote, here):
     assert admin.is_loopback(remote or "") is here
 
 
-# ---------------------------------------------------------------- what a client without a token can hold
+# What a client without a token can hold
+
+
 async def test_pages_without_a_token_leave_room_for_those_of_operators(monkeypatch):
     monkeypatch.setattr(page_feed, "STREAMS_MAX", 1)
     monkeypatch.setattr(admin_server, "SHUTDOWN_S", 0.01)

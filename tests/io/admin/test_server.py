@@ -243,7 +243,9 @@ async def test_a_connection_that_is_still_opening_ends_with_the_server():
         assert await asyncio.wait_for(silent.read(), admin.IDLE_MAX_S / 2) == b""
 
 
-# ---------------------------------------------------------------- work in each turn of the event loop
+# Work in each turn of the event loop
+
+
 @pytest.fixture(params=["http", "https"])
 async def serve(request, tmp_path):
     """Starts a server with one handler. Returns a function that connects to it and sends data."""
@@ -368,7 +370,9 @@ async def test_further_requests_do_not_renew_the_grace_of_a_new_connection(serve
     assert sum(handler.transport is not None for handler in handlers) == admin.CONNECTIONS_MAX
 
 
-# ---------------------------------------------------------------- TLS
+# TLS
+
+
 @pytest.fixture
 async def secure(tmp_path, monkeypatch):
     """Where a server with TLS and little patience listens, and the context of its clients.

@@ -82,7 +82,9 @@ async def test_a_command_that_takes_too_long_is_killed_with_its_children(tmp_pat
     await until(lambda: not alive(int((tmp_path / "pid").read_text())))
 
 
-# ---------------------------------------------------------------- webhooks
+# Webhooks
+
+
 @pytest.fixture
 async def hook():
     """A server whose answer the test sets; what it was sent."""

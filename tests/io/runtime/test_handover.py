@@ -114,7 +114,8 @@ def test_a_shared_unix_socket_goes_once(context):
     assert len(descriptors(context)) == 6
 
 
-# ---------------------------------------------------------------- from one address to all, and back
+# From one address to all, and back
+
 ADDRESSES = [
     ("127.0.0.1", "0.0.0.0"),
     ("0.0.0.0", "127.0.0.1"),
@@ -188,7 +189,8 @@ def test_another_program_on_another_address_is_still_found(predecessor, kind):
         open_group([("0.0.0.0", port)], kind, 1, found)
 
 
-# ---------------------------------------------------------------- old_workers
+# old_workers
+
 ELDER = """
 import signal, sys, time
 signal.signal(signal.SIGUSR2, {handler})

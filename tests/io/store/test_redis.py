@@ -68,7 +68,9 @@ def report(sequence=1, node="edge-1", incarnation=1):
     return Report("view", node, incarnation, sequence, VIEW)
 
 
-# ---------------------------------------------------------------- what lies in Redis
+# What lies in Redis
+
+
 @pytest.mark.needs("redis-server")
 async def test_every_key_has_the_prefix_and_a_life(store, raw):
     await store.publish(report(), 30)
@@ -175,7 +177,9 @@ async def test_a_key_without_an_end_gets_one(store, raw):
     assert 0 < raw.pttl("gslb:test:view") <= 30_000
 
 
-# ---------------------------------------------------------------- failures
+# Failures
+
+
 async def test_urls_that_cannot_be_are_refused_without_their_password():
     for url in (
         "http://:secret@host",
@@ -251,7 +255,9 @@ async def test_a_frozen_redis_does_not_hang_and_no_late_reply_is_mistaken(store,
         assert [one.sequence for one in await reports_in(store, "view")] == [number]
 
 
-# ---------------------------------------------------------------- sync over real servers
+# Sync over real servers
+
+
 class Node:
     """A Sync with what it heard."""
 
@@ -451,7 +457,9 @@ async def test_a_wrong_clock_silences_nobody_and_is_known(server):
             assert found == pytest.approx((wanted, wanted), abs=10)
 
 
-# ---------------------------------------------------------------- somebody else who can write there
+# Somebody else who can write there
+
+
 def forged(node, incarnation, payload):
     words = {
         "schema": 1,
@@ -598,7 +606,9 @@ async def test_a_reply_gets_no_memory_for_the_length_that_it_claims(server):
             await quotas.close()
 
 
-# ---------------------------------------------------------------- sessions and health in one Redis
+# Sessions and health in one Redis
+
+
 def session(number, size=0):
     return SessionRecord("web", f"{number}", "eu", "web-1" + "x" * size, 1, 3601)
 

@@ -163,7 +163,8 @@ async def test_a_cluster_keeps_our_keys_together_through_a_freeze_and_its_loss(t
         await is_told_of_the_loss_in_one_way(servers, url)
 
 
-# ---------------------------------------------------------------- TLS and ACL
+# TLS and ACL
+
 ACL = (
     "user gslb on >pass%word ~gslb:* &gslb:* -@all +@connection +get +set +getrange +del +zadd +zrem +zrevrange "
     "+zremrangebyscore +pexpire +pttl +type +strlen +time +evalsha +eval +script|load +publish +subscribe "
@@ -237,7 +238,9 @@ def test_the_acl_in_the_docs_is_the_one_that_is_tested():
     assert ACL.replace("pass%word", "PASSWORD") in " ".join(page.split())
 
 
-# ---------------------------------------------------------------- hints
+# Hints
+
+
 async def syncing(store, node, said, heard):
     def hear(kind, reports, now):
         heard.append((now, {one.node: one.payload["regions"] for one in reports}))
@@ -302,7 +305,9 @@ async def test_a_flood_of_strangers_hints_costs_a_bounded_number_of_reads():
         await store.close()
 
 
-# ---------------------------------------------------------------- URLs
+# URLs
+
+
 @pytest.mark.parametrize(
     ("url", "says"),
     [

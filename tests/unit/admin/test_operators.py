@@ -51,7 +51,9 @@ def test_a_token_has_one_owner(token, who):
     assert identify("", KNOWN, "") is None
 
 
-# ---------------------------------------------------------------- from elsewhere
+# From elsewhere
+
+
 @pytest.mark.parametrize("path", ["/healthz", "/version", "/page/app.js"])
 def test_some_paths_are_open_to_everybody_who_reads(path):
     assert (
@@ -84,7 +86,9 @@ def test_a_change_needs_the_scope_for_it():
         assert refused(method, "/reload", ADA) == refused(method, "/reload", SHARED) == ""
 
 
-# ---------------------------------------------------------------- browsers
+# Browsers
+
+
 @pytest.mark.parametrize(
     ("headers", "fine"),
     [
@@ -123,7 +127,9 @@ def test_everybody_may_sign_in_but_not_through_another_site():
             )
 
 
-# ---------------------------------------------------------------- this host
+# This host
+
+
 def test_this_host_reads_without_a_token_and_its_socket_changes():
     local = {"Host": "127.0.0.1:9470"}
     assert refused("GET", "/status", headers=local, here=True) == ""
@@ -140,7 +146,9 @@ def test_a_name_that_leads_here_and_a_proxy_are_not_this_host():
     assert "admin address" in refused("POST", "/session", headers={"Via": "1.1 gslb"}, here=True)
 
 
-# ---------------------------------------------------------------- wrong tokens
+# Wrong tokens
+
+
 def guess(wrong, address, times, now=0.0):
     for _ in range(times):
         wrong.add(address, now)

@@ -54,7 +54,9 @@ def scraped(*rows, series, gauges=None):
     }
 
 
-# ---------------------------------------------------------------- names
+# Names
+
+
 @pytest.mark.parametrize("metric", METRICS.values(), ids=METRICS)
 def test_names_follow_the_rules_of_prometheus(metric):
     assert re.fullmatch(r"gslb_[a-z][a-z0-9]*(_[a-z0-9]+)*", metric.name)
@@ -80,7 +82,9 @@ def test_histograms_fit_the_scratch_cells():
     assert all(metric.bounds in {(), SECONDS} for metric in METRICS.values())
 
 
-# ---------------------------------------------------------------- slots
+# Slots
+
+
 def used(slots):
     taken = []
     for key, slot in slots.items():
@@ -176,7 +180,9 @@ def test_a_full_table_has_no_cells_for_more_servers_until_some_leave(monkeypatch
     assert table.assign_servers("bc", 3, 2) == [table.servers["c"]]
 
 
-# ---------------------------------------------------------------- counting
+# Counting
+
+
 def test_an_unknown_metric_or_label_is_a_key_error():
     counters = local_counters(region_plan("web"))
     for name, labels in [

@@ -86,7 +86,9 @@ def another_region(name):
     )
 
 
-# ---------------------------------------------------------------- what is accepted
+# What is accepted
+
+
 def test_the_design_has_nothing_wrong(tmp_path):
     (tmp_path / "data").mkdir()
     (tmp_path / "data/gslb-geo.mmdb").touch()
@@ -188,7 +190,9 @@ def test_a_config_travels_between_processes(tmp_path):
     assert pickle.loads(pickle.dumps(config)) == config
 
 
-# ---------------------------------------------------------------- secrets
+# Secrets
+
+
 def test_secrets_come_from_files_and_the_environment_and_are_not_shown(tmp_path):
     (tmp_path / "cookie").write_text("from-a-file\n")
     text = CLUSTER + "secrets: {cookie: {file: cookie}, admin_token: {env: TOKEN}}\n"
@@ -279,7 +283,9 @@ def test_a_secret_that_is_none_is_refused(tmp_path, content, words):
     assert words in problem.message
 
 
-# ---------------------------------------------------------------- master files
+# Master files
+
+
 @pytest.mark.parametrize("said", ["file: zone.txt", "records: {file: zone.txt}"])
 def test_a_master_file_brings_records(tmp_path, said):
     (tmp_path / "zone.txt").write_text('$TTL 2h\nftp IN A 192.0.2.7\n    TXT "a b"\n')
@@ -390,7 +396,9 @@ def test_included_files_are_found_from_a_relative_folder(tmp_path, monkeypatch, 
         load(Path(config), environment={})
 
 
-# ---------------------------------------------------------------- many mistakes
+# Many mistakes
+
+
 def test_every_mistake_is_told_in_file_order(tmp_path):
     shared = changed("gslb.yaml", "nearest", "nearst").replace("ttl: 1h", "ttl: 1")
     shared = shared.replace("cluster: test", "cluster: 1").replace(
@@ -428,7 +436,9 @@ def test_a_region_that_can_not_be_read_is_no_unknown_region(tmp_path):
         assert {problem.file for problem in found} == {str(tmp_path / "east.yaml")}, found
 
 
-# ---------------------------------------------------------------- the folder
+# The folder
+
+
 @pytest.mark.parametrize(
     ("files", "file", "line", "words"),
     [
@@ -482,7 +492,8 @@ def test_a_relative_folder_works(tmp_path, monkeypatch):
     assert config.state.directory == str(tmp_path / "state")
 
 
-# ---------------------------------------------------------------- whatever the files hold
+# Whatever the files hold
+
 ANYTHING = st.recursive(
     st.none()
     | st.booleans()

@@ -15,7 +15,7 @@ E_BALANCER = FILES[E][FILES[E].index("balancer:") :]
 
 # (file, text, what takes its place with the line marked, words of the message, words of the remedy)
 MISTAKES = [
-    # ------------------------------------------------------------ words that don't exist, and values of the wrong kind
+    # Words that don't exist, and values of the wrong kind
     (
         G,
         "cluster: test",
@@ -103,7 +103,7 @@ MISTAKES = [
         "a name and a secret",
         "write both",
     ),
-    # ------------------------------------------------------------ listen lines
+    # Listen lines
     (
         G,
         '"127.0.0.1:5300"',
@@ -152,7 +152,7 @@ MISTAKES = [
         "the network is 10.0.0.0/8",
     ),
     (G, "[10.0.0.0/8]", "[proxy]§", "'proxy' is not a network", "10.0.0.0/8"),
-    # ------------------------------------------------------------ zones
+    # Zones
     (
         G,
         "  example.com:\n",
@@ -338,7 +338,7 @@ MISTAKES = [
         "300s for all",
     ),
     (G, "    ttl: 1h\n", "    recrods: []§\n", "unknown key 'recrods'", "did you mean 'records'?"),
-    # ------------------------------------------------------------ services
+    # Services
     (
         G,
         "  www.example.com:",
@@ -593,7 +593,7 @@ MISTAKES = [
         "'host' is not an IP address",
         "192.0.2.10",
     ),
-    # ------------------------------------------------------------ secrets
+    # Secrets
     (
         G,
         "log: {",
@@ -609,7 +609,7 @@ MISTAKES = [
         "the variable UNSET is not set",
         "its own secret",
     ),
-    # ------------------------------------------------------------ regions
+    # Regions
     (W, "region: west", "§region: east", "the region 'east' is defined twice", "rename one"),
     (
         W,
@@ -619,7 +619,7 @@ MISTAKES = [
         "remove `was`",
     ),
     (W, "region: west\n", "", "'region' is missing", "the region's name", 1),
-    # ------------------------------------------------------------ a region with another balancer
+    # A region with another balancer
     (
         W,
         "capacity: 20000",
@@ -920,7 +920,7 @@ MISTAKES = [
         "routes: [{match: {}, pool: two}]",
         5,
     ),
-    # ------------------------------------------------------------ YAML
+    # YAML
     (G, "cluster: test", "§cluster: a: b", "not YAML: mapping values are not allowed", "in quotes"),
     (G, "  workers: 2", "§\tworkers: 2", "not YAML: found character '\\t'", "spaces, not tabs"),
     (

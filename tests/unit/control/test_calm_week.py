@@ -45,7 +45,8 @@ from gslb.store.unreachable_nodes import UnreachableNodes
 from tests.support.reports import region_report
 
 STEP, MINUTE, HOUR, DAY = 10, 60, 3600, 86_400
-# ---------------------------------------------------------------- the shop
+# The shop
+
 # the local time, and the size
 REGIONS = {"eu-west": (1, 1.0), "us-east": (-5, 0.8), "ap-south": (5.5, 0.4)}
 # requests a second at noon, their usual time, the share that fails, the servers of each region
@@ -61,7 +62,8 @@ SERVICES = {
 CONFIG = SimpleNamespace(alerts=AlertsSection(), regions=REGIONS)
 RULES = alert_rules(CONFIG)
 
-# ---------------------------------------------------------------- its week, which begins on Monday at 00:00 UTC
+# Its week, which begins on Monday at 00:00 UTC
+
 DEPLOYS = [day * DAY + hour * HOUR for day in range(7) for hour in (8, 18)]
 # a server is away, then its caches get warm; meanwhile the next one follows
 AWAY_S, COLD_S, NEXT_S = 20, 120, 30
@@ -168,7 +170,9 @@ def random_count(chance, mean):
     return count
 
 
-# ---------------------------------------------------------------- its nodes
+# Its nodes
+
+
 class RegionNode:
     """The node of a region, and its servers."""
 

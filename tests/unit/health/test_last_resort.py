@@ -71,7 +71,9 @@ def test_the_last_known_states_of_an_isolated_node_count_for_the_hold(health):
     )
 
 
-# ---------------------------------------------------------------- several edges
+# Several edges
+
+
 class Fall(Simulation):
     """All edges evaluate, each at its own moments."""
 
@@ -127,7 +129,9 @@ def test_all_edges_find_the_same_regions_in_every_order_of_losses(seed, store):
     assert fall.found == dict.fromkeys(fall.edges, ("r1", "r2", "r3", "r4", "r5"))
 
 
-# ---------------------------------------------------------------- lost probes
+# Lost probes
+
+
 class Lossy(Simulation):
     """One probe of ten is lost."""
 

@@ -31,7 +31,8 @@ def said(target="eu", action="drain", now=NOW, node="a", **words):
     return known
 
 
-# ---------------------------------------------------------------- targets
+# Targets
+
 TARGETS = ["eu-west", "eu-*", "*/web", "eu/web/10.0.0.1:80", "eu/web/[::1]:80", "www.a.example@eu?"]
 
 
@@ -57,7 +58,8 @@ def test_a_star_is_not_a_slash():
     assert OverrideIndex(said("www.*@*").states(NOW)).latest("www.example.com@eu")
 
 
-# ---------------------------------------------------------------- patterns that would take for ever
+# Patterns that would take for ever
+
 # an engine that goes back tries all ways to share 60 letters among 20 stars
 MANY_STARS = "*a" * 20 + "*b"
 
@@ -114,7 +116,9 @@ def test_an_end_is_an_end():
     assert STATES["drain"] is State.DRAINING
 
 
-# ---------------------------------------------------------------- several nodes
+# Several nodes
+
+
 @given(
     st.lists(
         st.tuples(
@@ -241,7 +245,8 @@ def test_there_is_a_bound_and_tombstones_are_forgotten_in_time():
     assert len(known.rows()) == OVERRIDES_MAX
 
 
-# ---------------------------------------------------------------- rules
+# Rules
+
 CAPACITIES = {"eu": 100, "us": 100, "ap": 50}
 
 
@@ -274,7 +279,9 @@ def test_a_word_can_be_replaced():
     assert replace(row, action="auto").is_active(NOW) is False
 
 
-# ---------------------------------------------------------------- weights
+# Weights
+
+
 def test_a_weight_holds_beside_a_state_and_each_is_taken_back_by_itself():
     one = Overrides("a")
     said = {"reason": "", "author": "ada"}
@@ -319,7 +326,9 @@ def test_what_is_no_weight_is_refused(action):
     assert one.refused == 1
 
 
-# ---------------------------------------------------------------- sessions of a region that drains
+# Sessions of a region that drains
+
+
 def test_sessions_leave_in_the_last_quarter_and_all_nodes_know_when():
     (row,) = said(sessions_until_ms=NOW + 80_000).rows()
     other = Overrides("b")
@@ -390,7 +399,9 @@ def test_orders_about_one_region_crowd_out_none_about_another():
         ours.set("eu/web/new", "drain", reason="", author="ada", now_ms=NOW)
 
 
-# ---------------------------------------------------------------- renamed regions
+# Renamed regions
+
+
 def test_orders_follow_a_region_to_its_new_name():
     targets = "eu", "eu/web/eu:80", "www.test@eu", "us"
     known, other = Overrides("a"), Overrides("b")

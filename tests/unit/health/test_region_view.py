@@ -208,7 +208,9 @@ def test_a_first_failure_after_a_start_does_not_bring_a_dead_region_back():
     assert states(regions, 0.5) == {"eu": "down", "us": "up", "ap": "up"}
 
 
-# ---------------------------------------------------------------- regions as observers
+# Regions as observers
+
+
 def region_says(regions, node, region, now, view=None, state="up"):
     payload = {"region": region, "state": state, "regions": view or {}}
     regions.record_self_report(node, region_report(payload), now)
@@ -340,7 +342,9 @@ def test_a_region_whose_nodes_get_new_names_is_still_heard():
     assert len(regions.self_reports["eu"]) == PEERS_MAX
 
 
-# ---------------------------------------------------------------- the share of its clients
+# The share of its clients
+
+
 def shares(regions, now):
     return {name: status.share for name, status in regions.evaluate(now).items()}
 
@@ -388,7 +392,9 @@ def test_spill_bounds_what_a_region_may_send_elsewhere_and_an_operators_word_is_
     assert regions.evaluate(1, {"eu": (State.UP, "told")})["eu"].share == 1.0
 
 
-# ---------------------------------------------------------------- too much at once
+# Too much at once
+
+
 def two_of_three_fail(regions):
     for turn in range(5):
         probe(regions, 3 + turn * 0.1, eu=False, us=False, ap=True)
@@ -444,7 +450,9 @@ def test_a_region_that_says_itself_that_it_has_no_servers_is_not_held():
     ]
 
 
-# ---------------------------------------------------------------- after blindness, and after flaps
+# After blindness, and after flaps
+
+
 def test_what_a_blind_node_saw_go_down_is_forgotten_when_it_sees_again():
     """Never 2, to its end: the first probe that gets through must not make the others' failures count."""
     regions = healthy()

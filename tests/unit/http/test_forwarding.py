@@ -185,7 +185,9 @@ def test_what_may_be_forwarded_as_it_came(data, plain):
     assert is_plain(parse_request(data)) is plain
 
 
-# ---------------------------------------------------------------- responses
+# Responses
+
+
 def answered(data: bytes, length: int | None, close: bool = False) -> list[bytes]:
     out = response_head(data, parse_response(data), length, close, b"now")
     assert parse_response(out) is not None
@@ -262,7 +264,8 @@ def test_the_server_may_switch_to_what_was_offered_only():
             switch_head(data, head, offered)
 
 
-# ---------------------------------------------------------------- buffered bodies
+# Buffered bodies
+
 CHUNKED_HEAD = b"POST / HTTP/1.1\r\nHost: a\r\ntransfer-encoding: chunked\r\n\r\n"
 
 

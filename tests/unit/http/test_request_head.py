@@ -39,7 +39,9 @@ def refusal(data: bytes) -> tuple[int, str]:
     return caught.value.status, caught.value.reason
 
 
-# ---------------------------------------------------------------- the one expression
+# The one expression
+
+
 def test_a_browsers_head_is_plain():
     match = PLAIN_REQUEST(BROWSER + b"body")
     assert match is not None
@@ -94,7 +96,9 @@ def test_too_many_fields_are_not_plain():
     assert PLAIN_REQUEST(head(*[b"A: b"] * FIELDS_MAX)) is None
 
 
-# ---------------------------------------------------------------- the long way
+# The long way
+
+
 def test_what_a_head_says():
     found = parse_request(
         b"PUT http://B.example:81/x?y HTTP/1.1\r\nHost: a\r\nConnection: Close, X-Hop,, te\r\nTE: gzip, Trailers\r\n"
@@ -185,7 +189,8 @@ def test_connection_options():
     assert connection_options(b"a;b") is None
 
 
-# ---------------------------------------------------------------- the two agree
+# The two agree
+
 LINES = [
     *SPECIAL,
     b"Host: b",

@@ -76,7 +76,9 @@ def names(decision: Decision) -> list[str]:
     return [region.name for region in decision.regions]
 
 
-# ---------------------------------------------------------------- health
+# Health
+
+
 def test_the_nearest_region_that_is_up_answers() -> None:
     assert names(decide()) == ["eu"]
     assert names(decide(place=TOKYO)) == ["ap"]
@@ -110,7 +112,8 @@ def test_draining_regions_answer_only_when_nothing_better_is_left() -> None:
     assert (decision.outcome, names(decision)) == ("draining", ["us"])
 
 
-# ---------------------------------------------------------------- all down
+# All down
+
 DOWN = status(eu=State.DOWN, us=State.DOWN, ap=State.DOWN)
 
 
@@ -175,7 +178,9 @@ def test_without_a_fallback_of_the_family_all_steer() -> None:
     assert (names(front_door), front_door.addresses) == (["eu"], ())
 
 
-# ---------------------------------------------------------------- families
+# Families
+
+
 def test_a_region_without_an_address_of_the_family_is_no_candidate() -> None:
     decision = decide(place=TOKYO, family=6)
     assert "ap" not in names(decision)
@@ -216,7 +221,9 @@ def test_a_healthy_region_without_the_family_does_not_hide_that_the_others_are_d
     assert (decision.outcome, names(decision)) == ("all_down", ["eu"])
 
 
-# ---------------------------------------------------------------- how much an answer holds
+# How much an answer holds
+
+
 def test_an_answer_holds_one_region_without_a_limit() -> None:
     decision = decide()
     assert len(decision.regions) == 1 and decision.address_limit == 8
@@ -274,7 +281,9 @@ def test_an_answer_has_no_more_regions_than_addresses() -> None:
     ]
 
 
-# ---------------------------------------------------------------- the chain
+# The chain
+
+
 def test_stages_run_in_order() -> None:
     chain = (Geo(continents={"EU": ("us", "ap")}), Nearest())
     assert names(decide(replace(SERVICE, chain=chain))) == ["ap"]
@@ -336,7 +345,9 @@ def test_hashed_says_that_the_unit_decided() -> None:
     assert not decide(service, known=status(eu=State.DOWN, us=State.DOWN, ap=State.UP)).hashed
 
 
-# ---------------------------------------------------------------- time
+# Time
+
+
 def moving(seconds: float) -> RegionStatus:
     return RegionStatus(State.UP, changes_in_s=seconds)
 
@@ -373,7 +384,9 @@ def test_ttl_with_bounds_that_are_no_whole_seconds() -> None:
     assert decide(service, known=status(eu=moving(math.nan))).ttl_s == 0
 
 
-# ---------------------------------------------------------------- the trace
+# The trace
+
+
 def test_the_trace_reads_well() -> None:
     down = RegionStatus(State.DOWN, "quorum 2 of 2 say connection refused")
     lines = [
@@ -391,7 +404,8 @@ def test_the_trace_reads_well() -> None:
     ]
 
 
-# ---------------------------------------------------------------- what must never happen
+# What must never happen
+
 chains = st.lists(
     st.sampled_from(
         [
@@ -525,7 +539,9 @@ def test_words_steer_nothing_states_do() -> None:
         ) is same
 
 
-# ---------------------------------------------------------------- a share of the clients
+# A share of the clients
+
+
 def sharing(share: float) -> Status:
     return status(eu=RegionStatus(State.UP, "told", share=share), us=State.UP, ap=State.UP)
 
@@ -658,7 +674,9 @@ def test_a_regions_own_name_leads_to_it_if_all_are_down():
     assert names(decide(replace(SERVICE, home="us"), known=down)) == ["us"]
 
 
-# ---------------------------------------------------------------- regions whose targets are host names
+# Regions whose targets are host names
+
+
 def test_addresses_of_host_names_come_with_the_status() -> None:
     named = replace(EU, ipv4=(), ipv6=(), names=("lb.example.net",))
     service = replace(SERVICE, regions=(named, US))

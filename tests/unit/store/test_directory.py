@@ -27,7 +27,9 @@ def directory(tmp_path):
     made.close()
 
 
-# ---------------------------------------------------------------- the lock
+# The lock
+
+
 def test_a_second_one_gets_the_process_id_of_the_holder(directory, tmp_path):
     with pytest.raises(StateLocked, match=rf"in use by process {os.getpid()}\b"):
         StateDirectory(tmp_path, "edge-1")
@@ -141,7 +143,9 @@ def test_without_any_place_there_is_an_error(tmp_path, monkeypatch):
         StateDirectory(tmp_path / "file", "edge-1")
 
 
-# ---------------------------------------------------------------- incarnation
+# Incarnation
+
+
 def test_it_rises_at_every_start_and_on_demand(tmp_path):
     last = 0
     for at_least in (0, 0, 5, 2**40, 3):
@@ -203,7 +207,9 @@ def test_what_could_not_be_saved_is_reported_once_and_tried_again(directory, mon
     assert directory.load("last-good") == STATE
 
 
-# ---------------------------------------------------------------- last known good
+# Last known good
+
+
 def test_it_comes_back_as_it_was(directory, tmp_path):
     assert directory.load("last-good") == {}
     directory.save("last-good", {"old": 1})
@@ -316,7 +322,9 @@ def test_the_file_is_readable_json_after_its_header(directory):
     assert json.loads(body) == STATE
 
 
-# ---------------------------------------------------------------- session secret
+# Session secret
+
+
 def test_a_session_secret_is_made_up_once(tmp_path):
     first = StateDirectory(tmp_path, "a")
     secret = first.session_secret()

@@ -53,7 +53,8 @@ def test_signatures_are_required_if_there_is_a_key_and_nobody_says_otherwise():
     assert not Signer("c").required
 
 
-# ---------------------------------------------------------------- the own keys of nodes
+# The own keys of nodes
+
 SEEDS = {"edge-1": "11" * 32, "edge-2": "22" * 32, "eu": "33" * 32, "new": "44" * 32}
 
 

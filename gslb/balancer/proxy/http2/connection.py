@@ -155,7 +155,8 @@ class ServerConnection(Multiplexer):
         if self._broken_responses == BROKEN_RESPONSES_MAX:
             self.loop.call_soon(self.retire)
 
-    # ------------------------------------------------------------ the end
+    # The end
+
     def retire(self) -> None:
         """Take no new requests, and close after the current ones."""
         self._stop_sharing()
@@ -218,7 +219,8 @@ class ResponseStream(StreamTransport):
     __slots__ = ("_to_head", "is_grpc", "outcome")
     connection: ServerConnection
 
-    # ------------------------------------------------------------ requests
+    # Requests
+
     def _write_head(self, data: bytes) -> bytes:
         connection = self.connection
         head = read_request(data, connection.scheme)
@@ -245,7 +247,8 @@ class ResponseStream(StreamTransport):
         """Drop trailers on a shared connection (see `protocols.py`). gRPC calls have none."""
         super()._send_body(data, b"" if self.connection.is_shared else trailers, end=end)
 
-    # ------------------------------------------------------------ responses
+    # Responses
+
     def receive_head(self, fields: Fields, *, end: bool) -> None:
         """Take the head of an interim or a final response."""
         values = dict(fields)
@@ -292,7 +295,8 @@ class ResponseStream(StreamTransport):
         if self.connection.is_retired and not self.stream:
             self._lose()
 
-    # ------------------------------------------------------------ the end
+    # The end
+
     def _reset(self, error: int) -> None:
         self.connection.count_reset()
         super()._reset(error)

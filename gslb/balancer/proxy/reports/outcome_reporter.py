@@ -126,7 +126,8 @@ class OutcomeRecorder:
         self.tally.configure(pool.breaker)
         self.tally.update(of_pool(pool.name, breakers))
 
-    # ------------------------------------------------------------ outcomes
+    # Outcomes
+
     def answered(self, server: Server, line: bytes, began: float) -> None:
         """Record a try that got a complete response.
 
@@ -183,7 +184,8 @@ class OutcomeRecorder:
         for server_id in server_ids:
             self.tally.forget(server_id)
 
-    # ------------------------------------------------------------ probes
+    # Probes
+
     def lease(self, server_id: str, epoch: int, lease: int, now: float) -> None:
         """Take a lease: one of the next requests goes to this half-open server."""
         if len(self.probes) < PROBES_HELD_MAX:
@@ -266,7 +268,8 @@ class OutcomeReporter:
         if recorder is not None:
             recorder.lease(server_id, epoch, lease, self.clock())
 
-    # ------------------------------------------------------------ reports
+    # Reports
+
     def wake(self) -> None:
         """Report at once, or REPORT_INTERVAL_S after the last report."""
         if self._timer is None:

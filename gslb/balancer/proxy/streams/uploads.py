@@ -91,7 +91,8 @@ class UnfinishedRequest:
         self.upload: Upload | None = None
         self.is_grpc_call = False
 
-    # ------------------------------------------------------------ buffering the body
+    # Buffering the body
+
     def buffer_body(self, head: bytes, *, continues: bool) -> None:
         """Start to buffer the body.
 
@@ -174,7 +175,8 @@ class UnfinishedRequest:
             remove_chunking(request)
         self._dispatch()
 
-    # ------------------------------------------------------------ server slots
+    # Server slots
+
     def dispatch_with_slot(self) -> None:
         """Dispatch a request that will keep its server for as long as its client likes.
 
@@ -226,7 +228,8 @@ class UnfinishedRequest:
         if request.phase == WAITING and request.body_left:
             self._connection.resume_body(NOT_CONNECTED)
 
-    # ------------------------------------------------------------ releasing
+    # Releasing
+
     def release(self) -> None:
         """Return the memory and the slot that the request holds. May be called again."""
         if self.upload is not None:

@@ -188,7 +188,8 @@ class TcpSession:
         # A Task for each connection, until a server is connected. The relay needs none.
         self._task: asyncio.Task[None] | None = forwarder.loop.create_task(self._begin())
 
-    # ------------------------------------------------------------ connecting to a server
+    # Connecting to a server
+
     async def _begin(self) -> None:
         tried: list[str] = []
         address = str(parse_address(self._source) or NOBODY).encode()
@@ -289,7 +290,8 @@ class TcpSession:
             self._pool.recorder.answered(server, _STATUS_LINE, self._began)
         self._relay = Relay(self._forwarder.loop, self._client, sock, self._ended)
 
-    # ------------------------------------------------------------ sweeping and closing
+    # Sweeping and closing
+
     def sweep(self, now: float) -> None:
         """Count the bytes; end the connection if it was idle for too long."""
         relay = self._relay

@@ -57,7 +57,8 @@ class RelayDirection:
         self.bytes_moved = 0  # since the session last counted them
         self._loop.add_reader(source.fileno(), self._readable)
 
-    # ------------------------------------------------------------ from the source
+    # From the source
+
     def _readable(self) -> None:
         relay = self._relay
         relay.active = True
@@ -123,7 +124,8 @@ class RelayDirection:
             while self._piped:
                 self._piped -= os.splice(pipe[0], self._sink.fileno(), self._piped, flags=_FLAGS)
 
-    # ------------------------------------------------------------ to a sink that is full
+    # To a sink that is full
+
     def _wait_for_sink(self) -> None:
         self._loop.remove_reader(self._source.fileno())
         self._loop.add_writer(self._sink.fileno(), self._writable)
@@ -142,7 +144,8 @@ class RelayDirection:
             self._loop.remove_writer(self._sink.fileno())
             self._loop.add_reader(self._source.fileno(), self._readable)
 
-    # ------------------------------------------------------------ closing
+    # Closing
+
     def _end(self) -> None:
         """Pass the source's EOF on. Nothing is pending, or the source would not be read."""
         self._loop.remove_reader(self._source.fileno())

@@ -1,4 +1,4 @@
-"""Problems with servers that fail their health checks. Pure."""
+"""Problems with servers that fail their health checks."""
 
 from __future__ import annotations
 

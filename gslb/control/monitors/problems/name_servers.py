@@ -1,4 +1,4 @@
-"""Detects name servers that don't answer, from the views of several nodes. Pure."""
+"""Detects name servers that don't answer, from the views of several nodes."""
 
 from __future__ import annotations
 

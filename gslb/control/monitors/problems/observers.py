@@ -1,4 +1,4 @@
-"""Observers that can't reach a region although others can. Pure."""
+"""Observers that can't reach a region although others can."""
 
 from __future__ import annotations
 

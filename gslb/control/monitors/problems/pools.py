@@ -1,4 +1,4 @@
-"""Pools in which too many requests fail or are slow. Pure."""
+"""Pools in which too many requests fail or are slow."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Problems with regions: lost, held, unreachable, or short of capacity. Pure."""
+"""Problems with regions: lost, held, unreachable, or short of capacity."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Clients that get no working region, because their service must not fail open. Pure."""
+"""Clients that get no working region, because their service must not fail open."""
 
 from __future__ import annotations
 

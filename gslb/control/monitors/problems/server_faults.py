@@ -1,4 +1,4 @@
-"""Describes the outliers that servers.py finds as faults and problems. Core."""
+"""Describes the outliers that servers.py finds as faults and problems."""
 
 from __future__ import annotations
 

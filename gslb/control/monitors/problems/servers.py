@@ -1,4 +1,4 @@
-"""Finds outliers: servers that are slower or fail more often than the rest of their pool. Core.
+"""Finds outliers: servers that are slower or fail more often than the rest of their pool.
 
 One test finds all of them: a server has more bad requests than the better half of its pool,
 steadily, and more than chance explains. A bad request is one that failed, failed on a particular

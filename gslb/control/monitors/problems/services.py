@@ -1,4 +1,4 @@
-"""Services whose own check fails in a region. Pure."""
+"""Services whose own check fails in a region."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Counts how often regions and servers change between up and down by themselves. Core.
+"""Counts how often regions and servers change between up and down by themselves.
 
 Changes that an operator, a region or an agent requests don't count: during an override or a drain,
 a target keeps its last state here.

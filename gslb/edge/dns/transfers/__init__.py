@@ -1,1 +1,1 @@
-"""Zone transfers to secondaries: SOA serials, the transferred records, and NOTIFY. Core."""
+"""Zone transfers to secondaries: SOA serials, the transferred records, and NOTIFY."""

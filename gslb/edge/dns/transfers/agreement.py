@@ -1,4 +1,4 @@
-"""Makes all edges transfer the same records, although their lookups and probes differ. Core.
+"""Makes all edges transfer the same records, although their lookups and probes differ.
 
 Each edge reports its inputs (damper.py, report_parts.py), and all rank the edges in the same way:
 the one that has run longest comes first, and those that reach no region come last. The states are

@@ -1,4 +1,4 @@
-"""Damps the changes of health and addresses that reach secondaries: each costs a transfer. Core."""
+"""Damps the changes of health and addresses that reach secondaries: each costs a transfer."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Builds NOTIFY messages (RFC 1996) and reads their responses. Pure."""
+"""Builds NOTIFY messages (RFC 1996) and reads their responses."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Sends a text that is too long for one report in several consecutive reports. Core.
+"""Sends a text that is too long for one report in several consecutive reports.
 
 Each report has the digests of all parts of the text, and one of these parts. New parts are sent
 first, then all parts in turn, so a receiver that misses one gets it in the next round. A receiver

@@ -1,4 +1,4 @@
-"""Collects everything that the transfer of a zone depends on, so that its serial covers it. Pure.
+"""Collects everything that the transfer of a zone depends on, so that its serial covers it.
 
 Control does this, and sends the result to the workers together with the serial. A worker reads
 nothing else that can change, so one serial never stands for two contents.

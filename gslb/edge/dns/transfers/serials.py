@@ -1,4 +1,4 @@
-"""Assigns the SOA serials of zones: they only rise, and are the same on every edge. Pure.
+"""Assigns the SOA serials of zones: they only rise, and are the same on every edge.
 
 The first edge with new content uses Unix time, or the last serial + 1 if that is higher. It reports
 the serial with a digest of the content, and each edge with this content adopts the highest serial
@@ -134,7 +134,8 @@ class ZoneSerials:
                 return True
         return False
 
-    # ------------------------------------------------------------ among edges
+    # Among edges
+
     @property
     def has_received(self) -> bool:
         return bool(self._received)

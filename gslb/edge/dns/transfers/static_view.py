@@ -1,4 +1,4 @@
-"""Computes the records of steered names for secondaries, which give all clients one answer. Pure.
+"""Computes the records of steered names for secondaries, which give all clients one answer.
 
 Each of SAMPLES clients is next to one of the service's regions, and every address that they would
 get becomes a record. So a secondary sends its clients to all regions that have clients, and none to

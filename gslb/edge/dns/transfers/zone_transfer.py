@@ -1,4 +1,4 @@
-"""Encodes a zone as the messages of a transfer (AXFR, RFC 5936), one at a time. Pure.
+"""Encodes a zone as the messages of a transfer (AXFR, RFC 5936), one at a time.
 
 No differences between versions are kept: a request for them (IXFR, RFC 1995) gets the whole zone,
 or only the SOA record if the secondary has the newest version.

@@ -1,4 +1,4 @@
-"""Checks an update's prerequisites and permissions, and finds its changes (RFC 2136 §3). Pure.
+"""Checks an update's prerequisites and permissions, and finds its changes (RFC 2136 §3).
 
 Records from the configuration can't be changed: an update that would delete one is refused.
 """

@@ -1,4 +1,4 @@
-"""Parses UPDATE messages (RFC 2136 §2) after their signature is verified. Pure.
+"""Parses UPDATE messages (RFC 2136 §2) after their signature is verified.
 
 The size of a message after name decompression is limited.
 """

@@ -1,4 +1,4 @@
-"""The records that dynamic updates have set, in a last-writer-wins map that edges share. Core.
+"""The records that dynamic updates have set, in a last-writer-wins map that edges share.
 
 Each value of a record set has its own entry, so values that two edges add to one name at the same
 time are all kept. A deleted value remains as a tombstone until it would have expired, so that no

@@ -1,4 +1,4 @@
-"""Encodes dynamic records for the reports of edges, and tracks which edges serve a change. Pure.
+"""Encodes dynamic records for the reports of edges, and tracks which edges serve a change.
 
 A report contains an edge's newest records. If they don't all fit, it begins with the records that
 another edge lacks, and also contains receipts: short digests of what the edge serves. A large

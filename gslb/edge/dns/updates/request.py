@@ -1,4 +1,4 @@
-"""Verifies dynamic updates, signed queries and transfer requests with the keys of a Plan. Pure.
+"""Verifies dynamic updates, signed queries and transfer requests with the keys of a Plan.
 
 Workers do this, so that control gets only updates with a valid signature.
 """

@@ -1,4 +1,4 @@
-"""Parses, verifies and creates TSIG signatures (RFC 8945). Pure, and linear in the message size.
+"""Parses, verifies and creates TSIG signatures (RFC 8945), in linear time.
 
 A worker verifies the signature before it parses anything else. That takes some microseconds, and a
 few milliseconds for the worst message of 64 KiB.

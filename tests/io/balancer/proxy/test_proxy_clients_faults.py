@@ -30,7 +30,9 @@ UNKNOWN = GET.replace(b"GET", b"BREW")
 TIMEOUTS = Timeouts(first_byte_s=2.5, idle_s=1.0, total_s=3.0)
 
 
-# ---------------------------------------------------------------- servers
+# Servers
+
+
 async def waits(reader, writer):
     """Reads all, and never answers."""
     while await reader.read(65_536):
@@ -96,7 +98,9 @@ def answers(status):
     return answer
 
 
-# ---------------------------------------------------------------- clients
+# Clients
+
+
 async def stays(reader, writer):
     """Reads until the proxy closes, or has answered."""
     with contextlib.suppress(ConnectionError):

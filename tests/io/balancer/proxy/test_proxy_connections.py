@@ -32,7 +32,9 @@ CLOSING = b"GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n"
 WORD = b"GET /.well-known/gslb HTTP/1.1\r\nHost: a\r\n\r\n"
 
 
-# ---------------------------------------------------------------- keep-alive
+# Keep-alive
+
+
 async def test_connections_are_kept_on_both_sides(start, backend):
     server = await backend()
     running = await start(plan_of(pool_of([server])))
@@ -96,7 +98,9 @@ async def test_a_connection_that_the_server_closed_is_replaced(start, backend):
     assert server.connections == 3
 
 
-# ---------------------------------------------------------------- pipelining
+# Pipelining
+
+
 async def numbered(backend, reader, writer):
     """Answers with the path, the later ones sooner."""
     while True:
@@ -175,7 +179,9 @@ async def test_an_incomplete_request_at_the_end_is_ignored(start, backend):
     assert server.bodies == [b""]  # the one whole request
 
 
-# ---------------------------------------------------------------- what is added, what is left out
+# What is added, what is left out
+
+
 async def forwarded(start, backend, request: bytes, **options) -> tuple[dict[str, str], bytes]:
     server = await backend()
     running = await start(plan_of(pool_of([server]), **options))
@@ -287,7 +293,9 @@ async def test_curl_gets_the_response(start, backend):
     assert fields_of(server.heads[0])["host"] == "www.example.com"
 
 
-# ---------------------------------------------------------------- the region's own word
+# The region's own word
+
+
 async def word_of(port: int) -> tuple[http.client.HTTPResponse, dict]:
     response = parsed(await talk(port, WORD.replace(b"\r\n\r\n", b"\r\nConnection: close\r\n\r\n")))
     return response, json.loads(response.whole)
@@ -324,7 +332,9 @@ async def test_the_self_report_follows_the_world(start, backend):
     assert head.endswith(b"\r\n\r\n")
 
 
-# ---------------------------------------------------------------- new worlds
+# New worlds
+
+
 async def test_a_new_world_keeps_connections_of_servers_that_stay(start, backend):
     stays, goes, comes = await backend(), await backend(), await backend()
     running = await start(plan_of(pool_of([stays, goes])))
@@ -382,7 +392,9 @@ async def test_a_status_takes_a_server_out_and_back(start, backend):
         assert len(one.heads) == expected
 
 
-# ---------------------------------------------------------------- drain
+# Drain
+
+
 @pytest.mark.quick_clock
 async def test_drain_finishes_requests_and_closes(start, backend):
     go = asyncio.Event()

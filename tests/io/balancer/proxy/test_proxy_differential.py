@@ -156,7 +156,8 @@ async def test_no_request_is_accepted_that_nginx_or_haproxy_refuses(start, backe
     assert len(everywhere) >= 30  # they do refuse
 
 
-# ---------------------------------------------------------------- responses
+# Responses
+
 RESPONSES = {f"head: {name}": row[0] for name, row in BAD_HEADS.items()}
 RESPONSES |= {f"body: {name}": row[0] for name, row in TRUNCATED.items()}
 RESPONSES |= {f"odd: {name}": row[0] for name, row in ODD.items()}

@@ -46,7 +46,9 @@ async def sticky(start, backend):
     return await start(region_plan("eu-west", own, {"us-east": other.port}, pool=pool)), own
 
 
-# ---------------------------------------------------------------- sessions
+# Sessions
+
+
 async def test_a_session_stays_with_its_connection_and_others_go_elsewhere(sticky):
     here, _ = sticky
     session = logged_in(parsed(await talk(here.port, GET)))
@@ -79,7 +81,9 @@ async def test_a_session_whose_server_is_down_leaves(sticky):
     assert parsed(await talk(here.port, session)).whole == b"us-east!"
 
 
-# ---------------------------------------------------------------- WebSockets
+# WebSockets
+
+
 @pytest.fixture
 async def websockets(start):
     """A region with an aiohttp server that sends messages of all sizes, each of one letter."""
@@ -222,7 +226,9 @@ def test_the_close_frame_is_between_two_frames_however_the_stream_is_cut(size):
         assert client.written == stream[:end] + CLOSE, (size, told_at)
 
 
-# ---------------------------------------------------------------- other tunnels
+# Other tunnels
+
+
 async def test_other_tunnels_stay_until_the_end(start, backend):
     async def echo(one, reader, writer):
         await read_head(reader)

@@ -36,7 +36,8 @@ async def echoes(backend, reader, writer):
         writer.write(data)
 
 
-# ---------------------------------------------------------------- what is forwarded
+# What is forwarded
+
 REQUESTS = [
     (("GET",), 302),
     (("GET", "Sec-Fetch-Mode: navigate", "Upgrade-Insecure-Requests: 1"), 302),
@@ -164,7 +165,9 @@ async def test_the_certificate_of_a_region_is_verified(
     )
 
 
-# ---------------------------------------------------------------- a region is lost
+# A region is lost
+
+
 async def test_a_request_that_was_not_sent_goes_where_steering_would_send_it_next(
     cluster, tmp_path
 ):
@@ -277,7 +280,9 @@ async def test_a_session_stays_in_its_region_when_the_edge_chooses_another(clust
     assert fields_of(cluster.servers["ap"].heads[-1])["x-forwarded-for"] == CLIENT
 
 
-# ---------------------------------------------------------------- reloads, drains and the limit
+# Reloads, drains and the limit
+
+
 async def test_a_websocket_outlives_a_reload_and_is_told_when_the_edge_stops(cluster):
     reader, writer = await (await cluster.run(handlers={"eu": echoes})).connect()
     writer.write(request("GET", *WEBSOCKET))

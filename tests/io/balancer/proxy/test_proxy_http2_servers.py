@@ -62,7 +62,9 @@ def failing(status: str, *, with_message: bool = False):
     return serving(answer)
 
 
-# ---------------------------------------------------------------- HTTP
+# HTTP
+
+
 async def test_requests_of_http_1_reach_a_server_of_http_2(start, backend):
     calls = []
     server = await backend(serving(calls=calls))
@@ -439,7 +441,9 @@ async def test_a_websocket_gets_a_connection_of_http_1(start, backend):
         assert parsed(await talk(running.port, GET)).whole == b"ok"
 
 
-# ---------------------------------------------------------------- gRPC
+# gRPC
+
+
 async def test_more_calls_of_one_client_stream_in_both_directions_than_it_may_have_uploads(
     http2, backend
 ):

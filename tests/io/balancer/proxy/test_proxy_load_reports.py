@@ -54,7 +54,9 @@ async def ask(port: int, count: int) -> Counter[int]:
     return seen
 
 
-# ---------------------------------------------------------------- response times
+# Response times
+
+
 async def test_peak_ewma_avoids_a_slow_server(start, backend):
     async def slow(backend, reader, writer):
         while True:
@@ -124,7 +126,9 @@ async def test_a_client_that_disconnects_is_no_failure_of_the_server(start, back
     assert known.cost is None
 
 
-# ---------------------------------------------------------------- load reports
+# Load reports
+
+
 async def test_resource_uses_load_reports(start, backend):
     servers = [
         await backend(reply=saying(b"TEXT cpu_utilization=0.2, rps_fractional=100")),

@@ -116,7 +116,9 @@ async def get_over_tls(port, source="127.0.0.1", name="a"):
         writer.transport.abort()
 
 
-# ---------------------------------------------------------------- clients
+# Clients
+
+
 async def test_stalled_handshakes_delay_no_other(start, backend, listen, context):
     running = await start(plan_of(pool_of([await backend()])))
     port = await listen(running, context)
@@ -458,7 +460,9 @@ async def test_a_client_that_stops_sending_while_its_request_waits_gets_the_resp
     writer.close()
 
 
-# ---------------------------------------------------------------- servers
+# Servers
+
+
 async def test_a_burst_to_a_tls_server_is_served(start, backend, context):
     """Each request needs a connection of its own, and all are kept for the next burst."""
     count, all_there = 300, asyncio.Event()
@@ -609,7 +613,9 @@ async def test_a_failed_tls_connection_is_logged_once_with_its_reason(
     assert "signed by an unknown CA" in record.reason
 
 
-# ---------------------------------------------------------------- HTTP/2
+# HTTP/2
+
+
 async def test_connections_of_http2_are_served_a_few_in_each_turn(http2, backend, monkeypatch):
     running, batches, each = await http2(await backend()), [], multiplexer._each
     monkeypatch.setattr(multiplexer, "TURN_CONNECTIONS_MAX", 3)

@@ -102,7 +102,9 @@ async def curl(*words):
     return (await process.communicate())[0].decode()
 
 
-# ---------------------------------------------------------------- in
+# In
+
+
 @pytest.mark.parametrize("version", ["v1", "v2"])
 async def test_the_address_in_the_header_is_the_clients(start, backend, accept, version):
     server = await backend()
@@ -228,7 +230,9 @@ async def test_headers_from_haproxy(start, backend, accept, tmp_path, issued, ho
     assert fields_of(server.heads[-1])["x-forwarded-for"] == "127.0.0.9"
 
 
-# ---------------------------------------------------------------- out
+# Out
+
+
 @pytest.mark.parametrize(("version", "parse"), [("v1", parse_v1), ("v2", parse_v2)])
 async def test_each_connection_to_a_server_has_the_address_of_its_client(
     start, backend, version, parse

@@ -47,7 +47,9 @@ async def two(start, backend):
     return run
 
 
-# ---------------------------------------------------------------- proxied
+# Proxied
+
+
 async def test_a_draining_region_forwards_its_requests_to_the_next_region(two):
     here, other, own, there = await two(DRAINING)
     reply = parsed(await talk(here.port, GET))
@@ -321,7 +323,9 @@ async def test_a_draining_region_serves_requests_if_no_other_is_up(start, backen
     assert here.count("gslb_region_failover_total", result="no_region") == 2
 
 
-# ---------------------------------------------------------------- one hop
+# One hop
+
+
 async def test_no_second_hop(start, backend):
     """Both regions have lost their servers and believe that the other is up: the client gets an answer, not a loop."""
     eu, us = await backend(), await backend()
@@ -364,7 +368,9 @@ async def test_only_a_signed_hop_is_trusted_for_the_address_of_the_client(start,
     assert not {"x-gslb-hop"} & (believed.keys() | forged.keys())
 
 
-# ---------------------------------------------------------------- redirected, or neither
+# Redirected, or neither
+
+
 @pytest.mark.parametrize(("request_", "status"), [(GET, 302), (POST, 307)])
 async def test_mode_redirect(two, request_, status):
     here, other, _, _ = await two(DRAINING, mode="redirect")
@@ -398,7 +404,9 @@ async def test_mode_refuse(two):
     assert parsed(await talk(here.port, GET)).status == 503
 
 
-# ---------------------------------------------------------------- the drain itself
+# The drain itself
+
+
 async def test_a_drain_tells_clients_to_close_and_ends_idle_connections(two):
     here, _, own, _ = await two(Status(regions=BOTH_UP))
     keep = GET.replace(b"Connection: close\r\n", b"")

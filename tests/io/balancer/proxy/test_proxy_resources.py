@@ -144,7 +144,9 @@ def limit_count(running, limit):
     return running.count("gslb_limit_reached_total", limit=limit, key=f"balancer.{key}")
 
 
-# ---------------------------------------------------------------- slots
+# Slots
+
+
 async def test_websockets_of_one_client_take_all_but_the_last_slots(start, backend, status_of):
     running = await start(plan_of(pool_of([await backend(serve)], max_connections=20)))
     assert [await status_of(running.port, HEAVY, UPGRADE) for _ in range(19)] == [101] * 18 + [503]
@@ -240,7 +242,9 @@ async def test_slow_requests_in_a_full_pool_are_not_closed(start, backend, send)
     await download.readexactly(LARGE_BYTES - 50_000)
 
 
-# ---------------------------------------------------------------- memory
+# Memory
+
+
 @pytest.mark.parametrize("is_scarce", [True, False])
 async def test_stalled_responses_go_if_memory_is_scarce(
     is_scarce, start, backend, send, status_of, monkeypatch
@@ -302,7 +306,9 @@ async def test_a_closed_connection_of_http2_counts_until_its_socket_is_closed(ht
     await until(lambda: not clients)
 
 
-# ---------------------------------------------------------------- slow clients
+# Slow clients
+
+
 async def test_a_slow_download_that_never_pauses_is_not_cut(start, backend, listen, send):
     """The kernel asks for more data much less often than `timeouts.idle`."""
     running = await start(plan_of(pool_of([await backend(serve)]), timeouts=Timeouts(idle_s=2.0)))

@@ -218,7 +218,9 @@ async def test_a_rewrite_to_an_invalid_target_is_500(start, backend):
     assert server.connections == 0
 
 
-# ---------------------------------------------------------------- mirrors
+# Mirrors
+
+
 def mirrored(percent: float = 100.0) -> Route:
     return Route("web", mirror=Mirror("shadow", percent))
 

@@ -75,7 +75,9 @@ async def ask(port, cookies=None, line=b"GET / HTTP/1.1", more=b"", body=b"", ho
     return reply.status, {name: value for name, _, value in lines}
 
 
-# ---------------------------------------------------------------- where it lives
+# Where it lives
+
+
 async def test_a_request_is_served_where_its_session_lives(cluster):
     both = await cluster()
     _, cookies = await ask(both.ports["eu-west"])
@@ -218,7 +220,9 @@ async def test_without_forward_the_session_moves(cluster):
     assert both.heard("us-east") == [0, 1]
 
 
-# ---------------------------------------------------------------- lost regions, and back
+# Lost regions, and back
+
+
 @pytest.mark.parametrize("failback_s", [0.0, 600.0, math.inf])
 async def test_a_lost_regions_session_moves_once_and_returns_by_failback(cluster, failback_s):
     both = await cluster(failback_s=failback_s)
@@ -330,7 +334,9 @@ async def test_a_session_stays_while_its_servers_cannot_be_reached_for_a_moment(
     assert both.heard("eu-west") == [0, 2]
 
 
-# ---------------------------------------------------------------- never in clear
+# Never in clear
+
+
 async def test_a_request_that_came_by_tls_is_not_forwarded_in_clear(cluster):
     both = await cluster()
     node = both.nodes["us-east"]
@@ -393,7 +399,9 @@ async def test_a_cookie_is_secure_if_the_client_uses_tls_and_not_if_only_the_reg
     secure.close()
 
 
-# ---------------------------------------------------------------- limits
+# Limits
+
+
 async def test_while_its_region_cannot_be_reached_requests_are_served_here(cluster):
     both = await cluster()
     _, cookies = await ask(both.ports["eu-west"])
@@ -456,7 +464,9 @@ async def test_a_safe_request_that_its_region_loses_is_repeated_here(cluster):
     assert both.heard("us-east") == [0, 1]
 
 
-# ---------------------------------------------------------------- bad input
+# Bad input
+
+
 async def test_two_regions_that_each_send_a_session_to_the_other_make_no_loop(cluster):
     """A third region's address leads each of them to the other."""
     both = await cluster()
@@ -503,7 +513,9 @@ async def test_forged_foreign_and_expired_cookies_are_not_forwarded(cluster):
     assert both.heard("eu-west") == [0, 1]
 
 
-# ---------------------------------------------------------------- drains
+# Drains
+
+
 @pytest.mark.parametrize(("share", "heard_by"), [(1.0, "eu-west"), (0.0, "us-east")])
 async def test_a_session_stays_in_a_region_that_drains_until_it_has_to_leave(
     cluster, share, heard_by

@@ -57,7 +57,9 @@ def server_context(issued, client_ca=None):
     return context
 
 
-# ---------------------------------------------------------------- from clients
+# From clients
+
+
 @pytest.fixture
 async def dial(authority, issued):
     """Opens a TLS listener of a proxy, and connects to it."""
@@ -192,7 +194,9 @@ async def test_slow_and_idle_clients_are_closed(start, backend, dial):
     writer.close()
 
 
-# ---------------------------------------------------------------- to servers
+# To servers
+
+
 def secured(pool, **tls):
     return replace(pool, tls=ServerTls(**tls))
 

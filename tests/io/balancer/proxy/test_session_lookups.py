@@ -450,7 +450,9 @@ async def test_records_that_lead_nowhere_end_where_the_request_came(named, node,
         )
 
 
-# ---------------------------------------------------------------- control's answers, one by one
+# Control's answers, one by one
+
+
 @pytest.fixture
 async def alone(start, servers, monkeypatch):
     """A proxy, and the keys that it looks up; the test answers."""

@@ -56,7 +56,9 @@ def notify(tmp_path, monkeypatch):
     return run
 
 
-# ---------------------------------------------------------------- Slack
+# Slack
+
+
 async def test_slack_shows_a_hostile_text_and_carries_out_nothing_of_it(notify):
     slack = Slack()
     async with served(slack) as url:
@@ -109,7 +111,9 @@ async def test_what_is_no_http_shows_no_secret_url(notify):
     assert "XXXXXX" not in receiver.error
 
 
-# ---------------------------------------------------------------- PagerDuty
+# PagerDuty
+
+
 async def test_pagerduty_opens_an_incident_for_each_alert_and_closes_it(notify):
     duty = PagerDuty()
     began, over = messages(lost("eu-west", EVIL * 100), lost("us-east", "down"))
@@ -148,7 +152,9 @@ async def test_a_refusal_of_pagerduty_is_shown_without_the_key(notify):
     assert receiver.error == "HTTP status 400 no key …"
 
 
-# ---------------------------------------------------------------- Alertmanager
+# Alertmanager
+
+
 @pytest.mark.needs("prometheus-alertmanager")
 async def test_an_alertmanager_hears_a_node_whose_clock_is_wrong(notify, tmp_path):
     alerts = Alerts("example").update([lost("eu-west", "down")], RULE, 0.0, time.time() + 3600)

@@ -71,7 +71,9 @@ def notify(tmp_path, monkeypatch):
     return run
 
 
-# ---------------------------------------------------------------- webhook
+# Webhook
+
+
 @pytest.fixture
 async def hook():
     """A web server that keeps what it is sent and answers with the statuses given, then 200."""
@@ -140,7 +142,9 @@ def test_of_too_many_the_oldest_are_dropped(tmp_path):
     assert (receiver.describe().queued, receiver.dropped) == (QUEUE_MAX, 7)
 
 
-# ---------------------------------------------------------------- a program
+# A program
+
+
 async def test_a_program_gets_the_message_on_its_standard_input(notify, tmp_path):
     receiver = await notify(ReceiverSection(exec=("/bin/sh", "-c", f"cat > {tmp_path}/said")))
     assert receiver.sent == 1
@@ -153,7 +157,9 @@ async def test_a_program_that_fails_is_reported(notify):
     assert "exited with code 3 no pager" in receiver.error
 
 
-# ---------------------------------------------------------------- mail
+# Mail
+
+
 class Box:
     """A mail server's handler that keeps what comes."""
 

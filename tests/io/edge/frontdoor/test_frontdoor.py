@@ -110,7 +110,8 @@ class Running:
         self.loop.call_soon_threadsafe(self._stop.set)
         self._thread.join(60)
 
-    # ------------------------------------------------------------ a client
+    # A client
+
     def connect(self) -> socket.socket:
         return socket.create_connection(self.address, timeout=60)
 
@@ -202,7 +203,9 @@ def test_the_url_of_a_wildcard_keeps_the_name(door):
     assert status == 508
 
 
-# ---------------------------------------------------------------- what it is for
+# What it is for
+
+
 @pytest.mark.needs("curl")
 @pytest.mark.parametrize(
     ("method", "status"), [("GET", 302), ("HEAD", 302), ("POST", 307), ("DELETE", 307)]
@@ -350,7 +353,9 @@ def test_redirects_rotate_on_one_connection(door):
     assert seen.count(b"us") == 5
 
 
-# ---------------------------------------------------------------- who asks
+# Who asks
+
+
 @pytest.mark.parametrize(
     ("world", "fields", "region"),
     [
@@ -413,7 +418,9 @@ def test_the_access_log_has_every_answer(door, tmp_path):
     ]
 
 
-# ---------------------------------------------------------------- which service
+# Which service
+
+
 @pytest.mark.parametrize(
     "host", [f"www.example.com{end}" for end in ("", ".", ":8080", ":")] + ["WWW.Example.COM"]
 )
@@ -503,7 +510,9 @@ def test_the_self_report_of_an_edge(door):
     assert parse(door.exchange(get("/.well-known/gslb")))[0][0] == 302
 
 
-# ---------------------------------------------------------------- bodies, time, ends
+# Bodies, time, ends
+
+
 @pytest.mark.parametrize("fields", [["Content-Length: 3000000"], ["Transfer-Encoding: chunked"]])
 def test_a_body_is_not_read_and_does_not_reset_the_response(door, fields):
     """curl's and browsers' way: the whole body is sent before anything is read."""
@@ -689,7 +698,8 @@ def test_counters(door):
         assert read("gslb_frontdoor_active_connections") >= 1
 
 
-# ---------------------------------------------------------------- bad input
+# Bad input
+
 TARGETS = st.one_of(
     st.text(st.characters(min_codepoint=0x21, max_codepoint=0x7E), max_size=40),
     st.sampled_from(
@@ -780,7 +790,8 @@ def test_random_bytes_never_raise_and_the_next_good_request_is_served(running, p
     assert running.exchange(get()).startswith(b"HTTP/1.1 302 Found\r\n")
 
 
-# ---------------------------------------------------------------- sessions
+# Sessions
+
 COOKIE = SessionCookie("gslb-web", "web", 0.0, 3600.0)
 SESSIONS = replace(plan(), session_secret=b"shared", session_cookies={"www.example.com": (COOKIE,)})
 NOW = int(time.time())

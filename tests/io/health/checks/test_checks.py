@@ -31,7 +31,9 @@ async def verdict(check, port, scheme="http", timeout_s=60.0, keys=None, **optio
         return results[0][1], results[0][2]
 
 
-# ---------------------------------------------------------------- tcp
+# Tcp
+
+
 @pytest.fixture(scope="module")
 def redis():
     with RedisServer() as server:
@@ -95,7 +97,9 @@ def test_what_means_nothing_is_told(text):
             TcpCheck(**{word: text})
 
 
-# ---------------------------------------------------------------- dns
+# Dns
+
+
 @pytest.fixture
 def names():
     with DnsServer() as found:
@@ -134,7 +138,9 @@ def test_questions_that_can_not_be_asked(options):
         DnsCheck(**options)
 
 
-# ---------------------------------------------------------------- tls
+# Tls
+
+
 @pytest.fixture(scope="module")
 def authority(tmp_path_factory):
     return Authority(tmp_path_factory.mktemp("keys"))
@@ -202,7 +208,9 @@ def test_options_that_can_not_be_meant(options):
         TlsCheck(**options)
 
 
-# ---------------------------------------------------------------- grpc
+# Grpc
+
+
 @pytest.fixture(scope="module")
 def grpc_health(authority):
     """A real gRPC server with the health service, plain and over TLS; and one without that service."""
@@ -259,7 +267,9 @@ async def test_what_is_no_grpc_server_fails(redis):
     assert not (await verdict(GrpcCheck(), redis.port, timeout_s=0.5))[0]
 
 
-# ---------------------------------------------------------------- exec
+# Exec
+
+
 def script(tmp_path, text):
     file = tmp_path / "check"
     file.write_text(f"#!/bin/sh\n{text}\n")

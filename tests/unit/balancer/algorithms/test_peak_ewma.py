@@ -49,7 +49,9 @@ def even(server_id, now, count):
     return 0.02, True
 
 
-# ---------------------------------------------------------------- the two classic bugs
+# The two classic bugs
+
+
 def test_a_new_server_does_not_take_everything_until_its_first_reply():
     def late(server_id, now, count):
         return (2.0 if server_id == "s3" and not count else 0.02), True
@@ -99,7 +101,9 @@ def test_nobody_starves_behind_a_request_that_never_ends():
     assert pool.run(60, 200)["s0"] > 2000
 
 
-# ---------------------------------------------------------------- what it is for
+# What it is for
+
+
 def test_a_slow_server_is_avoided_and_comes_back():
     slow_until = [200.0]
 
@@ -165,7 +169,9 @@ def test_shares_follow_the_weights_among_equals_under_load():
         assert got[f"s{i}"] == pytest.approx(weight * 2000, rel=0.15)
 
 
-# ---------------------------------------------------------------- the average
+# The average
+
+
 def test_peaks_count_at_once_and_fall_slowly():
     picker = PeakEwma(decay=10.0).build(servers(1))
     picker.pick(None, 0.0, ())

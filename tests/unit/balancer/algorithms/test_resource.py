@@ -32,7 +32,9 @@ AT_ONCE = Resource(blackout=0.0)
 BIG, SMALL = LoadReport(cpu=0.25, rate=100.0), LoadReport(cpu=0.75, rate=100.0)
 
 
-# ---------------------------------------------------------------- weights from reports
+# Weights from reports
+
+
 def test_a_server_gets_what_it_could_do():
     picker = AT_ONCE.build(servers(1, 1))
     tell(picker, 1.0, s0=BIG, s1=SMALL)
@@ -141,7 +143,9 @@ def test_no_reports_give_a_server_more_than_nine_times_the_share_of_another(load
     assert max(seen.values()) <= 9 * min(seen[f"s{i}"] for i in range(len(loads))) + 9
 
 
-# ---------------------------------------------------------------- time
+# Time
+
+
 def test_blackout_and_expiry():
     picker = Resource(blackout=10.0, expiry=180.0).build(servers(1, 1))
     even, by_load = near(s0=0.5, s1=0.5), near(s0=0.75, s1=0.25)
@@ -185,7 +189,9 @@ def test_a_server_that_left_returns_without_its_reports():
     assert shares(picker, 3.0) == near(s0=0.6, s1=0.2, s2=0.2)
 
 
-# ---------------------------------------------------------------- closed loops
+# Closed loops
+
+
 @pytest.mark.parametrize("says_its_rate", [True, False])
 def test_servers_of_unequal_size_come_to_be_equally_busy(says_its_rate):
     """s0 can do 900 requests a second, s1 300: by their CPU alone, or with their rate."""

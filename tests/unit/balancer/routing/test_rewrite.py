@@ -18,7 +18,9 @@ from gslb.model import HeadEdits, Rewrite
 HEAD = b"GET /old/a?b=c HTTP/1.1\r\nHost: www.example.com\r\nX-A: 1\r\nx_a: 2\r\nX-B: 3\r\n\r\n"
 
 
-# ---------------------------------------------------------------- fields
+# Fields
+
+
 @pytest.mark.parametrize(
     ("edits", "fields"),
     [
@@ -36,7 +38,9 @@ def test_edits(edits, fields):
     assert HeaderEdits(edits).apply_to_message(HEAD + b"body\r\n\r\nx") == out + b"body\r\n\r\nx"
 
 
-# ---------------------------------------------------------------- targets
+# Targets
+
+
 @pytest.mark.parametrize(
     ("path", "stem", "prefix", "made"),
     [
@@ -104,7 +108,9 @@ def test_substitutes():
     assert parse_substitute(r"/a\1/\2", 2) == ("/a", 1, "/", 2, "")
 
 
-# ---------------------------------------------------------------- a request
+# A request
+
+
 def test_all_of_it_at_once():
     target = TargetRewrite(Rewrite(prefix="/new"), "/old")
     rewrite = RequestRewrite(

@@ -88,7 +88,8 @@ def test_those_that_look_at_one_moment_overshoot_by_the_other_workers_at_most(be
     assert MOST <= sum(pool.active("a") for pool in pools) <= MOST + WORKERS - 1
 
 
-# ---------------------------------------------------------------- bounded loads
+# Bounded loads
+
 FACTOR = 1.25
 EQUALS = tuple(Server(name, "127.0.0.1", port) for port, name in enumerate("abcd", 1))
 

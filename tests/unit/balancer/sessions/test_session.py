@@ -160,7 +160,8 @@ def test_failback(failback_s, after):
         assert after == 0 or not returns(gone, sticky, 1_000_099 + after)
 
 
-# ---------------------------------------------------------------- regions
+# Regions
+
 REGIONS_OF = "eu-west", "us-east", "ap"
 
 

@@ -45,7 +45,9 @@ def rotated(by, *old: bytes):
     return made
 
 
-# ---------------------------------------------------------------- our own cookie
+# Our own cookie
+
+
 def sticking(region="eu-west", servers=SERVERS, **options) -> CookieStickiness:
     made = CookieStickiness(Sticky(**options), SECRET, region)
     made.update("web", servers)
@@ -296,7 +298,9 @@ def test_with_no_server_left_there_is_none():
     assert by.find(with_cookie(by, begun(by)), down, NOW) is NONE
 
 
-# ---------------------------------------------------------------- keys
+# Keys
+
+
 def test_a_key_keeps_to_its_server_while_it_is_asked_for():
     by, other = StickTable(Sticky(by="client_ip", ttl_s=10.0)), StickTable(Sticky(by="client_ip"))
     first = by.find(request(), state_of(), NOW).server

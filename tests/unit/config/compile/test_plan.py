@@ -74,7 +74,9 @@ def test_nobody_elses_names(tmp_path):
             call()
 
 
-# ---------------------------------------------------------------- zones
+# Zones
+
+
 def test_a_zone_is_one_that_dns_can_serve(tmp_path):
     compiled = plan(tmp_path)
     zone = compiled.zones["example.com"]
@@ -167,7 +169,9 @@ def test_a_service_is_in_the_nearest_zone_above_it(tmp_path):
     assert compiled.zones["api.example.com"] != other.zones["api.example.com"]
 
 
-# ---------------------------------------------------------------- settings
+# Settings
+
+
 def test_an_edge_says_only_what_differs(tmp_path):
     config = loaded(tmp_path)
     one, two = edge_settings(config, "edge-1"), edge_settings(config, "edge-2")
@@ -208,7 +212,9 @@ def test_auto_is_what_the_caller_counts(tmp_path):
     assert region_settings(loaded(tmp_path, {"west.yaml": text}), "west", cpu_count=6).workers == 0
 
 
-# ---------------------------------------------------------------- the sample
+# The sample
+
+
 def test_the_sample_compiles_for_every_node():
     config = load(ROOT / "regions", environment={})
     for region in (None, "eu-west", "us-east", "ap-south"):

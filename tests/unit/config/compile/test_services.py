@@ -82,7 +82,9 @@ def test_mistakes_in_addresses(tmp_path, keys, message):
     )
 
 
-# ---------------------------------------------------------------- families
+# Families
+
+
 def test_together_leaves_ipv6_out_unless_all_regions_have_it(tmp_path):
     together = "    families: together\n"
     assert plan(tmp_path).services["www.example.com"].has(6)
@@ -132,7 +134,8 @@ def test_a_region_without_a_family_is_noted(tmp_path):
     assert noted(www="    families: together\n") == []
 
 
-# ---------------------------------------------------------------- wildcards
+# Wildcards
+
 APPS = '  "*.apps.example.com":\n    regions: [west, east]\n'
 
 

@@ -194,7 +194,9 @@ def test_paths_are_dotted():
     assert dotted(()) == ""
 
 
-# ---------------------------------------------------------------- bounds
+# Bounds
+
+
 @pytest.mark.parametrize(
     ("text", "line", "words"),
     [
@@ -243,7 +245,8 @@ def test_a_byte_order_mark_and_a_version_do_no_harm():
     assert parsed("---\na: 1\n...\n") == {"a": 1}
 
 
-# ---------------------------------------------------------------- two parsers
+# Two parsers
+
 SNIPPETS = [
     "a", "b: 1", "- x", "- {a: 1}", "{a: b, c: [1, 2]}", "'q: x'", '"d\\n"', "#c", "key:", "  k: v", "    - z", "&a x",
     "*a", "!t v", "? k", "|\n   text\n   more", ">-\n   t", "NO", "010", "a:b", "[x, y", "}", "http://x:80/y", "---",

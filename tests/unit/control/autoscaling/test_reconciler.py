@@ -331,7 +331,9 @@ def test_of_two_nodes_one_calls_the_driver_and_the_other_continues_if_it_dies(se
     assert rules.min <= DECLARED + len(known) <= rules.max
 
 
-# ---------------------------------------------------------------- single situations
+# Single situations
+
+
 def server(name, state=State.UP, created_at=0.0, **words):
     number = int(name.rpartition("-")[2])
     return PoolServer(name, "10.0.0.1", number, state, created_at=created_at, **words)

@@ -45,7 +45,9 @@ def entry(node="edge-1", at_ms=NOW_MS, **more):
     return EventClock(node, 7).entry(event(**more), at_ms, at_ms)
 
 
-# ---------------------------------------------------------------- dates
+# Dates
+
+
 def test_an_event_is_later_than_all_that_its_node_has_received():
     ours, theirs = EventClock("edge-1", 1), EventClock("edge-2", 2)
     cause = theirs.entry(event(), NOW_MS + 3000, NOW_MS + 3000)  # its clock is 3 s ahead
@@ -67,7 +69,9 @@ def test_an_event_from_the_future_is_dated_now():
     ] == [NOW_MS]
 
 
-# ---------------------------------------------------------------- in Redis
+# In Redis
+
+
 def test_what_is_sent_is_read():
     sent = [
         entry(subject=f"r{number}", author="ada", details={"reason": "new disks \ud800"})
@@ -160,7 +164,9 @@ def test_no_unsigned_value_raises(data):
     assert decode(data, "edge-1", Signer("test"), NOW_MS) == []
 
 
-# ---------------------------------------------------------------- for people
+# For people
+
+
 @pytest.mark.parametrize(
     ("subject", "found"),
     [

@@ -225,7 +225,8 @@ def test_explain_shows_the_checks_and_the_reason(start):
     assert east["notes"] == [{"stage": "leader", "kept": False, "reason": reason}]
 
 
-# ---------------------------------------------------------------- the safety rule
+# The safety rule
+
 IS_LEADER = f"west is the leader of {DB}, and would keep its clients: switch over first"
 MAY_LEAD = f"west may be the leader of {DB}, and would keep its clients"
 

@@ -240,7 +240,9 @@ def test_a_region_name_follows_the_services_behind_it_if_they_agree(tmp_path):
         node.apply("eu.example.com@eu-west", "down")
 
 
-# ---------------------------------------------------------------- sessions
+# Sessions
+
+
 def test_a_drain_says_until_when_sessions_stay(tmp_path):
     node = Node(tmp_path)
     (row,) = node.apply("eu-west", "drain", sessions_until_s=3600.0)["overrides"]

@@ -57,7 +57,9 @@ def test_a_row_changes_only_its_settings_of_a_declared_server():
     assert merged(Registration("web", "a", status=INACTIVE))["web"] == (B,)
 
 
-# ---------------------------------------------------------------- checks
+# Checks
+
+
 @pytest.mark.parametrize(
     ("words", "of_pool", "wanted"),
     [
@@ -124,7 +126,9 @@ def test_an_address_that_cant_be_asked_is_refused(text):
         split_check_url(text)
 
 
-# ---------------------------------------------------------------- an operator's weights
+# An operator's weights
+
+
 def test_a_weight_changes_a_servers_share_beside_the_others_and_no_other_pool():
     web = Pool("web", (Server("a", "h", 1, weight=3), Server("b", "h", 2)), None)
     api = Pool("api", (Server("a", "h", 1),), None)
@@ -154,7 +158,9 @@ def test_a_weight_moves_little_more_than_the_keys_of_its_server(name):
     assert 0 < moved < 0.1 * 2000
 
 
-# ---------------------------------------------------------------- discovery
+# Discovery
+
+
 def test_what_the_files_declare_stands_first_and_wins():
     declared = (Server("web-1", "192.0.2.1", 80, weight=7), Server("192.0.2.3:80", "10.0.0.1", 80))
     pool = Pool(

@@ -103,7 +103,8 @@ def test_history_is_bounded_by_age_and_by_rows(table):
     assert table.history("web", "a", 99) == []
 
 
-# ---------------------------------------------------------------- what goes wrong
+# What goes wrong
+
 LOCK = """
 import sqlite3, sys
 held = sqlite3.connect(sys.argv[1], isolation_level=None)

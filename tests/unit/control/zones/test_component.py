@@ -216,7 +216,9 @@ async def test_an_unexpected_error_is_answered_too(tmp_path, monkeypatch, caplog
     assert "TypeError" in caplog.text
 
 
-# ---------------------------------------------------------------- many updates
+# Many updates
+
+
 def slow_disk(ours, monkeypatch, save_s):
     """Only saving takes time for the queue. Returns how many records each saved version has."""
     clock, saved, save = SimpleNamespace(now=0.0), [], ours._save
@@ -411,7 +413,9 @@ async def test_a_flood_at_another_edge_is_merged_within_the_share_of_updates(tmp
     monkeypatch.undo()
 
 
-# ---------------------------------------------------------------- serials
+# Serials
+
+
 async def test_serials_come_from_the_disk_or_from_other_edges(tmp_path):
     plan = plan_with_key("x.example.com")
     first, other = (

@@ -84,7 +84,8 @@ def test_an_unknown_name_in_a_chain_is_nxdomain_of_its_own_zone():
     assert (reply.rcode, reply.authority[0].owner) == (NXDOMAIN, encode_name("b."))
 
 
-# ---------------------------------------------------------------- ALIAS
+# ALIAS
+
 ALIASES = (
     ("a", "ALIAS", "x.b."),
     ("a", "MX", "10 a."),
@@ -158,7 +159,9 @@ def test_targets_elsewhere_are_looked_up(aliases):
     assert set(aliases.outside.values()) == {"cdn.example.net", "host.sub.a"}
 
 
-# ---------------------------------------------------------------- additional addresses
+# Additional addresses
+
+
 def test_the_hosts_of_records_bring_their_addresses():
     records = [
         ("a", "MX", "10 m.a."),

@@ -154,7 +154,9 @@ def test_an_odd_blank_does_not_end_the_file(blank):
     assert len(parsed(f"a A 192.0.2.1{blank}\n{blank}\nb A 192.0.2.2\n")) == 2
 
 
-# ---------------------------------------------------------------- as BIND reads it
+# As BIND reads it
+
+
 def compiled(folder, text):
     """The records as named-compilezone prints them, without the SOA."""
     (folder / "zone").write_text(text)
@@ -197,7 +199,9 @@ def test_a_missing_ttl_is_what_bind_takes(tmp_path, head):
     assert parsed(text) == compiled(tmp_path, text)
 
 
-# ---------------------------------------------------------------- mistakes
+# Mistakes
+
+
 def test_all_mistakes_are_found_at_once_each_in_its_own_file():
     text = "a A 1\nb A 192.0.2.1\nc TXT (\n  broken\nd A 192.0.2.2\n$INCLUDE more\ne MX x\n"
     records = []
@@ -279,7 +283,9 @@ def test_the_reverse_names_of_a_whole_network_can_be_generated():
     assert (found.mistakes, len(records)) == ([], GENERATED_MAX)
 
 
-# ---------------------------------------------------------------- habits
+# Habits
+
+
 def test_what_other_servers_accept_is_merged_and_noted():
     text = """$TTL 300
 @ SOA hidden.example.com. host 5 1 1 1 1

@@ -79,7 +79,9 @@ def option(code: int, content: bytes) -> bytes:
 parsed = cache(dns.message.from_wire)  # it takes a hundred times as long as an answer
 
 
-# ---------------------------------------------------------------- what other GSLBs got wrong
+# What other GSLBs got wrong
+
+
 def test_each_client_gets_the_nearest_region(small, tools):
     found = [
         tools.addresses(tools.ask(small.responder, "www.example.com", **tools.subnet(net)))
@@ -167,7 +169,9 @@ def test_last_good_regions_answer_when_all_are_down(tools):
     assert tools.addresses(tools.ask(made.responder, "www.example.com")) == ["192.0.2.20"]
 
 
-# ---------------------------------------------------------------- the rest of the contract
+# The rest of the contract
+
+
 def test_outside_the_zones_is_refused_without_aa(small, tools):
     answer = tools.ask(small.responder, "www.example.org", use_edns=0)
     assert answer.rcode() == dns.rcode.REFUSED
@@ -446,7 +450,9 @@ def test_a_zero_byte_inside_a_label_is_no_end_of_the_name(tools):
     assert made.responder.respond(wrong, "127.0.0.1", "udp", 1.0)[3] & 15 == dns.rcode.REFUSED
 
 
-# ---------------------------------------------------------------- sizes
+# Sizes
+
+
 def test_what_does_not_fit_is_cut_with_tc_and_whole_over_tcp(small, tools):
     for kwargs in ({}, {"use_edns": 0, "payload": 512}, {"use_edns": 0, "payload": 4096}):
         for _ in range(2):
@@ -485,7 +491,9 @@ def test_eight_long_addresses_under_a_long_name_fit_or_are_cut(tools):
             )
 
 
-# ---------------------------------------------------------------- client subnet
+# Client subnet
+
+
 @pytest.mark.parametrize(
     "content",
     [
@@ -626,7 +634,9 @@ def test_of_two_subnets_or_cookies_the_first_counts(small, tools):
             assert {found.client for found in answer.options if found.otype == 10} <= {b"clientc1"}
 
 
-# ---------------------------------------------------------------- worlds
+# Worlds
+
+
 def test_a_new_status_moves_every_client_and_the_places_stay_known(small, tools):
     for kwargs in ({"source": "5.1.2.3"}, tools.subnet(US)):
         assert tools.addresses(tools.ask(small.responder, "www.example.com", **kwargs)) == [
@@ -763,7 +773,9 @@ def test_queries_that_always_take_the_slow_path_do_not_evict_the_cache(small, mo
     assert small.counters.read("gslb_dns_slow_path_total") == 101
 
 
-# ---------------------------------------------------------------- counters
+# Counters
+
+
 def test_every_packet_is_counted_once(small, tools):
     respond = small.responder.respond
     packets = [
@@ -803,7 +815,9 @@ def test_every_packet_is_counted_once(small, tools):
     )
 
 
-# ---------------------------------------------------------------- fast path
+# Fast path
+
+
 def mixed_packets(rng: random.Random, count: int) -> list[bytes]:
     """What resolvers send: random case, subnets, cookies, DO, payload sizes."""
     packets = []
@@ -859,7 +873,9 @@ def test_the_fast_path_says_what_the_slow_path_says(tools, chain, tables):
         assert fast[12 : 12 + len(WIRE_NAME)] == wire[12 : 12 + len(WIRE_NAME)]
 
 
-# ---------------------------------------------------------------- properties
+# Properties
+
+
 def _damaged(rng: random.Random) -> bytes:
     """A query with some other bytes, whole or cut."""
     wire = bytearray(mixed_packets(rng, 1)[0])
@@ -997,7 +1013,9 @@ def test_a_region_without_the_family_is_never_answered_and_never_nodata(tools):
             )
 
 
-# ---------------------------------------------------------------- dynamic updates
+# Dynamic updates
+
+
 def with_updates(parts, *names, revision):
     """The World with one TXT record at each of these names."""
     sets = {name.to_wire(): {16: (60, (b"\3new",))} for name in map(dns.name.from_text, names)}

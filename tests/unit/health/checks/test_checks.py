@@ -76,7 +76,9 @@ def test_options_that_cannot_be_meant(options):
         HttpCheck(**options)
 
 
-# ---------------------------------------------------------------- no HTTP; real servers:
+# No HTTP; real servers:
+
+
 # tests/io/health/checks/test_checks.py
 def test_tcp_is_evaluated_by_what_it_says():
     check = TcpCheck(send=r"PING\r\n", expect=r"+PONG\r\n")
@@ -106,7 +108,9 @@ def test_a_certificate_must_hold_for_long_enough(days, ok):
     assert not TlsCheck().evaluate(ProbeReply()).ok
 
 
-# ---------------------------------------------------------------- http: headers and the certificate
+# Http: headers and the certificate
+
+
 def test_headers_are_sent_and_the_host_is_for_the_option_of_that_name():
     asked = HttpCheck(
         host="www.example.com", headers=("X-Probe: gslb", "Accept:text/plain ")
@@ -141,7 +145,9 @@ def test_a_certificate_that_ends_soon_takes_it_down_only_if_asked_to():
     )
 
 
-# ---------------------------------------------------------------- exec
+# Exec
+
+
 @pytest.mark.parametrize(
     "command",
     [(), ("check",), ("/bin/true", "x" * 2000), ("/bin/true",) * 33, ("/bin/true", "a\0b")],
@@ -156,7 +162,9 @@ def test_a_programs_first_line_is_told_without_what_could_harm_a_terminal():
     assert said == Result(False, "exit status 2: ?[31mred?")
 
 
-# ---------------------------------------------------------------- grpc
+# Grpc
+
+
 @pytest.mark.parametrize(
     "options", [{"service": "a b"}, {"service": "x" * 257}, {"authority": "a b"}]
 )

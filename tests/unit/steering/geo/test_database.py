@@ -164,7 +164,9 @@ def test_a_place_has_a_name_where_the_file_gives_one(tmp_path: Path) -> None:
     assert database.location_name(83 << 24, 4) == ""
 
 
-# ---------------------------------------------------------------- what can't be used
+# What can't be used
+
+
 def refused(path: Path) -> str:
     with pytest.raises(GeoError) as caught:
         Database(path)
@@ -242,7 +244,9 @@ def test_damage_never_raises_out_of_a_lookup(path: Path, data: st.DataObject) ->
     database.close()
 
 
-# ---------------------------------------------------------------- the file and its replacement
+# The file and its replacement
+
+
 def test_the_stamp_changes_with_the_file(path: Path) -> None:
     first = Database(path).stamp
     assert Database(path).stamp == first
@@ -260,7 +264,9 @@ def test_a_lookup_survives_the_files_replacement(path: Path) -> None:
     assert Database(path).lookup(number("81.2.3.4"), 4) == (TOKYO, 8)
 
 
-# ---------------------------------------------------------------- walking
+# Walking
+
+
 def test_networks_cover_everything_in_order_and_agree_with_lookups(path: Path) -> None:
     database = Database(path)
     following = {4: 0, 6: 0}

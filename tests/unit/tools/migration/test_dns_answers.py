@@ -37,7 +37,8 @@ def reply(text, zone="example.com"):
     return read_answer(dns.message.from_text(f"id 1\nopcode QUERY\n{text}"), zone)
 
 
-# ---------------------------------------------------------------- reading
+# Reading
+
 HEAD = "rcode NOERROR\nflags QR AA\n;QUESTION\nwww.example.com. IN A\n;ANSWER\n"
 
 
@@ -67,7 +68,8 @@ def test_a_referral_is_known_by_its_name_servers():
     assert reply(text) == answer("ns.example.net.")
 
 
-# ---------------------------------------------------------------- our answers
+# Our answers
+
 GSLB = """
 cluster: test
 zones:
@@ -138,7 +140,9 @@ def test_any_region_is_a_right_answer_for_a_service_with_a_leader(tmp_path):
     assert [differs(one) for one in (ONE, TWO, THREE)] == [False, False, True]
 
 
-# ---------------------------------------------------------------- comparing
+# Comparing
+
+
 def found(*pairs, possible=(), **more):
     return [
         (one.countries, one.theirs, one.ours)
@@ -176,7 +180,8 @@ def test_host_names_need_one_address_in_common():
     assert found(some, possible=[THREE], exact=False)
 
 
-# ---------------------------------------------------------------- what is asked
+# What is asked
+
 OURS = {"example.com": {"SOA", "NS", "MX"}, "ns1.example.com": {"A"}, "www.example.com": {"A"}}
 
 

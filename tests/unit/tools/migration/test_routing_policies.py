@@ -52,7 +52,9 @@ def policies(edge):
     return [policy.name for policy in edge.config.services[WWW].steering]
 
 
-# ---------------------------------------------------------------- failover that earlier imports lost or reversed
+# Failover that earlier imports lost or reversed
+
+
 def test_an_alias_that_evaluates_a_load_balancer_needs_a_check(tmp_path):
     records = [alias(WWW, BALANCER, Failover="PRIMARY"), record(WWW, TWO, Failover="SECONDARY")]
     refused = run_import(tmp_path, records)
@@ -139,7 +141,9 @@ def test_the_geo_pools_of_octodns_fall_back_in_order(tmp_path):
     assert not [note for note in notes(edge.config) if note.startswith(WWW)]
 
 
-# ---------------------------------------------------------------- what is written
+# What is written
+
+
 def test_weights_keep_their_proportions(tmp_path):
     inner = [checked(EU, ONE, Weight=1), checked(EU, TWO, Weight=2)]
     edge = imported(tmp_path, [alias(WWW, EU, Weight=1), checked(WWW, THREE, Weight=3), *inner])
@@ -285,7 +289,9 @@ def test_so_has_a_check_of_a_name_with_such_an_address(tmp_path):
     )
 
 
-# ---------------------------------------------------------------- what is refused
+# What is refused
+
+
 @pytest.mark.parametrize(
     ("records", "words"),
     [

@@ -255,7 +255,9 @@ async def test_back_pressure(start, server):
     client.close()
 
 
-# ---------------------------------------------------------------- which server
+# Which server
+
+
 async def test_another_server_is_tried_if_one_cannot_be_reached(start, server, free_port):
     running = await start(pool_of([free_port, (await server()).port], retries=Retries(2)))
     for _ in range(4):
@@ -355,7 +357,9 @@ async def test_a_removed_server_keeps_its_connections(start, server):
     writer2.close()
 
 
-# ---------------------------------------------------------------- PROXY headers, bounds, the end
+# PROXY headers, bounds, the end
+
+
 @pytest.mark.parametrize("version", ["v1", "v2"])
 async def test_a_proxy_header_for_the_server(start, server, version):
     got = asyncio.Queue()

@@ -157,7 +157,9 @@ def test_two_hundred_zones_have_small_reports():
     assert table.number(zones, {}, NOW_S)[1] is False
 
 
-# ---------------------------------------------------------------- zones with secondaries
+# Zones with secondaries
+
+
 class Primary:
     """An edge whose zone has secondaries. `position`: among the edges of the configuration."""
 
