@@ -53,6 +53,7 @@ NOT_DRIVEN = {
     "gslb.edge.dns.transfers.notice.result": "it looks at three bytes",
     "gslb.edge.dns.transfers.static_view.static_sets": "it reads our own zones",
     "gslb.edge.dns.transfers.zone_transfer.StaticRecords.blocks": "it reads our own zones",
+    "gslb.edge.dns.updates.changes._PendingUpdate.delete": "it looks up what parse_update has read",
     "gslb.edge.dns.updates.tsig.AnswerSigner.sign": "it signs our own answers",
     "gslb.edge.dns.updates.tsig.sign_request": "it signs our own messages",
     "gslb.edge.dns.updates.request.RequestVerifier.query": (
