@@ -67,9 +67,9 @@ async def call(
     try:
         async with asyncio.timeout(driver.timeout_s):
             if driver.webhook:
-                reply = await _post(driver, body)
+                reply = await _post_webhook(driver, body)
             else:
-                reply = await _run(driver, body, folder)
+                reply = await _run_command(driver, body, folder)
     except TimeoutError:
         raise HookFailed(f"timed out after {driver.timeout_s:g} s", ambiguous=True) from None
     if len(reply) > REPLY_MAX_BYTES:
@@ -85,7 +85,7 @@ async def call(
     return response
 
 
-async def _post(driver: ScalingDriver, body: bytes) -> bytes:
+async def _post_webhook(driver: ScalingDriver, body: bytes) -> bytes:
     """Post `body` to the webhook, and return the body of its response."""
     headers = {"Content-Type": "application/json", "User-Agent": "gslb"}
     if driver.token:
@@ -120,7 +120,7 @@ async def _post(driver: ScalingDriver, body: bytes) -> bytes:
         raise HookFailed(f"no response: {reason}", ambiguous=True) from error
 
 
-async def _run(driver: ScalingDriver, body: bytes, folder: Path) -> bytes:
+async def _run_command(driver: ScalingDriver, body: bytes, folder: Path) -> bytes:
     """Run the command with `body` as its input, and return its output.
 
     The directory of this interpreter comes first in PATH. If the command fails, the exception
@@ -148,7 +148,9 @@ async def _run(driver: ScalingDriver, body: bytes, folder: Path) -> bytes:
             process.stdin.write(body)
             await process.stdin.drain()
         process.stdin.close()
-        output, errors = await asyncio.gather(_read(process.stdout), _read(process.stderr))
+        output, errors = await asyncio.gather(
+            _read_limited(process.stdout), _read_limited(process.stderr)
+        )
         code = await process.wait()
     finally:
         if process.returncode is None:  # timed out, or control is shutting down
@@ -161,7 +163,7 @@ async def _run(driver: ScalingDriver, body: bytes, folder: Path) -> bytes:
     return output
 
 
-async def _read(stream: asyncio.StreamReader) -> bytes:
+async def _read_limited(stream: asyncio.StreamReader) -> bytes:
     """Return the start of a stream. The rest is discarded, so that the writer never blocks."""
     content = b""
     while data := await stream.read(65_536):

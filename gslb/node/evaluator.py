@@ -24,25 +24,29 @@ from gslb.runtime.shared_memory import READY, STATUS_GENERATION, STATUS_NUMBER, 
 from gslb.runtime.stall_timer import StallTimer
 from gslb.steering.engine import steering_key
 
-TICK_S = 0.25
+TICK_S = 0.25  # the interval between two regular evaluations
 # An edge waits this long for its first probes. A region node doesn't wait: it uses its servers
 # until a check has failed.
 FIRST_ROUND_S = 0.8
 FIRST_ROUND_POLL_S = 0.02
-SAVE_INTERVAL_S = 60.0
-SUPERVISOR_HANG_S = 2.0
+SAVE_INTERVAL_S = 60.0  # how often the last good state is saved, even if it is unchanged
+SUPERVISOR_HANG_S = 2.0  # the node drains if the supervisor has no heartbeat for this time
 
 log = logging.getLogger("gslb.control")
 
 
 class StatusEvaluator:
-    """Makes the Statuses of one node."""
+    """Builds the Status of one node from its components, and publishes it when it changes.
+
+    The Status tells the workers which regions and servers are healthy. Control runs `run` as a
+    task, and also calls `evaluate` whenever a component has new evidence.
+    """
 
     def __init__(self, context: NodeContext, publisher: Publisher, components: Components) -> None:
         self._context = context
         self._publisher = publisher
         self._components = components
-        self._row = context.scoreboard.rows[0]
+        self._control_row = context.scoreboard.rows[0]
         self._saved_at = time.monotonic()
         self._supervisor_stall = StallTimer(time.monotonic())
 
@@ -51,9 +55,9 @@ class StatusEvaluator:
         if self._context.role == "edge":
             await self._wait_for_first_round()
         self.update_status(force=True)
-        self._row.header[READY] = 1
+        self._control_row.header[READY] = 1
         while True:
-            self._row.beat()
+            self._control_row.beat()
             await asyncio.sleep(TICK_S)
             now = time.monotonic()
             self._components.breakers.tick(now)
@@ -64,6 +68,7 @@ class StatusEvaluator:
             self._components.breakers.lease(now)
 
     async def _wait_for_first_round(self) -> None:
+        """Wait up to FIRST_ROUND_S for the first probe results and the serials of the zones."""
         components = self._components
         deadline = time.monotonic() + FIRST_ROUND_S
         while time.monotonic() < deadline:
@@ -88,10 +93,9 @@ class StatusEvaluator:
         weights = dict(components.agents.shares(time.monotonic()))
         for key, factor in components.overrides.weights().items():
             weights[key] = factor * weights.get(key, 1.0)
-        if weights == components.plans.weights:
+        if weights == components.plans.weight_factors:
             return False
-        components.plans.weights = weights
-        components.plans.renew()
+        components.plans.set_weight_factors(weights)
         return True
 
     def update_status(self, *, force: bool = False) -> None:
@@ -102,8 +106,8 @@ class StatusEvaluator:
             return
         self._log_changes(old, new)
         if force or steering_key(new) != steering_key(old):
-            self._row.header[STATUS_GENERATION] += 1
-            new = replace(new, generation=self._row.header[STATUS_GENERATION])
+            self._control_row.header[STATUS_GENERATION] += 1
+            new = replace(new, generation=self._control_row.header[STATUS_GENERATION])
             self._save_last_good(new)
         node = self._context.node
         if new.draining and not old.draining:
@@ -171,9 +175,13 @@ class StatusEvaluator:
         return overrides.with_weights(regions, services | overrides.services())
 
     def _drain_reason(self) -> str:
-        """A node also drains while its supervisor hangs, since no process could be replaced."""
+        """Return why this node is draining; "" if it isn't.
+
+        Apart from an override, a node drains while its supervisor hangs, because a process that
+        failed then could not be replaced.
+        """
         now = time.monotonic()
-        beats = self._row.header[SUPERVISOR_BEATS] or now  # 0: there is no supervisor
+        beats = self._control_row.header[SUPERVISOR_BEATS] or now  # 0: there is no supervisor
         stalled_s = self._supervisor_stall.look(os.getppid(), beats, now)
         if reason := self._components.overrides.draining:
             return reason
@@ -181,7 +189,7 @@ class StatusEvaluator:
 
     def _publish(self, status: Status) -> None:
         self._publisher.publish(status)
-        self._row.header[STATUS_NUMBER] = self._publisher.number
+        self._control_row.header[STATUS_NUMBER] = self._publisher.number
 
     def _log_changes(self, old: Status, new: Status) -> None:
         for name, region in new.regions.items():
@@ -191,10 +199,13 @@ class StatusEvaluator:
                 emit(log, "region", name, region.state.value, level=level, reason=region.reason)
         self._components.servers.log_changes(old.servers, new.servers)
 
-    # Ahead of a new Plan
+    # Statuses that must reach the workers before a new Plan
 
     def announce_new_servers(self) -> None:
-        """Publish the states of new servers. A server without a state would count as up."""
+        """Publish the states of the servers that the next Plan adds.
+
+        Workers treat a server without a state as up, so they must get this before the Plan.
+        """
         if not self._publisher.number:
             return
         old = self._publisher.status
@@ -203,7 +214,10 @@ class StatusEvaluator:
             self._publish(replace(old, servers={**states, **old.servers}))
 
     def announce_new_addresses(self) -> None:
-        """Publish the addresses of new host names. Otherwise some answers would have none."""
+        """Publish the addresses of the host names that the next Plan adds.
+
+        Workers must get this before the Plan, or some answers would have no address.
+        """
         if not self._publisher.number:
             return
         old = self._publisher.status
@@ -219,7 +233,7 @@ class StatusEvaluator:
             addresses.update(old.addresses)
             self._publish(replace(old, aliases=aliases, addresses=addresses))
 
-    # Across restarts
+    # The last good state, which is saved across restarts
 
     def restore_last_good(self) -> None:
         """Load the last good states of regions and services, for a start without any evidence."""

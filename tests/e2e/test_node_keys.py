@@ -10,7 +10,7 @@ from dataclasses import astuple
 import pytest
 
 from gslb.cli.keys import generate_key_pair
-from gslb.control.sync.store_sync import StoreSync, open_store
+from gslb.control.sync.store_sync import LocalNode, StoreSync, open_store
 from gslb.edge.dns.updates.records import Change, DynamicRecords
 from gslb.edge.dns.updates.reports import pack
 from gslb.edge.dns.wire import encode_name
@@ -103,11 +103,13 @@ async def speaking(hosts, key, *reports):
             StoreSync(
                 open_store([hosts.redis.url], signer),
                 signer,
-                kind=kind,
-                node=node,
-                incarnation=1,
-                payload=lambda payload=payload: payload,
-                on_reports=lambda *_: None,
+                LocalNode(
+                    name=node,
+                    report_kind=kind,
+                    incarnation=1,
+                    build_payload=lambda payload=payload: payload,
+                    on_reports=lambda *_: None,
+                ),
                 clock=time.monotonic,
             )
             for kind, node, payload in reports

@@ -61,10 +61,13 @@ log = logging.getLogger("gslb.scaling")
 
 
 class Autoscaler(Component):
-    """Scales the pools of one region node.
+    """Starts and stops servers for the pools of a region node that have a scaling rule.
+
+    Each of these pools has a Reconciler. Once a second, the autoscaler passes it the pool's current
+    state, and carries out the actions that it returns in background tasks.
 
     Args:
-        context: The node.
+        context: The identity, the clock and the state directory of the node.
         registry: The registry to which new servers are added.
         views: Measures the pools.
         endpoints: Returns the state of each endpoint of the shared store.
@@ -83,13 +86,15 @@ class Autoscaler(Component):
         self._peers = RegionPeers(context.node, context.region, endpoints)
         # Active requests and requests per second, by pool.
         self._loads: dict[str, tuple[float, float]] = {}
-        self._pools: dict[str, Reconciler] = {}
+        self._reconcilers: dict[str, Reconciler] = {}
         # The journals of pools that currently have no scaling rule.
         self._saved_journals: dict[str, SavedJournal] = {}
         self._balancer: Balancer | None = None
         self._tasks: set[asyncio.Task[None]] = set()
-        self._changing: set[str] = set()  # pools whose machines are being registered or drained
+        # The pools whose machines are currently being registered, drained or removed.
+        self._pools_being_changed: set[str] = set()
         self.events: deque[ScalingEvent] = deque(maxlen=EVENTS_MAX)
+        # The number of events, by pool, action and result.
         self.counts: dict[tuple[str, str, str], int] = {}
         context.directory.restore("scaling", self._restore)
         registry.removed.connect(self._on_server_removed)
@@ -103,22 +108,22 @@ class Autoscaler(Component):
         pools = {} if plan.balancer is None else plan.balancer.pools
         rules = {name: pool.scaling for name, pool in pools.items()}
         now = time.monotonic()
-        for name in [name for name in self._pools if rules.get(name) is None]:
-            self._saved_journals[name] = self._pools.pop(name).journal.dump(now)
+        for name in [name for name in self._reconcilers if rules.get(name) is None]:
+            self._saved_journals[name] = self._reconcilers.pop(name).journal.dump(now)
         for name, rule in rules.items():
             if rule is None:
                 continue
-            if name not in self._pools:
-                self._pools[name] = Reconciler(f"{self._context.node}/{name}", rule)
+            if name not in self._reconcilers:
+                self._reconcilers[name] = Reconciler(f"{self._context.node}/{name}", rule)
                 if name in self._saved_journals:
-                    self._pools[name].restore(self._saved_journals.pop(name), now)
-            self._pools[name].configure(rule)
+                    self._reconcilers[name].restore(self._saved_journals.pop(name), now)
+            self._reconcilers[name].configure(rule)
 
     async def run(self) -> None:
         """Scale the pools until it is cancelled. A slow driver delays only its own call."""
         while True:
             await asyncio.sleep(TICK_S)
-            if self._balancer is not None and self._pools:
+            if self._balancer is not None and self._reconcilers:
                 self._tick(self._balancer, time.monotonic())
 
     async def stop(self) -> None:
@@ -126,7 +131,7 @@ class Autoscaler(Component):
             task.cancel()
 
     def report(self) -> Mapping[str, object]:
-        pools = self._peers.report(self._pools, self._loads)
+        pools = self._peers.report(self._reconcilers, self._loads)
         return {SCALING.name: pools} if pools else {}
 
     def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
@@ -149,19 +154,20 @@ class Autoscaler(Component):
         return replace(view, load=load, peers=self._peers.of(name), problem=view.problem or problem)
 
     def _tick(self, balancer: Balancer, now: float) -> None:
+        """Measure all pools that have a scaling rule, and scale each of them."""
         previous_peers = self._peers.known
         problem = self._peers.problem(now)  # also updates `known`
         if previous_peers != self._peers.known:
             self._save()
         for name, own_view in self._views.measure(
-            balancer, self._pools, now, self._context.unix_s()
+            balancer, self._reconcilers, now, self._context.unix_s()
         ):
             with Contained(f"the scaling of pool {name}"):
                 self._scale(name, own_view, problem, now)
 
     def _scale(self, name: str, own_view: PoolView, problem: str, now: float) -> None:
         """Run the reconciler of one pool, and start the actions that it returns."""
-        reconciler = self._pools[name]
+        reconciler = self._reconcilers[name]
         view = own_view
         if reconciler.rule.driver.lists:
             view = self._with_peers(name, own_view, problem)
@@ -172,21 +178,22 @@ class Autoscaler(Component):
             if action.verb in ("register", "drain", "remove"):
                 changes.append(action)
             elif action.verb == "down":
-                event = self._event(name, action)
+                event = self._describe_call(name, action)
                 outcome = "; ".join(
                     f"{machine.server_id} is draining" for machine in action.machines
                 )
                 self._record_event(event, "done", outcome)
             elif saved:
                 on_done = partial(self._finish_call, reconciler, action)
-                self._start_task(self._call(name, action), on_done)
+                self._start_task(self._call_driver(name, action), on_done)
             else:
                 # Never make a call that isn't in the journal on disk.
                 self._finish_call(reconciler, action)
-        if changes and name not in self._changing:
-            self._changing.add(name)
+        if changes and name not in self._pools_being_changed:
+            self._pools_being_changed.add(name)
             self._start_task(
-                self._change_registry(name, changes), partial(self._changing.discard, name)
+                self._change_registry(name, changes),
+                partial(self._pools_being_changed.discard, name),
             )
 
     def _start_task(self, work: Coroutine[Any, Any, None], on_done: Callable[[], None]) -> None:
@@ -239,7 +246,7 @@ class Autoscaler(Component):
 
     def _on_server_removed(self, key: ServerKey) -> None:
         """Terminate a server that an operator has removed, if the driver started it."""
-        reconciler = self._pools.get(key.pool)
+        reconciler = self._reconcilers.get(key.pool)
         if reconciler is None:
             return
         machine = reconciler.journal.machines.get(key.server)
@@ -249,10 +256,10 @@ class Autoscaler(Component):
 
     # The driver
 
-    async def _call(self, pool: str, action: ScalingAction) -> None:
+    async def _call_driver(self, pool: str, action: ScalingAction) -> None:
         """Call the driver, and pass the result to the reconciler."""
-        reconciler = self._pools[pool]
-        event = self._event(pool, action)
+        reconciler = self._reconcilers[pool]
+        event = self._describe_call(pool, action)
         if action.verb == "terminate":
             await self._terminate(reconciler, action.machines[0], event)
             return
@@ -318,15 +325,17 @@ class Autoscaler(Component):
         now = time.monotonic()
         pools = {
             **self._saved_journals,
-            **{name: reconciler.journal.dump(now) for name, reconciler in self._pools.items()},
+            **{
+                name: reconciler.journal.dump(now) for name, reconciler in self._reconcilers.items()
+            },
         }
         state = SavedScaling(pools, self._peers.known)
         saved = self._context.directory.save("scaling", to_json(state))
-        for reconciler in self._pools.values():
+        for reconciler in self._reconcilers.values():
             reconciler.journal.changed = reconciler.journal.changed and not saved
         return saved
 
-    def _event(self, pool: str, action: ScalingAction) -> DriverCall:
+    def _describe_call(self, pool: str, action: ScalingAction) -> DriverCall:
         """Return the object that is sent to the driver, and listed in `/scaling`."""
         decision = action.decision
         server = None
@@ -352,8 +361,8 @@ class Autoscaler(Component):
         self.events.append(ScalingEvent(**json_fields(event), result=result, outcome=outcome))
         key = (event.pool, event.action, result)
         self.counts[key] = self.counts.get(key, 0) + 1
-        write = log.warning if result == "failed" else log.info
-        write(
+        log_event = log.warning if result == "failed" else log.info
+        log_event(
             "pool %s: %s %d: %s",
             event.pool,
             event.action,
@@ -368,7 +377,7 @@ class Autoscaler(Component):
         """Report pools that can't be scaled, and servers that gslb didn't start."""
         region = self._context.region
         command = f"gslb scaling --region {region}"
-        for name, reconciler in self._pools.items():
+        for name, reconciler in self._reconcilers.items():
             problems = reconciler.problems()
             if problems:
                 text = f"pool {name} in {region} can't be scaled: {'; '.join(problems)}"
@@ -391,7 +400,7 @@ class Autoscaler(Component):
     def overview(self) -> ScalingOverview:
         """Return the body of `/scaling`."""
         now = time.monotonic()
-        pools = {name: reconciler.describe(now) for name, reconciler in self._pools.items()}
+        pools = {name: reconciler.describe(now) for name, reconciler in self._reconcilers.items()}
         return ScalingOverview(pools, list(reversed(self.events)))
 
 

@@ -35,11 +35,20 @@ UNKNOWN_MAX = 100  # listed servers that aren't in the journal
 
 
 class MachineJournal:
-    """The start requests and machines of one pool. `now` is in seconds on a monotonic clock.
+    """Records which servers were requested from the driver for one pool, and what became of them.
+
+    The journal does no I/O. Every modification sets `changed`, and the autoscaler then saves the
+    result of `dump`. In all methods, `now` is the time in seconds on a monotonic clock.
 
     Args:
         name: The prefix of the ids of all calls.
         lists: Whether the driver can list its machines.
+
+    Attributes:
+        start_requests: The requests for new servers, by id, the oldest first.
+        machines: The servers that these requests have started, by server id.
+        unknown: The servers that the driver lists, but that aren't in this journal.
+        changed: Whether the journal has changed since it was last saved.
     """
 
     def __init__(self, name: str, *, lists: bool) -> None:
@@ -47,14 +56,15 @@ class MachineJournal:
         self.lists = lists
         self.start_requests: dict[str, StartRequest] = {}
         self.machines: dict[str, Machine] = {}
-        self.unknown: tuple[OfferedServer, ...] = ()  # listed, but not in this journal
-        self.changed = False  # since it was saved
-        self._unknown_candidates: set[tuple[str, str]] = set()  # unknown in the last list
-        self._serial = itertools.count(1)
+        self.unknown: tuple[OfferedServer, ...] = ()
+        self.changed = False
+        # The (server id, request id) of each server that was unknown in the driver's last list.
+        self._unknown_candidates: set[tuple[str, str]] = set()
+        self._call_numbers = itertools.count(1)
 
     def new_id(self, at: float) -> str:
         """Return a new id for a call at the Unix time `at`."""
-        return f"{self.name}/{iso_time(at)}/{next(self._serial)}"
+        return f"{self.name}/{iso_time(at)}/{next(self._call_numbers)}"
 
     # Queries
 
@@ -166,20 +176,21 @@ class MachineJournal:
                 # An earlier attempt of this request started it.
                 machine.settings = dict(server.settings)
                 started.append(machine)
-            elif problem := self._rejection(request, server, pool, refusal) or self._surplus(
-                request
-            ):
+                continue
+            problem = self._rejection_reason(request, server, pool, refusal)
+            problem = problem or self._surplus_reason(request)
+            if problem:
                 refused.append(f"{server} is not registered: {problem}")
             else:
                 started.append(self.adopt(request, server))
         # If the response has no servers, they will register themselves.
         request.missing = request.count - request.found
         if offered:
-            self._settle(request)
+            self._stop_expecting_servers(request)
         self.changed = True
         return started, refused
 
-    def _settle(self, request: StartRequest) -> None:
+    def _stop_expecting_servers(self, request: StartRequest) -> None:
         """Record that a request will produce no more servers."""
         if request.missing and not request.calling:
             request.missing = 0
@@ -198,7 +209,7 @@ class MachineJournal:
         self.changed = True
         return machine
 
-    def _rejection(
+    def _rejection_reason(
         self,
         request: StartRequest,
         offered: OfferedServer,
@@ -216,7 +227,8 @@ class MachineJournal:
         return refusal(address)
 
     @staticmethod
-    def _surplus(request: StartRequest) -> str:
+    def _surplus_reason(request: StartRequest) -> str:
+        """Return why a request can't have started another server; "" if it can have."""
         return f"only {request.count} were requested" if request.found >= request.count else ""
 
     # Other nodes of the region
@@ -289,7 +301,7 @@ class MachineJournal:
         for request in self.start_requests.values():
             request.listed = request.listed or (not request.calling and began >= request.retry_at)
             if servers and began >= request.at + LATE_S:
-                self._settle(request)
+                self._stop_expecting_servers(request)
         if not servers:
             return []
         adopted = []
@@ -306,9 +318,9 @@ class MachineJournal:
             if (
                 origin is not None
                 and origin.id not in ambiguous
-                and not self._rejection(origin, server, pool, refusal)
+                and not self._rejection_reason(origin, server, pool, refusal)
             ):
-                surplus = self._surplus(origin)
+                surplus = self._surplus_reason(origin)
                 machine = self.adopt(origin, server)
                 listed.add(server.server_id)
                 if surplus:
@@ -344,6 +356,7 @@ class MachineJournal:
         return next((machine for machine in self.running() if machine.address == address), None)
 
     def _terminate_again(self, machine: Machine, now: float) -> None:
+        """Mark a machine as running again if the driver lists it long after its termination."""
         if machine.terminated and now >= machine.until + TERMINATED_S:
             machine.terminated = False
             self.changed = True
@@ -366,7 +379,7 @@ class MachineJournal:
         """Settle old requests, and drop machines that were terminated long ago."""
         for request in self.start_requests.values():
             if now >= request.at + FORGET_S:
-                self._settle(request)
+                self._stop_expecting_servers(request)
         terminated = [machine for machine in self.machines.values() if machine.terminated]
         for position, machine in enumerate(reversed(terminated)):
             if now >= machine.until + FORGET_S or position >= TERMINATED_MAX:

@@ -15,13 +15,15 @@ from gslb.runtime.publisher import Publisher
 
 
 class PoolViews:
-    """Measures the pools of one region node.
+    """Measures the pools of one region node, for the autoscaler.
+
+    Each call of `measure` describes the pools' servers, and their load since the previous call.
 
     Args:
-        plans: The node's Plans.
-        publisher: Its Status.
-        registry: Its registered servers and their traffic.
-        forced: Returns the servers (as pool/id) whose state is set by an override.
+        plans: Provides the configured pools and this node's own addresses.
+        publisher: Provides the current states of the servers.
+        registry: Provides the registered servers and the traffic counters.
+        forced: Returns the servers, as `pool/server id`, whose state is set by an override.
     """
 
     def __init__(
@@ -34,12 +36,12 @@ class PoolViews:
         self._plans = plans
         self._publisher = publisher
         self._registry = registry
-        self._forced = forced
+        self._forced_servers = forced
         self._previous_stats: dict[ServerKey, ServerStats] = {}
         self._measured_at = 0.0
 
     def measure(
-        self, balancer: Balancer, names: Iterable[str], now: float, at: float
+        self, balancer: Balancer, names: Iterable[str], now: float, unix_s: float
     ) -> Iterator[tuple[str, PoolView]]:
         """Measure pools, and yield the name and the view of each.
 
@@ -47,14 +49,14 @@ class PoolViews:
             balancer: The balancer of the current Plan.
             names: The pools to measure.
             now: The time on the monotonic clock.
-            at: The same time in Unix seconds.
+            unix_s: The same time in Unix seconds.
         """
         elapsed_s = now - self._measured_at
         self._measured_at = now
         previous_stats = self._previous_stats
         self._previous_stats = {}
-        active = self._registry.active_servers()
-        forced = set(self._forced())
+        active_counts = self._registry.active_servers()
+        forced = set(self._forced_servers())
         owners = {
             (server.host, server.port): name
             for name, pool in balancer.pools.items()
@@ -68,7 +70,7 @@ class PoolViews:
         )
         for name in names:
             pool = balancer.pools[name]
-            declared = self._plans.declared[name]
+            declared = self._plans.declared_pools[name]
             samples = []
             for server in pool.servers:
                 if not server.draining and server.weight:
@@ -78,9 +80,9 @@ class PoolViews:
                     samples.append((stats, previous_stats.get(key, stats)))
             view = PoolView(
                 pool=name,
-                servers=self._servers(pool, declared, forced),
-                load=_load(len(samples), active.get(name, 0), samples, elapsed_s),
-                at=at,
+                servers=self._pool_servers(pool, declared, forced),
+                load=_compute_load(len(samples), active_counts.get(name, 0), samples, elapsed_s),
+                at=unix_s,
                 problem=problem,
                 registered=registered.get(name, set()),
                 owners=owners,
@@ -89,7 +91,9 @@ class PoolViews:
             )
             yield name, view
 
-    def _servers(self, pool: Pool, declared: Pool, forced: set[str]) -> Mapping[str, PoolServer]:
+    def _pool_servers(
+        self, pool: Pool, declared: Pool, forced: set[str]
+    ) -> Mapping[str, PoolServer]:
         """Return a pool's servers. Those that an override takes out of use count as draining."""
         states = self._publisher.status.servers
         rows = self._registry.rows
@@ -113,7 +117,7 @@ class PoolViews:
         return servers
 
 
-def _load(
+def _compute_load(
     servers: int, active: int, samples: list[tuple[ServerStats, ServerStats]], elapsed_s: float
 ) -> Load:
     """Compute a pool's load from each server's counters now and `elapsed_s` ago."""

@@ -37,7 +37,7 @@ from gslb.model import ScalingRule, State
 
 # After this time, no worker sends requests to a draining server, and all requests are counted.
 SETTLE_S = 2.0
-LIST_S = 60.0  # the interval between `list` calls
+LIST_INTERVAL_S = 60.0  # the interval between `list` calls
 DNS_SHRINK_S = 600.0  # how long scaling is suspended after DNS returns fewer servers than before
 TERMINATIONS_MAX = 4  # concurrent `terminate` calls
 TRIES_MAX = 3  # a driver's problem is reported after this many failures in a row
@@ -79,7 +79,10 @@ class ScalingAction:
 
 
 class Reconciler:
-    """Manages the machines of one pool. `now` is in seconds on a monotonic clock.
+    """Works out which machines to start, register, drain and terminate for one pool.
+
+    The reconciler does no I/O. `decide` returns actions, and the caller performs them and reports
+    the results back. In all methods, `now` is the time in seconds on a monotonic clock.
 
     Args:
         name: The prefix of the ids of all calls. It must be unique for the node and the pool.
@@ -91,13 +94,14 @@ class Reconciler:
         self.scaler = Scaler(rule)
         self.journal = MachineJournal(name, lists=rule.driver.lists)
         self.suspended_reason = ""  # why scaling is suspended; "" if it isn't
-        self.check_problem = ""  # the same, if the reason is a health check that seems faulty
+        self.check_problem = ""  # why the health check seems faulty; "" if it doesn't
         self._view = PoolView({}, Load(0, 0), 0.0)
         self._down_since: dict[str, float] = {}
         self._dns_peak = (0, -math.inf)  # the most servers found by DNS, and when
-        self._list_at = -math.inf
-        self._list_began = 0.0
-        self._listing = False
+        # The state of the `list` calls, which ask the driver for all of its machines.
+        self._list_ended_at = -math.inf
+        self._list_began_at = 0.0
+        self._is_listing = False
         self._list_failures = 0
         self._list_problem = ""
 
@@ -128,11 +132,15 @@ class Reconciler:
         incomplete = view.problem or self._check_dns_answer(view.discovered, now)
         self.check_problem = "" if view.peers.leader else self._health_check_problem(now)
         self.suspended_reason = incomplete or self.check_problem
-        actions = [*self._listings(now), *self._registrations(now), *self._removals(now)]
+        actions = [
+            *self._list_actions(now),
+            *self._register_actions(now),
+            *self._removal_actions(now),
+        ]
         if incomplete or view.peers.leader:
             self.scaler.forget()
             return actions
-        self.scaler.add(replace(view.load, servers=len(self._needed())), now)
+        self.scaler.add(replace(view.load, servers=len(self._needed_servers())), now)
         if not self.suspended_reason and not any(
             request.calling for request in self.journal.start_requests.values()
         ):
@@ -196,7 +204,7 @@ class Reconciler:
             return ""
         return f"DNS returns {discovered} servers, fewer than the previous {peak}"
 
-    def _live(self) -> list[PoolServer]:
+    def _live_servers(self) -> list[PoolServer]:
         """Return the servers that are neither draining nor being removed."""
         machines = self.journal.machines
         return [
@@ -205,14 +213,14 @@ class Reconciler:
             if not server.draining and not (key in machines and machines[key].terminating)
         ]
 
-    def _needed(self) -> list[PoolServer]:
+    def _needed_servers(self) -> list[PoolServer]:
         """Return the live servers, excluding dead ones that have been replaced."""
         replaced = self.journal.replaced()
-        return [server for server in self._live() if server.server_id not in replaced]
+        return [server for server in self._live_servers() if server.server_id not in replaced]
 
     def _health_check_problem(self, now: float) -> str:
         """Return why the health check seems faulty rather than the servers; "" if it doesn't."""
-        live = self._live()
+        live = self._live_servers()
         last = self.journal.last_request()
         down = sum(1 for server in live if server.state is State.DOWN)
         if down and 2 * down >= len(live):
@@ -227,20 +235,22 @@ class Reconciler:
 
     # Actions from the journal
 
-    def _listings(self, now: float) -> Iterator[ScalingAction]:
+    def _list_actions(self, now: float) -> Iterator[ScalingAction]:
         """Request a list periodically, and more often while it is expected to change."""
         if self._list_failures:
             interval_s = backoff_s(self._list_failures)
-        elif self.journal.expects_changes or (self._view.peers.leader and any(self._terminating())):
+        elif self.journal.expects_changes or (
+            self._view.peers.leader and any(self._terminating_machines())
+        ):
             interval_s = RETRY_S
         else:
-            interval_s = LIST_S
-        if self.journal.lists and not self._listing and now >= self._list_at + interval_s:
-            self._listing = True
-            self._list_began = now
+            interval_s = LIST_INTERVAL_S
+        if self.journal.lists and not self._is_listing and now >= self._list_ended_at + interval_s:
+            self._is_listing = True
+            self._list_began_at = now
             yield ScalingAction("list", self.journal.new_id(self._view.at))
 
-    def _registrations(self, now: float) -> Iterator[ScalingAction]:
+    def _register_actions(self, now: float) -> Iterator[ScalingAction]:
         """Register machines that are missing from the pool.
 
         Either control exited before it registered them, or the registry was locked.
@@ -254,15 +264,15 @@ class Reconciler:
                 machine.retry_at = now + RETRY_S
                 yield ScalingAction("register", machines=(machine,))
 
-    def _terminating(self) -> Iterator[Machine]:
+    def _terminating_machines(self) -> Iterator[Machine]:
         return (machine for machine in self.journal.running() if machine.terminating)
 
-    def _removals(self, now: float) -> Iterator[ScalingAction]:
+    def _removal_actions(self, now: float) -> Iterator[ScalingAction]:
         """Drain marked machines, and terminate them when they are idle or at their deadline."""
         servers = self._view.servers
         peers = self._view.peers
         calls = sum(1 for machine in self.journal.running() if machine.calling)
-        for machine in self._terminating():
+        for machine in self._terminating_machines():
             if (
                 machine.calling
                 or now < machine.retry_at
@@ -298,11 +308,12 @@ class Reconciler:
     # Scaling up and down
 
     def _scale(self, now: float) -> Iterator[ScalingAction]:
+        """Yield the actions that replace dead servers, or else those that the load requires."""
         last = self.journal.last_request()
         if last is None or last.passed:  # otherwise a new server is still starting
-            self._dismiss_replaced(now)
-            dead = self._dead(now)
-            decision = self._replacement(dead) if dead else None
+            self._terminate_replaced(now)
+            dead = self._dead_servers(now)
+            decision = self._replacement_decision(dead) if dead else None
             if decision is not None:
                 yield from self._request_servers(decision, dead, now)
                 return
@@ -318,22 +329,23 @@ class Reconciler:
                 "down", self.journal.new_id(self._view.at), tuple(chosen), decision=decision
             )
 
-    def _dead(self, now: float) -> list[str]:
+    def _dead_servers(self, now: float) -> list[str]:
         """Return the servers that have been down for a whole window, and aren't replaced yet."""
-        needed = {server.server_id for server in self._needed()}
+        needed = {server.server_id for server in self._needed_servers()}
         return [
             key
             for key, down_since in self._down_since.items()
             if key in needed and now >= down_since + self.rule.window_s
         ]
 
-    def _replacement(self, dead: Sequence[str]) -> ScalingDecision | None:
-        working = len(self._needed()) - len(dead)
+    def _replacement_decision(self, dead: Sequence[str]) -> ScalingDecision | None:
+        """Return a decision to replace these dead servers; None if the rule's limits forbid it."""
+        working = len(self._needed_servers()) - len(dead)
         count = min(len(dead), self.rule.step.up, self.rule.max - working)
         reason = f"{', '.join(dead[:count])} down for more than {self.rule.window_s:g} s"
         return ScalingDecision(working, working + count, reason, (reason,)) if count > 0 else None
 
-    def _dismiss_replaced(self, now: float) -> None:
+    def _terminate_replaced(self, now: float) -> None:
         """Mark dead machines for removal once their replacements are healthy."""
         replaced = self.journal.replaced()
         for machine in self.journal.running():
@@ -394,7 +406,7 @@ class Reconciler:
 
     # Responses of the driver
 
-    def _refusal(self, address: Address) -> str:
+    def _address_refusal(self, address: Address) -> str:
         """Return why a machine can't have this address; "" if it can."""
         if is_own_address(*address, self._view.own):
             return "gslb itself listens at this address"
@@ -409,28 +421,30 @@ class Reconciler:
         Returns:
             The machines that the request started, and a message for each rejected server.
         """
-        return self.journal.record_response(request, offered, self._view.servers, self._refusal)
+        return self.journal.record_response(
+            request, offered, self._view.servers, self._address_refusal
+        )
 
     def listed(self, servers: Sequence[OfferedServer], now: float) -> list[Machine]:
         """Handle the driver's list of machines, and return those that were recovered."""
-        self._listing = False
-        self._list_at = now
+        self._is_listing = False
+        self._list_ended_at = now
         self._list_failures = 0
         self._list_problem = ""
         is_follower = bool(self._view.peers.leader)
         return self.journal.record_list(
             servers,
             self._view.servers,
-            self._refusal,
-            began=self._list_began,
+            self._address_refusal,
+            began=self._list_began_at,
             now=now,
             is_follower=is_follower,
         )
 
     def list_failed(self, reason: str, now: float) -> None:
         """Record that a `list` call failed. The journal stays unchanged."""
-        self._listing = False
-        self._list_at = now
+        self._is_listing = False
+        self._list_ended_at = now
         self._list_problem = reason
         self._list_failures += 1
 
@@ -441,7 +455,7 @@ class Reconciler:
         for machine in action.machines:
             if machine.calling:
                 self.journal.record_termination(machine, "interrupted", now)
-        if action.verb == "list" and self._listing:
+        if action.verb == "list" and self._is_listing:
             self.list_failed("interrupted", now)
 
     # Status
@@ -484,7 +498,7 @@ class Reconciler:
             machines=machines,
             missing=journal.missing(),
             unknown=unknown,
-            terminating=[machine.server_id for machine in self._terminating()],
+            terminating=[machine.server_id for machine in self._terminating_machines()],
             retry_after_s=0.0 if request is None else round(max(0.0, request.retry_at - now), 1),
             suspended_reason=self.suspended_reason,
             leader=self._view.peers.leader,

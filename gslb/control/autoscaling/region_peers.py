@@ -24,7 +24,9 @@ PEERS_MAX = 64
 
 @dataclass(slots=True)
 class _Peer:
-    at: float
+    """The last report of another node: when it arrived, and what it says about each pool."""
+
+    received_at: float
     pools: Mapping[str, PeerPool] = field(default_factory=dict)
 
 
@@ -62,12 +64,14 @@ class RegionPeers:
             loads: Active requests and requests per second, by pool.
         """
         report = {}
-        room = REPORTED_ROWS_MAX
+        rows_left = REPORTED_ROWS_MAX
         for name, reconciler in pools.items():
             if reconciler.rule.driver.lists:
-                terminating = reconciler.journal.terminating()[:room]
-                start_requests = reconciler.journal.shared_requests()[: room - len(terminating)]
-                room -= len(terminating) + len(start_requests)
+                terminating = reconciler.journal.terminating()[:rows_left]
+                start_requests = reconciler.journal.shared_requests()[
+                    : rows_left - len(terminating)
+                ]
+                rows_left -= len(terminating) + len(start_requests)
                 rows = [
                     [request.id, request.count, request.created_at, request.running]
                     for request in start_requests
@@ -80,6 +84,7 @@ class RegionPeers:
         return report
 
     def receive(self, reports: Iterable[Report], now: float) -> None:
+        """Record the scaling reports of the other nodes in this region."""
         for report in reports:
             pools = report.get(SCALING)
             if report.node == self._node or report.get(REGION) != self.region or pools is None:
@@ -94,8 +99,9 @@ class RegionPeers:
 
         The result is "" if they are complete, or if there is no shared store.
         """
-        for name in [name for name, peer in self._peers.items() if now - peer.at > PEER_TIMEOUT_S]:
-            del self._peers[name]
+        for name, peer in list(self._peers.items()):
+            if now - peer.received_at > PEER_TIMEOUT_S:
+                del self._peers[name]
         endpoints = self._endpoints()
         if not any(endpoint.is_shared for endpoint in endpoints):
             self.known = ()

@@ -36,17 +36,17 @@ def refuse_lost_certificates(old: Plan, new: Plan, directory: Path) -> None:
     Raises:
         ConfigError: With `new`, a host loses its certificate, or gets one that has expired.
     """
-    before = _pairs(old)
-    after = _pairs(new)
+    before = _listener_key_pairs(old)
+    after = _listener_key_pairs(new)
     if before == after:
         return
     hosts = https_hosts(old) & https_hosts(new)
-    lost = covered(hosts, _read(before)) - covered(hosts, _read(after))
+    lost = covered(hosts, _read_certificates(before)) - covered(hosts, _read_certificates(after))
     problems = [
         ConfigProblem(str(directory), 0, host, "no longer has a certificate for HTTPS")
         for host in lost
     ]
-    problems += _expired(after - before, str(directory))
+    problems += _expiry_problems(after - before, str(directory))
     if problems:
         remedy = "if this is intended, run `gslb reload --accept`"
         raise ConfigError(
@@ -57,7 +57,7 @@ def refuse_lost_certificates(old: Plan, new: Plan, directory: Path) -> None:
         )
 
 
-def _pairs(plan: Plan) -> frozenset[KeyPair]:
+def _listener_key_pairs(plan: Plan) -> frozenset[KeyPair]:
     return frozenset(
         pair
         for listener in plan.listeners
@@ -66,8 +66,11 @@ def _pairs(plan: Plan) -> frozenset[KeyPair]:
     )
 
 
-def _read(pairs: Iterable[KeyPair]) -> Iterator[CertificateInfo]:
-    """Skip certificates that can't be read: the reload has already reported the new ones."""
+def _read_certificates(pairs: Iterable[KeyPair]) -> Iterator[CertificateInfo]:
+    """Yield the contents of these certificates.
+
+    Those that can't be read are skipped, because the reload has already reported the new ones.
+    """
     from gslb.http.tls.loader import read_pair  # noqa: PLC0415 - 17 MB that nodes without TLS do not need
 
     for pair in pairs:
@@ -77,10 +80,10 @@ def _read(pairs: Iterable[KeyPair]) -> Iterator[CertificateInfo]:
             continue
 
 
-def _expired(pairs: Iterable[KeyPair], directory: str) -> Iterator[ConfigProblem]:
+def _expiry_problems(pairs: Iterable[KeyPair], directory: str) -> Iterator[ConfigProblem]:
     for pair in pairs:
-        for info in _read([pair]):
-            from gslb.http.tls.certificates import expired  # noqa: PLC0415 - loaded already by _read
+        for info in _read_certificates([pair]):
+            from gslb.http.tls.certificates import expired  # noqa: PLC0415 - already loaded
 
             error = expired(info, time.time())
             if error is not None:

@@ -1,9 +1,11 @@
 """Loads the certificates that the Plan names, and reloads them when their files change.
 
-A certificate that can't be used changes nothing: the previous one stays in use, and the log, a
-metric and `/status` show the error. That happens if it is incomplete or doesn't match its key, or
-if the previous one was better: not expired, or valid for a name that clients use. Workers read no
-files; control sends them the keys.
+Workers never read these files. Control loads them, and sends the keys to the workers.
+
+A new certificate is refused if it is incomplete or doesn't match its key. It is also refused if it
+is worse than the previous one: if it has expired while the previous one hasn't, or if it lacks a
+name that clients use. The previous certificate then stays in use, and the log, a metric and
+`/status` show the error.
 """
 
 from __future__ import annotations
@@ -43,16 +45,17 @@ log = logging.getLogger("gslb.control")
 
 
 class CertificateWatcher(Component):
-    """The certificates, keys and certificate authorities of one node.
+    """Watches the certificate, key and CA files of one node, and distributes their contents.
 
     Args:
         node: The name of the node.
-        plans: Its Plans.
-        receivers: Each is called with `keys` after every change.
-        probes: The certificates that their targets present are checked for expiry, too.
+        plans: Provides the configuration that names the files.
+        receivers: Callbacks that are called with `keys` after every change.
+        probes: The node's health checks. The certificates that their targets present are checked
+            for expiry, too.
 
     Attributes:
-        keys: What is in use.
+        keys: The certificates, keys and CAs that are currently in use.
         errors: Why files can't be used, by key pair or by the path of a CA file.
     """
 
@@ -71,8 +74,9 @@ class CertificateWatcher(Component):
         self.errors: dict[KeyPair | str, str] = {}
         self._users: dict[KeyPair, list[str]] = {}  # the listeners and pools that use each pair
         self._hosts: frozenset[str] = frozenset()  # the host names that clients use
-        self._authorities: set[str] = set()
-        self._stamps: dict[KeyPair | str, tuple[FileStamp | None, ...]] = {}
+        self._ca_paths: set[str] = set()
+        # The stamps of the files when they were last read, to detect changes.
+        self._file_stamps: dict[KeyPair | str, tuple[FileStamp | None, ...]] = {}
         self._expiry_logged_at: dict[KeyPair, float] = {}  # Unix time
 
     async def run(self) -> None:
@@ -86,8 +90,10 @@ class CertificateWatcher(Component):
         """Load the files that the Plan names."""
         self._hosts = https_hosts(plan)
         self._find_files(plan)
-        wanted: set[KeyPair | str] = {*self._users, *self._authorities}
-        self._stamps = {key: stamp for key, stamp in self._stamps.items() if key in wanted}
+        wanted: set[KeyPair | str] = {*self._users, *self._ca_paths}
+        self._file_stamps = {
+            key: stamp for key, stamp in self._file_stamps.items() if key in wanted
+        }
         self.errors = {key: error for key, error in self.errors.items() if key in wanted}
         self._reload_changed()
 
@@ -116,31 +122,31 @@ class CertificateWatcher(Component):
                 authorities.append(pool.tls.ca)
 
         self._users = users
-        self._authorities = {path for path in authorities if path}
+        self._ca_paths = {path for path in authorities if path}
 
     def _reload_changed(self) -> None:
         """Load the files that have changed, and pass new keys to the receivers."""
-        if not self._users and not self._authorities and self.keys == TlsSecrets():
+        if not self._users and not self._ca_paths and self.keys == TlsSecrets():
             return
         from gslb.http.tls.loader import read_authorities  # noqa: PLC0415 - 17 MB that others do not need
 
         pairs = {pair: key for pair, key in self.keys.pairs.items() if pair in self._users}
         authorities = {
-            path: pem for path, pem in self.keys.authorities.items() if path in self._authorities
+            path: pem for path, pem in self.keys.authorities.items() if path in self._ca_paths
         }
         now = time.time()
         for pair in self._users:
             files = (pair.certificate, pair.key, pair.passphrase_file)
-            self._reload(pairs, pair, files, partial(self._read_pair, pairs, now))
-        for path in self._authorities:
-            self._reload(authorities, path, (path,), read_authorities)
+            self._reload_if_changed(pairs, pair, files, partial(self._read_pair, pairs, now))
+        for path in self._ca_paths:
+            self._reload_if_changed(authorities, path, (path,), read_authorities)
         self._log_expiring(pairs, now)
         if pairs == self.keys.pairs and authorities == self.keys.authorities:
             return
 
         for refused in self.errors:
             # Read it again: another certificate may have the missing names by now.
-            self._stamps.pop(refused, None)
+            self._file_stamps.pop(refused, None)
         self.keys = TlsSecrets(pairs, authorities)
         for receive in self._receivers:
             receive(self.keys)
@@ -166,21 +172,23 @@ class CertificateWatcher(Component):
         if set(old.facts.names) <= set(new.facts.names):
             return new
         others = [key.facts for other, key in pairs.items() if other != pair]
-        lost = covered(self._hosts, [old.facts]) - covered(self._hosts, [new.facts, *others])
-        if lost:
-            names = ", ".join(sorted(lost)[:NAMES_SHOWN_MAX])
+        uncovered_hosts = covered(self._hosts, [old.facts]) - covered(
+            self._hosts, [new.facts, *others]
+        )
+        if uncovered_hosts:
+            names = ", ".join(sorted(uncovered_hosts)[:NAMES_SHOWN_MAX])
             text = f"{pair.certificate} is no longer valid for {names}"
             raise TlsError(text, "reissue it with all names")
         return new
 
-    def _reload(
+    def _reload_if_changed(
         self, loaded: dict[K, V], key: K, files: tuple[str, ...], read: Callable[[K], V]
     ) -> None:
         """Set `loaded[key]` to `read(key)` if `files` have changed, unless it raises TlsError."""
         stamp = tuple(file_stamp(path) for path in files)
-        if self._stamps.get(key) == stamp:
+        if self._file_stamps.get(key) == stamp:
             return
-        self._stamps[key] = stamp
+        self._file_stamps[key] = stamp
         previous = loaded.get(key)
         name = key if isinstance(key, str) else key.certificate
         try:
@@ -207,9 +215,9 @@ class CertificateWatcher(Component):
                 expiry = _describe_expiry(left_s)
                 log.warning("the certificate %s %s: renew it", pair.certificate, expiry)
 
-    # For operators
+    # Status and metrics
 
-    def _in_use(self) -> Iterator[tuple[str, str, CertificateInfo]]:
+    def _certificate_uses(self) -> Iterator[tuple[str, str, CertificateInfo]]:
         """Yield the user, the name and the contents of a certificate, for each of its uses."""
         for pair, users in self._users.items():
             key = self.keys.pairs.get(pair)
@@ -223,7 +231,8 @@ class CertificateWatcher(Component):
             yield Problem("certificate_expiry", self._node, text, command="gslb check")
         now = time.time()
         uses = [
-            CertificateUse(user, info.expires - now, info.label) for user, _, info in self._in_use()
+            CertificateUse(user, info.expires - now, info.label)
+            for user, _, info in self._certificate_uses()
         ]
         for probes in self._probes:
             for target, left_s, label in probes.runner.certificates():
@@ -232,7 +241,7 @@ class CertificateWatcher(Component):
 
     def gauge(self, put: Callable[..., None]) -> None:
         metric = "gslb_tls_certificate_expiry_seconds"
-        for user, name, info in self._in_use():
+        for user, name, info in self._certificate_uses():
             put(metric, info.expires, listener=user, certificate=name)
         put("gslb_tls_certificates_ok", not self.errors)
 
@@ -241,7 +250,7 @@ class CertificateWatcher(Component):
         files = [self._describe_pair(pair, now) for pair in self._users]
         files += [
             CertificateFile(certificate=path, is_ca=True, problem=self.errors[path])
-            for path in sorted(self._authorities)
+            for path in sorted(self._ca_paths)
             if path in self.errors
         ]
         return CertificatesStatus(files)
@@ -269,7 +278,7 @@ def _read_ahead(pairs: Iterable[KeyPair]) -> None:
     from gslb.http.tls.loader import read_pair  # noqa: PLC0415 - 17 MB that others do not need
 
     for pair in pairs:
-        with contextlib.suppress(TlsError):  # `_reload` reports it
+        with contextlib.suppress(TlsError):  # `_reload_if_changed` reports it
             read_pair(pair)
 
 

@@ -35,9 +35,11 @@ from gslb.steering.restrictions import follows_leader
 
 CLIENTS_MIN = 25
 CLIENTS_MAX = 500
-# Clients × regions, over all services that are steered differently. This takes less than a second.
+# The limit of clients × regions, summed over all services that are steered differently. Evaluating
+# that many takes less than a second.
 WORK_MAX = 60_000
-_STEP = 0x9E3779B1  # 2**32 divided by the golden ratio: its multiples are spread evenly
+# 2**32 divided by the golden ratio. Its multiples are spread evenly over the IPv4 address space.
+_GOLDEN_RATIO_STEP = 0x9E3779B1
 # The first octets that no client on the Internet has.
 _UNUSED_OCTETS = frozenset((0, 10, 127, *range(224, 256)))
 
@@ -168,7 +170,7 @@ def answers(
     return SampleAnswers(
         countries=_countries(networks),
         services=by_service,
-        names=_names(plan) if names else {},
+        names=_record_types_by_name(plan) if names else {},
         regions=frozenset(plan.regions),
         recent=recent_countries,
         hosts=hosts,
@@ -207,7 +209,7 @@ def all_up(plan: Plan) -> Status:
 
 def even_sample(size: int) -> list[int]:
     """Return the units of clients that are spread evenly over the IPv4 address space."""
-    candidates = (number * _STEP & 0xFFFFFFFF for number in count(1))
+    candidates = (number * _GOLDEN_RATIO_STEP & 0xFFFFFFFF for number in count(1))
     usable = (address for address in candidates if address >> 24 not in _UNUSED_OCTETS)
     return [client_unit(address, 4) for address in islice(usable, size)]
 
@@ -240,7 +242,7 @@ def regions_of(
         networks: The network of each client, as `locate` returns it.
         status: The Status to steer by.
     """
-    service = replace(service, regions=tuple(map(_resolved, service.regions)))
+    service = replace(service, regions=tuple(map(_with_placeholder_address, service.regions)))
     family = 4 if any(region.ipv4 for region in service.regions) else 6
     by_network = {network: views(service, network) for network in networks}
     by_views: dict[Hashable, Regions] = {}
@@ -258,12 +260,13 @@ def regions_of(
     return tuple(client_regions)
 
 
-def _resolved(region: Region) -> Region:
+def _with_placeholder_address(region: Region) -> Region:
     """Give a region a placeholder address if its addresses are known only at run time."""
     return replace(region, ipv4=("192.0.2.1",)) if region.names and not region.ipv4 else region
 
 
-def _names(plan: Plan) -> Names:
+def _record_types_by_name(plan: Plan) -> Names:
+    """Return the record types that a Plan answers for each name in its zones and services."""
     names: dict[bytes, AbstractSet[int]] = {}
     for zone in plan.zones.values():
         names.update(ZoneImage(zone.image.data).types())

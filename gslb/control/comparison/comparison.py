@@ -21,13 +21,17 @@ from gslb.steering.geo.locate import Locator
 
 COUNTRIES_SHOWN = 5  # countries that the text of a move names
 MOVES_SHOWN = 3  # moves that the text of a service names
-URL = -1  # the kind of an address that is a URL
+# The kinds of addresses that a region can have. See `_address_kind`.
+URL = -1
+HOST_NAME = 0
+IPV4 = 4
+IPV6 = 6
 NO_REGION = "nowhere"
 NO_ALIAS = (
     "no service has it in its `aliases` any more, so regions can't match its requests to a service"
 )
-_ROUNDING = 1e-6
-_WILDCARD = b"\1*"
+_ROUNDING_TOLERANCE = 1e-6
+_WILDCARD_LABEL = b"\1*"  # the label `*` in wire format
 
 
 @dataclass(frozen=True, slots=True)
@@ -144,7 +148,9 @@ class Comparison:
             yield name, NO_ALIAS
         for service, moves in self.moves.items():
             share = sum(move.share for move in moves)
-            if share > moves_max + _ROUNDING or any(move.new == NO_REGION for move in moves):
+            if share > moves_max + _ROUNDING_TOLERANCE or any(
+                move.new == NO_REGION for move in moves
+            ):
                 largest = "; ".join(map(str, moves[:MOVES_SHOWN]))
                 count = self.recent.get(service)
                 clients = "its clients"
@@ -237,12 +243,14 @@ def _service_moves(old: SampleAnswers, new: SampleAnswers) -> dict[str, tuple[Mo
         if service in old.recent:  # every recent client counts, even without a location
             pairs = zip(old.recent[service].values(), new.recent[service].values(), strict=True)
             recent_countries = (old_country or new_country for old_country, new_country in pairs)
-            moves[service] = _moves(list(zip(recent_countries, before, after, strict=True)))
+            moves[service] = _summarize_moves(
+                list(zip(recent_countries, before, after, strict=True))
+            )
             continue
         key = (id(before), id(after))  # services that are steered alike have the same tuple
         if key not in cache:
             clients = [(countries[index], before[index], after[index]) for index in counted]
-            cache[key] = _moves(clients)
+            cache[key] = _summarize_moves(clients)
         moves[service] = cache[key]
     return moves
 
@@ -257,7 +265,9 @@ def _all_addresses(sample: SampleAnswers, other: SampleAnswers) -> Mapping[str, 
         target = OverrideTarget.parse(name)
         if target.service in sample.hosts and target.region in sample.addresses:
             addresses[name] = tuple(
-                address for address in sample.addresses[target.region] if _kind(address) != URL
+                address
+                for address in sample.addresses[target.region]
+                if _address_kind(address) != URL
             )
     return addresses
 
@@ -265,25 +275,30 @@ def _all_addresses(sample: SampleAnswers, other: SampleAnswers) -> Mapping[str, 
 def _new_addresses(
     old: Mapping[str, tuple[str, ...]], new: Mapping[str, tuple[str, ...]]
 ) -> Iterator[tuple[str, NewAddresses]]:
+    """Yield the name and the change of each region or `service@region` with other addresses."""
     for name in sorted(old.keys() & new.keys()):
         lost = tuple(address for address in old[name] if address not in new[name])
         gained = tuple(address for address in new[name] if address not in old[name])
-        kept_kinds = {_kind(address) for address in old[name] if address in new[name]} | {URL}
+        kept_kinds = {_address_kind(address) for address in old[name] if address in new[name]} | {
+            URL
+        }
         if lost or gained:
-            replaced = bool(gained) and any(_kind(address) not in kept_kinds for address in lost)
+            replaced = bool(gained) and any(
+                _address_kind(address) not in kept_kinds for address in lost
+            )
             yield name, NewAddresses(lost, gained, replaced=replaced)
 
 
-def _kind(address: str) -> int:
-    """Return 4 or 6 for an IP address, 0 for a host name, or URL."""
+def _address_kind(address: str) -> int:
+    """Return whether an address is a URL, a HOST_NAME, or an IPV4 or IPV6 address."""
     if "//" in address:
         return URL
     if ":" in address:
-        return 6
-    return 4 if address.rpartition(".")[2].isdigit() else 0
+        return IPV6
+    return IPV4 if address.rpartition(".")[2].isdigit() else HOST_NAME
 
 
-def _moves(clients: list[tuple[str, Regions, Regions]]) -> tuple[Move, ...]:
+def _summarize_moves(clients: list[tuple[str, Regions, Regions]]) -> tuple[Move, ...]:
     """Return the moves of clients, each given as its country and its regions before and after."""
     moved: dict[tuple[str, str], dict[str, float]] = {}
     for country, before, after in clients:
@@ -338,8 +353,8 @@ def _answered_types(name: bytes, names: Names) -> AbstractSet[int]:
     if name in names:
         return names[name]
     for ancestor in list(suffixes(name))[1:]:
-        if _WILDCARD + ancestor in names:
-            return names[_WILDCARD + ancestor]
+        if _WILDCARD_LABEL + ancestor in names:
+            return names[_WILDCARD_LABEL + ancestor]
         if ancestor in names:
             break
     return frozenset()

@@ -18,11 +18,11 @@ from gslb.model.units import host_port
 from gslb.runtime.component import Component
 
 AGENT = "agent"
-SHARE_STEP = 0.05
-SHARES_APART_S = 5.0
+SHARE_STEP = 0.05  # weight factors are rounded to multiples of this
+SHARE_CHANGE_INTERVAL_S = 5.0
 
 
-class _Agent(NamedTuple):
+class _AgentState(NamedTuple):
     """What is known about one agent.
 
     Attributes:
@@ -36,16 +36,18 @@ class _Agent(NamedTuple):
 
 
 class AgentMonitor(Component):
-    """The agents of one region node; an edge has none.
+    """Polls the agents of a region node's servers, and keeps the last reply of each.
+
+    The results are available from `states` and `shares`. An edge has no servers, and no agents.
 
     The key of a probe target is (AGENT, pool, server id).
     """
 
     def __init__(self, probe: SendProbe | None = None) -> None:
         self.probes = Probes(self.record_reply, is_changing=lambda _: False, probe=probe)
-        self._agents: dict[ServerKey, _Agent] = {}
+        self._agents: dict[ServerKey, _AgentState] = {}
         self._shares: dict[ServerKey, float] = {}
-        self._shares_changed_at = -SHARES_APART_S
+        self._shares_changed_at = -SHARE_CHANGE_INTERVAL_S
 
     def configure(self, plan: Plan) -> None:
         if plan.balancer is not None:
@@ -75,11 +77,12 @@ class AgentMonitor(Component):
     ) -> None:
         """Record an agent's reply, or the error of the query."""
         assert isinstance(key, tuple)
-        server = ServerKey(str(key[1]), str(key[2]))
-        agent = self._agents.get(server, _Agent(AgentReply(), "", now))
+        _, pool, server_id = key
+        server = ServerKey(str(pool), str(server_id))
+        agent = self._agents.get(server, _AgentState(AgentReply(), "", now))
         if ok:
             reply = agent.reply if body is None else update_reply(agent.reply, body)
-            self._agents[server] = _Agent(reply, "", now)
+            self._agents[server] = _AgentState(reply, "", now)
         else:
             self._agents[server] = agent._replace(error=reason)
 
@@ -95,9 +98,9 @@ class AgentMonitor(Component):
         """Return the weight factors that agents request, by pool and server id.
 
         Each change makes a new Plan, so the factors are rounded, and change at most once in
-        SHARES_APART_S.
+        SHARE_CHANGE_INTERVAL_S.
         """
-        if now - self._shares_changed_at >= SHARES_APART_S:
+        if now - self._shares_changed_at >= SHARE_CHANGE_INTERVAL_S:
             rounded = {key: _round_share(agent.reply.share) for key, agent in self._agents.items()}
             shares = {key: share for key, share in rounded.items() if share != 1.0}
             if shares != self._shares:

@@ -21,13 +21,17 @@ from gslb.runtime.component import Component
 from gslb.runtime.messages import Lease, Outcomes
 from gslb.runtime.publisher import Publisher
 
-EPOCHS_MAX = 1 << 32  # epochs for each control process; a later process has greater ones
+# Each control process has its own range of this many epochs, above those of its predecessors.
+EPOCHS_MAX = 1 << 32
 
 log = logging.getLogger("gslb.control")
 
 
 class BreakerControl(Component):
-    """The circuit breakers of all pools of a node; an edge has none.
+    """Keeps the circuit breakers of all pools of a region node. An edge has none.
+
+    The workers report the outcomes of their requests, and learn the states of the breakers from the
+    Status. A half-open server only gets trial requests from a worker that holds a lease.
 
     Times are seconds on the monotonic clock.
 
@@ -45,8 +49,8 @@ class BreakerControl(Component):
         publisher.on_lost(self._on_worker_lost)
         self._breakers: dict[str, PoolBreakers] = {}
         self._pools: Mapping[str, Pool] = {}
-        self._panic: dict[str, EligibleServers] = {}  # the pools with a panic threshold
-        # The server states from which `_panic` was computed; None if it is out of date.
+        self._panic_pools: dict[str, EligibleServers] = {}  # the pools with a panic threshold
+        # The server states from which `_panic_pools` was computed; None if it is out of date.
         self._panic_checked_for: Mapping[str, State] | None = None
 
     def configure(self, plan: Plan) -> None:
@@ -146,7 +150,7 @@ class BreakerControl(Component):
             breakers = self._breakers.get(name)
             current = eligible(pool, of_pool(name, servers), breakers.states if breakers else {})
             by_pool[name] = current
-            previous = self._panic.get(name)
+            previous = self._panic_pools.get(name)
             if current.panic != (previous is not None and previous.panic):
                 reason = f"{current.available} of {current.total} servers are available"
                 if current.panic:
@@ -157,7 +161,7 @@ class BreakerControl(Component):
                     state = "no panic"
                     text = f"pool {name}: panic mode has ended"
                 emit(log, "pool", name, state, text, reason=reason)
-        self._panic = by_pool
+        self._panic_pools = by_pool
 
     # Status and metrics
 
@@ -171,7 +175,7 @@ class BreakerControl(Component):
         }
         panic = {
             name: PoolPanic(servers.panic, servers.available, servers.total)
-            for name, servers in self._panic.items()
+            for name, servers in self._panic_pools.items()
         }
         return BreakersSection(breakers, panic)
 
@@ -198,5 +202,5 @@ class BreakerControl(Component):
                     )
             if pool.outliers is not None:
                 put("gslb_outlier_ejections_total", breakers.ejected, pool=name)
-        for name, servers in self._panic.items():
+        for name, servers in self._panic_pools.items():
             put("gslb_pool_panic", servers.panic, pool=name)

@@ -8,6 +8,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 from functools import partial
+from typing import NamedTuple
 
 from gslb.balancer.routing.pool_services import services_of_pools
 from gslb.balancer.self_report import healthy_capacity
@@ -27,17 +28,37 @@ INTERVAL_S = 1.0
 log = logging.getLogger("gslb.control")
 
 
+class _RequestCounts(NamedTuple):
+    """The workers' counters, which count from the start of the node.
+
+    Attributes:
+        requests: The requests that were answered.
+        failed: The requests that failed.
+        failed_over: The requests that were sent to another region.
+        no_server: The requests that had no server. They are included in `failed` or `failed_over`.
+    """
+
+    requests: int = 0
+    failed: int = 0
+    failed_over: int = 0
+    no_server: int = 0
+
+
 class CapacityMonitor(Component):
-    """The capacity share of one region node. For an edge it is always 1."""
+    """Computes the share of its clients that this node's region can currently serve.
+
+    The evaluator calls `measure` for each new Status. At an edge, the share is always 1.
+    """
 
     def __init__(self, context: NodeContext, plans: Plans) -> None:
         self._scoreboard = context.scoreboard
         self._role = context.role
         self._plans = plans
-        self._leaving: set[str] = set()  # see healthy_capacity
+        # The pools that answer the health check of a service. See `healthy_capacity`.
+        self._checked_pools: set[str] = set()
         self._controller = ShareController()
         self._measured_at = 0.0
-        self._last_counts = (0, 0, 0, 0)
+        self._last_counts = _RequestCounts()
         self._was_draining = False  # at the last measurement
 
     def configure(self, plan: Plan) -> None:
@@ -53,7 +74,7 @@ class CapacityMonitor(Component):
         checked = {name for name, rule in rules.items() if isinstance(rule.check, HttpCheck)}
         routes = plan.balancer.routes if plan.balancer is not None else ()
         catch_all_pools = {route.pools for route in routes if route.takes_any}
-        self._leaving = {
+        self._checked_pools = {
             pool
             for pool, name in services_of_pools(plan).items()
             if name in checked and (pool,) in catch_all_pools
@@ -80,7 +101,7 @@ class CapacityMonitor(Component):
         self._measured_at = now
         self._was_draining = status.draining
 
-        healthy = healthy_capacity(plan.balancer, status, self._leaving)
+        healthy = healthy_capacity(plan.balancer, status, self._checked_pools)
         region = plan.regions[plan.balancer.region]
         capacity = region.capacity * healthy_capacity(plan.balancer, status)
         load = requests / elapsed_s / capacity if capacity else 0.0
@@ -93,13 +114,8 @@ class CapacityMonitor(Component):
             emit(log, "share", plan.balancer.region, f"{share:.2f}", text, reason=reason)
         return share
 
-    def _read_counts(self, plan: Plan) -> tuple[int, int, int, int]:
-        """Read the workers' counters, which count from the start of the node.
-
-        Returns:
-            The requests that were answered, that failed, that were sent to another region, and that
-                had no server. The last kind is included in the second or the third.
-        """
+    def _read_counts(self, plan: Plan) -> _RequestCounts:
+        """Sum the counters of all workers and pools."""
         assert plan.balancer is not None
         count = partial(total, self._scoreboard.counters, plan.counters)
         pools = plan.balancer.pools
@@ -117,7 +133,7 @@ class CapacityMonitor(Component):
             count("gslb_http_upstream_errors_total", pool=pool, reason="no_server")
             for pool in pools
         )
-        return requests, failed, failed_over, no_server
+        return _RequestCounts(requests, failed, failed_over, no_server)
 
     def describe(self) -> CapacityShareSection:
         controller = self._controller

@@ -26,13 +26,17 @@ log = logging.getLogger("gslb.control")
 
 
 class LeaderMonitor(Component):
-    """The leader of each service, as one node sees it."""
+    """Determines which region leads each service that has the policy `leader`.
+
+    The leader follows from the results of the service's health check, which `checks` provides.
+    """
 
     def __init__(self, context: NodeContext, checks: ServiceMonitor) -> None:
         self._context = context
         self._checks = checks
-        self._with_leader: list[Service] = []
-        self._services: list[Service] = []  # those that this node tracks; none at a region node
+        self._leader_services: list[Service] = []
+        # The services whose leader this node tracks. A region node tracks none.
+        self._tracked_services: list[Service] = []
         self._leaders: dict[str, Leadership] = {}  # by service
         self._saved: dict[str, str] = {}  # the leaders on disk, by service
         context.directory.restore("leaders", self._restore)
@@ -42,26 +46,29 @@ class LeaderMonitor(Component):
         self._leaders = {service: Leadership(region) for service, region in self._saved.items()}
 
     def configure(self, plan: Plan) -> None:
-        self._with_leader = [
+        self._leader_services = [
             service for service in plan.services.values() if follows_leader(service.chain)
         ]
-        self._services = self._with_leader if self._context.role == "edge" else []
+        self._tracked_services = self._leader_services if self._context.role == "edge" else []
         former = plan.former
         for service, leader in self._leaders.items():
             if leader.region in former:
                 self._leaders[service] = Leadership(former[leader.region])
 
     def complete(self) -> bool:
-        """Return whether all checks have a result.
+        """Return whether all checks of these services have a result.
 
-        The leader may have changed while this edge was not running.
+        Until then, the saved leader may be wrong: it may have changed while this edge was not
+        running.
         """
         results = (
-            result for service in self._services for result in self._results(service).values()
+            result
+            for service in self._tracked_services
+            for result in self._check_results(service).values()
         )
         return all(result.state is not State.UNKNOWN for result in results)
 
-    def _results(self, service: Service) -> dict[str, RegionStatus]:
+    def _check_results(self, service: Service) -> dict[str, RegionStatus]:
         previous = self._leaders.get(service.name, Leadership()).checks
         names = (region.name for region in service.regions)
         return {name: self._checks.result(service.name, name, previous.get(name)) for name in names}
@@ -72,12 +79,12 @@ class LeaderMonitor(Component):
         At a region node, and before the first evaluation, they follow from the current results.
         """
         leaders = {}
-        for service in self._with_leader:
+        for service in self._leader_services:
             last = self._leaders.get(service.name, Leadership())
             if last.checks:
                 leaders[service.name] = last
             else:
-                leaders[service.name] = find_leader(last.region, self._results(service))
+                leaders[service.name] = find_leader(last.region, self._check_results(service))
         return leaders
 
     def evaluate(self, status: Status) -> dict[str, Leadership]:
@@ -87,7 +94,7 @@ class LeaderMonitor(Component):
             status: A Status to which the overrides have been applied.
         """
         by_service = {}
-        for service in self._services:
+        for service in self._tracked_services:
             name = service.name
             last = self._leaders.get(name, Leadership()).region
             statuses = {region.name: status.of(name, region.name) for region in service.regions}
@@ -96,7 +103,7 @@ class LeaderMonitor(Component):
                 for region, region_status in statuses.items()
                 if region_status and region_status.forced and region_status.state is State.DOWN
             ]
-            leader = find_leader(last, self._results(service), forced_down)
+            leader = find_leader(last, self._check_results(service), forced_down)
             by_service[name] = leader
             if leader.region and leader.region != last:
                 text = f"the leader of {name} is {leader.region}"
@@ -115,7 +122,7 @@ class LeaderMonitor(Component):
             yield from unclear_leaders(snapshot.status.leaders)  # a region node's Status has none
 
     def describe(self) -> LeadersSection:
-        if not self._services:
+        if not self._tracked_services:
             return LeadersSection()
         leaders = {
             name: ServiceLeader(leader.region or None, leader.passing, leader.reason)

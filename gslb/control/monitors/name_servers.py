@@ -34,8 +34,8 @@ from gslb.store.store import Report
 INTERVAL_S = 10.0
 FAST_INTERVAL_S = 1.0
 TIMEOUT_S = 2.0
-RISE = 2
-FALL = 3
+RISE = 2  # consecutive successes after which a name server is up
+FALL = 3  # consecutive failures after which it is down
 # Reserved by RFC 5737 and RFC 3849.
 _DOCUMENTATION_NETWORKS = tuple(
     map(ip_network, ("192.0.2.0/24", "198.51.100.0/24", "203.0.113.0/24", "2001:db8::/32"))
@@ -43,11 +43,11 @@ _DOCUMENTATION_NETWORKS = tuple(
 
 
 class NameServerMonitor(Component):
-    """The reachability of all name servers, from this node and from the others.
+    """Probes all name servers, and reports those that this node or other nodes can't reach.
 
     Args:
-        context: The node.
-        plans: Its Plans.
+        context: The identity of the node.
+        plans: Provides the configured zones.
         isolated: Returns whether this node's own network seems to be broken.
         probe: Sends one probe; by default, from this process.
     """
@@ -106,6 +106,10 @@ class NameServerMonitor(Component):
     def _record_result(
         self, key: Hashable, ok: bool, reason: str, body: bytes | None, now: float
     ) -> None:
+        """Update this node's view of a name server after a probe.
+
+        A failure is recorded only for a name server that has answered before.
+        """
         server = cast("NameServerAddress", key)
         previous = self._own_views.get(server)
         tracker = self._trackers[server]

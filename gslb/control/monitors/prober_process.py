@@ -24,12 +24,16 @@ from gslb.runtime.shared_memory import READY, Row
 
 BEAT_INTERVAL_S = 0.25
 GRACE_S = 10.0  # how long to wait for a result, after twice the probe's timeout
-TRIES = 2
+TRIES = 2  # how often a probe is sent to a prober process before it fails with NO_RESULT
 NO_RESULT = ProbeResult(False, "its reply can't be read: the prober process has exited twice")
 
 
 class RemoteProber:
-    """Control's end of the link to the prober. Probes wait while there is no link."""
+    """Runs probes in the prober process, on behalf of control.
+
+    It has the same `probe` method as Prober. Call `connect` whenever the supervisor provides a link
+    to a prober process. While there is no link, probes wait.
+    """
 
     def __init__(self, on_failures: Callable[[FailedTasks], None]) -> None:
         """`on_failures` is called with the tasks that have failed in the prober."""
@@ -37,8 +41,8 @@ class RemoteProber:
         self._link: Link | None = None
         self._linked = asyncio.Event()
         self.keys = TlsSecrets()
-        self._numbers = itertools.count(1)
-        self._waiting: dict[int, asyncio.Future[ProbeResult]] = {}
+        self._command_numbers = itertools.count(1)
+        self._pending_results: dict[int, asyncio.Future[ProbeResult]] = {}
 
     def connect(self, sock: socket.socket) -> None:
         """Switch to the link to a new prober that the supervisor has started."""
@@ -64,21 +68,21 @@ class RemoteProber:
         for _ in range(TRIES):
             await self._linked.wait()
             assert self._link is not None
-            number = next(self._numbers)
+            number = next(self._command_numbers)
             result: asyncio.Future[ProbeResult] = asyncio.get_running_loop().create_future()
-            self._waiting[number] = result
+            self._pending_results[number] = result
             try:
                 self._link.send(ProbeCommand(number, target))
                 with contextlib.suppress(TimeoutError, ConnectionResetError):
                     async with asyncio.timeout(2 * target.timeout_s + GRACE_S):
                         return await result
             finally:
-                del self._waiting[number]
+                del self._pending_results[number]
         return NO_RESULT
 
     def _receive(self, message: Message) -> None:
-        if isinstance(message, ProbeReport) and message.number in self._waiting:
-            future = self._waiting[message.number]
+        if isinstance(message, ProbeReport) and message.number in self._pending_results:
+            future = self._pending_results[message.number]
             if not future.done():
                 future.set_result(message.result)
         elif isinstance(message, FailedTasks):
@@ -86,19 +90,19 @@ class RemoteProber:
 
     def _on_link_lost(self) -> None:
         self._linked.clear()
-        for future in self._waiting.values():
+        for future in self._pending_results.values():
             if not future.done():
                 future.set_exception(ConnectionResetError())
 
 
 class _CommandHandler:
-    """The prober's end of the link: runs the commands of control."""
+    """Receives the commands of control in the prober process, and sends back the results."""
 
     def __init__(self, channel: socket.socket) -> None:
         self._channel = channel
         self._prober = Prober()
         self._link: Link | None = None
-        self._reported = 0  # the number of task failures at the last report
+        self._reported_failures = 0  # the number of task failures at the last report
 
     def connect(self, _: bytes, sockets: list[socket.socket]) -> None:
         """Switch to a new link. Control resends what was lost on the old one."""
@@ -107,6 +111,7 @@ class _CommandHandler:
         self._link = Link(sockets[0], self._receive, self._on_link_lost)
 
     def _on_link_lost(self) -> None:
+        """Ask the supervisor for a new link to control."""
         with contextlib.suppress(OSError):  # a full channel already contains a request
             self._channel.send(b"link")
 
@@ -126,11 +131,11 @@ class _CommandHandler:
         failures = current_tasks.get().failures
         total = failures.total
         if (
-            total != self._reported
+            total != self._reported_failures
             and self._link is not None
             and self._link.send(FailedTasks(failures.recent()))
         ):
-            self._reported = total
+            self._reported_failures = total
 
 
 async def _main(row: Row, channel: socket.socket) -> None:

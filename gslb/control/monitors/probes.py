@@ -40,7 +40,7 @@ class Probes(Component):
         self.took_s = 0.0  # the duration of the probe whose result is reported now
         self._counts: dict[tuple[str, bool], int] = {}
         self.runner = ProbeRunner(
-            self._count,
+            self._record_result,
             clock=time.monotonic,
             rng=random.Random(),
             changing=is_changing,
@@ -48,7 +48,7 @@ class Probes(Component):
             probe=probe,
         )
 
-    def _count(
+    def _record_result(
         self, key: Hashable, ok: bool, reason: str, rtt_s: float, body: bytes | None, now: float
     ) -> None:
         self.took_s = rtt_s

@@ -57,13 +57,17 @@ log = logging.getLogger("gslb.control")
 
 
 class RegionMonitor(Component):
-    """The health of the regions, as one node sees it.
+    """Probes the regions, and combines the results with the reports of other nodes.
+
+    The evaluator calls `evaluate` to get the state of every region for the next Status. It then
+    passes these states to `addresses`, `recovered` and `last_resort`, which derive the rest.
 
     Args:
-        context: The node.
-        plans: Its Plans.
-        publisher: Its Status.
-        view_changed: Called when an observer's view has changed; with True for this node's own.
+        context: The identity of the node.
+        plans: Provides the current Plan and configuration.
+        publisher: Provides the current Status.
+        view_changed: Called when an observer's view of the regions has changed. The argument is
+            True if the observer is this node.
         probe: Sends one probe; by default, from this process.
     """
 
@@ -81,16 +85,17 @@ class RegionMonitor(Component):
         self._context = context
         self.health = RegionHealth(context.node, ProbeOptions(), context.region)
         self.probes = Probes(self.record_probe, self._is_changing, probe=probe)
-        self._lost = LostRegions()
+        self._outages = LostRegions()
         self._losses = RegionLosses()
         self._state_changes = StateChanges()
         self._fences: Fences = {}
-        self.targets: dict[str, Targets] = {}  # regions whose addresses are probed one by one
+        # The addresses of each region whose addresses are probed one by one.
+        self.targets: dict[str, Targets] = {}
         self.names = TargetNames(context, plans, self._on_lookup)
 
     def configure(self, plan: Plan) -> None:
         probe = self._plans.config.probe
-        self._rename(plan.former)
+        self._apply_renames(plan.former)
         self._fences = groups_by_key(plan.services.values())
         regions = {
             name: region for name, region in plan.regions.items() if name != self.health.vantage
@@ -116,7 +121,7 @@ class RegionMonitor(Component):
         }
         self._set_targets(plan)
 
-    def _rename(self, former: Mapping[str, str]) -> None:
+    def _apply_renames(self, former: Mapping[str, str]) -> None:
         """Move the state of renamed regions to their new names.
 
         Args:
@@ -132,6 +137,7 @@ class RegionMonitor(Component):
         _rename_keys(health.uptimes.good_at, former)
 
     def _set_targets(self, plan: Plan) -> None:
+        """Tell the probe runner which regions and which single addresses to probe."""
         for name, targets in self.targets.items():
             targets.configure(
                 self.names.addresses(plan.regions[name]), self.health.observations[name].options
@@ -177,16 +183,20 @@ class RegionMonitor(Component):
         name = _region_of(key)
         took_s = self.probes.took_s
         if isinstance(key, tuple):
-            tracker = self.targets[name].trackers[key[1]]
-            old_state = tracker.state
-            result = self.targets[name].record_probe(key[1], ok, reason, now, took_s, body)
-            if State.DOWN in {old_state, tracker.state} and tracker.state is not old_state:
+            _, address = key
+            tracker = self.targets[name].trackers[address]
+            previous_state = tracker.state
+            result = self.targets[name].record_probe(address, ok, reason, now, took_s, body)
+            if (
+                State.DOWN in {previous_state, tracker.state}
+                and tracker.state is not previous_state
+            ):
                 level = logging.WARNING if tracker.state is State.DOWN else logging.INFO
-                text = f"target {key[1]} of region {name} is {tracker.state.value}"
+                text = f"target {address} of region {name} is {tracker.state.value}"
                 emit(
                     log,
                     "target",
-                    f"{name} {key[1]}",
+                    f"{name} {address}",
                     tracker.state.value,
                     text,
                     level=level,
@@ -203,6 +213,7 @@ class RegionMonitor(Component):
     def _record_result(
         self, name: str, ok: bool, reason: str, body: bytes | None, now: float, took_s: float
     ) -> None:
+        """Record a result for a whole region, and announce it if this node's view has changed."""
         observation = self.health.observations[name]
         before = observation.ok is None, observation.tracker.state
         self.health.record_probe(name, ok, reason, body, now, took_s)
@@ -219,6 +230,7 @@ class RegionMonitor(Component):
         return all(observation.ok is not None for observation in self.health.observations.values())
 
     def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
+        """Record the self-reports of region nodes, or the views of edges."""
         record = self.health.record_self_report if kind == "region" else self.health.record_view
         changed = False
         for report in reports:
@@ -288,7 +300,8 @@ class RegionMonitor(Component):
                 static_only[name] = RegionAddresses(region.ipv4, region.ipv6)
         for family in (4, 6):
             lost = [name for name, addresses in usable.items() if addresses.lost == family]
-            if 1 < len(lost) == sum(1 for targets in self.targets.values() if targets.of(family)):
+            with_family = [targets for targets in self.targets.values() if targets.of(family)]
+            if len(lost) > 1 and len(lost) == len(with_family):
                 usable |= {name: replace(usable[name], lost=0) for name in lost}
         return usable if len(static_only) == len(plan.regions) else usable | static_only
 
@@ -311,7 +324,7 @@ class RegionMonitor(Component):
             or name in health.agreed
             or health.self_report(name, now) is SelfReportState.NO_SERVERS
         }
-        return self._lost.observe(states, agreed)
+        return self._outages.observe(states, agreed)
 
     def last_resort(self, plan: Plan, status: Status, now: float) -> Mapping[str, tuple[str, ...]]:
         """Return `Status.last_resort`, and log when a service starts or stops using it."""
@@ -341,7 +354,7 @@ class RegionMonitor(Component):
         former = self._plans.plan.former
         last_good = {former.get(name, name): state for name, state in saved.regions.items()}
         self.health.restore(last_good)
-        self._lost.names = {name for name, state in last_good.items() if state is State.DOWN}
+        self._outages.names = {name for name, state in last_good.items() if state is State.DOWN}
         if saved.uptimes is not None:
             self.health.uptimes.restore(saved.uptimes, time.monotonic(), time.time())
 

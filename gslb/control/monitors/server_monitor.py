@@ -36,7 +36,7 @@ from gslb.runtime.component import Component, NodeSnapshot
 from gslb.runtime.publisher import Publisher
 
 LOGGED_MAX = 50  # state changes that are logged at a time; one line counts the rest
-FAST_SHARE = 5  # a server's fast interval is its interval divided by this
+FAST_INTERVAL_DIVISOR = 5  # a server's fast interval is its interval divided by this
 FAST_MIN_S = 0.3  # the shortest fast interval
 TIMED_OUT_SHARE = 0.99  # of the timeout; the timers of the event loop may end a millisecond early
 AGENT_REASON = "reported by its agent"
@@ -77,11 +77,14 @@ class WatchedServer:
 
 
 class ServerMonitor(Component):
-    """The health of all servers of one node.
+    """Runs the health checks of a region node's servers, and determines their states.
+
+    The evaluator calls `evaluate`, which combines the checks with maintenance mode, the replies of
+    agents and the overrides. `rows` returns the same states with their reasons, for display.
 
     Args:
-        publisher: The node's Status.
-        agents: The states that the servers' agents report.
+        publisher: Provides the current Status.
+        agents: Provides the states that the servers' agents report.
         before: `Status.servers` of the previous control process; empty at node start.
         probe: Sends one probe; by default, from this process.
         stats_of: Returns the counters of a server.
@@ -100,13 +103,14 @@ class ServerMonitor(Component):
         self._agents = agents
         self._previous_states = before
         self.probes = Probes(self._record_result, self._is_changing, probe=probe)
-        self._watched: dict[str, WatchedServer] = {}  # by pool/server id, like all below
+        # The servers that have a health check. All servers are identified by `pool/server id`.
+        self._watched: dict[str, WatchedServer] = {}
         self._first_passes = 0  # servers with their first success since the last evaluation
-        self._unwatched: list[str] = []
-        self._draining: list[str] = []
+        self._unchecked_servers: list[str] = []
+        self._draining_servers: list[str] = []
         self._overrides: Mapping[str, tuple[State, str]] = {}
         self._balancer: Balancer | None = None
-        self._services: Mapping[str, str] = {}  # by pool
+        self._services: Mapping[str, str] = {}  # the service of each pool
         self._generation = 0
         self._state_changes = StateChanges()
 
@@ -120,16 +124,16 @@ class ServerMonitor(Component):
         self._services = services_of_pools(plan)
         previous = self._watched
         self._watched = {}
-        self._unwatched = []
-        self._draining = []
+        self._unchecked_servers = []
+        self._draining_servers = []
         for pool in plan.balancer.pools.values():
             for server in pool.servers:
                 key = str(ServerKey(pool.name, server.id))
                 health = server.health or pool.health
                 if server.draining:
-                    self._draining.append(key)
+                    self._draining_servers.append(key)
                 if health is None:
-                    self._unwatched.append(key)
+                    self._unchecked_servers.append(key)
                     continue
                 old = previous.get(key)
                 address = host_port(server.host, server.port)
@@ -139,9 +143,10 @@ class ServerMonitor(Component):
                     _url(pool, server, health),
                     pool.tls_to(server),
                 )
-                if old is not None and (old.check_settings, old.address) == (
-                    check_settings,
-                    address,
+                if (
+                    old is not None
+                    and old.check_settings == check_settings
+                    and old.address == address
                 ):
                     old.timeout_s = health.timeout_s
                     self._watched[key] = old
@@ -179,6 +184,7 @@ class ServerMonitor(Component):
         watched.reason = reason
 
     def _is_excused(self, key: str, ok: bool, now: float) -> bool:
+        """Return whether to ignore a check because our own TLS handshakes may have delayed it."""
         watched = self._watched[key]
         if watched.burst is None:
             return False
@@ -207,7 +213,7 @@ class ServerMonitor(Component):
             log.info("%d servers passed their first check", self._first_passes)
             self._first_passes = 0
         agent_states = self._agents.states()
-        draining = set(self._draining)
+        draining = set(self._draining_servers)
         states = {}
         failing = {key for key, server in self._watched.items() if server.state is not State.UP}
         for key in failing | agent_states.keys() | draining | overrides.keys():
@@ -325,12 +331,12 @@ class ServerMonitor(Component):
     def _rows_without_overrides(self) -> dict[str, MonitoredServer]:
         """Return the state of every server, without the overrides."""
         now = time.monotonic()
-        rows = dict.fromkeys(self._unwatched, MonitoredServer(State.UP, "not checked"))
+        rows = dict.fromkeys(self._unchecked_servers, MonitoredServer(State.UP, "not checked"))
         for key, watched in self._watched.items():
             age_s = round(now - watched.at, 3) if watched.at is not None else None
             since_s = round(now - watched.tracker.since, 1) if watched.tracker.since else None
             rows[key] = MonitoredServer(watched.tracker.state, watched.reason, age_s, since_s)
-        for key in self._draining:
+        for key in self._draining_servers:
             if rows[key].state is not State.DOWN:
                 reason = "in maintenance: no new requests"
                 rows[key] = replace(rows[key], state=State.DRAINING, reason=reason)
@@ -374,13 +380,13 @@ def server_targets(pools: Iterable[Pool]) -> dict[Hashable, ProbeTarget]:
         for server in pool.servers:
             health = server.health or pool.health
             if health is not None:
-                targets[str(ServerKey(pool.name, server.id))] = _target(pool, server, health)
+                targets[str(ServerKey(pool.name, server.id))] = _probe_target(pool, server, health)
     return targets
 
 
-def _target(pool: Pool, server: Server, health: HealthCheck) -> ProbeTarget:
+def _probe_target(pool: Pool, server: Server, health: HealthCheck) -> ProbeTarget:
     """Return a target that connects as requests do, unless the check has its own URL."""
-    fast_s = max(FAST_MIN_S, health.interval_s / FAST_SHARE)
+    fast_s = max(FAST_MIN_S, health.interval_s / FAST_INTERVAL_DIVISOR)
     times = health.interval_s, fast_s, health.timeout_s
     if health.url:
         return ProbeTarget(health.check, health.url, *times)

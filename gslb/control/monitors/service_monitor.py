@@ -43,7 +43,10 @@ log = logging.getLogger("gslb.control")
 
 
 class ServiceMonitor(Component):
-    """The health of services, as one node sees it."""
+    """Runs this node's share of the service checks, and merges the results of other nodes.
+
+    Each check tests one service in one region. The evaluator calls `evaluate` for each new Status.
+    """
 
     def __init__(
         self,
@@ -56,29 +59,30 @@ class ServiceMonitor(Component):
         """`hurry` sends this node's report to the others at once."""
         self._plans = plans
         self._regions = regions
-        self._hurry = hurry
+        self._report_now = hurry
         self._is_edge = context.role == "edge"
         self.health = ServiceHealth(context.node, regions.health.vantage)
         self.probes = Probes(self._record_result, self._is_changing, RATE_MAX, probe)
-        self._configured: dict[Pair, ServiceProbe] = {}
-        # Excludes services with the policy `leader`, for which a failing check is normal.
-        self._failing_over: dict[str, Service] = {}
-        self._usable: dict[str, tuple[str, ...]] = {}  # see _find_usable
+        self._configured_probes: dict[Pair, ServiceProbe] = {}
+        # All services except those with the policy `leader`, for which a failing check is normal.
+        self._failover_services: dict[str, Service] = {}
+        self._usable_addresses: dict[str, tuple[str, ...]] = {}  # by region
         # Whether this node's own results have changed since the last evaluation.
-        self._changed = False
-        self._down: set[OverrideTarget] = set()  # at the last evaluation
-        self._lost = LostRegions()  # the same for `failback`, as `service@region`
+        self._has_new_results = False
+        self._down_services: set[OverrideTarget] = set()  # at the last evaluation
+        # Detects the recovery of a `service@region`, for the setting `failback`.
+        self._outages = LostRegions()
 
     def configure(self, plan: Plan) -> None:
         self.health.vantage = self._regions.health.vantage
-        self._failing_over = {
+        self._failover_services = {
             name: service
             for name, service in plan.services.items()
             if not follows_leader(service.chain)
         }
         config = self._plans.config
         options = self._regions.health.options
-        self._configured = {
+        self._configured_probes = {
             (name, region.name): service_probe(
                 plan.services[name], region, section.check, options, config.probe.ca
             )
@@ -88,20 +92,21 @@ class ServiceMonitor(Component):
             if region.name != self.health.vantage
         }
         self.health.configure(
-            shared(self._configured),
-            {pair: probe.options for pair, probe in self._configured.items()},
+            shared(self._configured_probes),
+            {pair: probe.options for pair, probe in self._configured_probes.items()},
         )
-        self._usable = self._find_usable()
+        self._usable_addresses = self._find_usable_addresses()
         self._set_targets()
 
-    def _find_usable(self) -> dict[str, tuple[str, ...]]:
+    def _find_usable_addresses(self) -> dict[str, tuple[str, ...]]:
         """Return the addresses that aren't down, for each region that is probed by address."""
         usable = {name: targets.usable() for name, targets in self._regions.targets.items()}
         return {name: (*addresses.ipv4, *addresses.ipv6) for name, addresses in usable.items()}
 
     def _set_targets(self) -> None:
+        """Tell the probe runner which checks this node runs, at intervals that stay within RATE."""
         plan = self._plans.plan
-        probes = {pair: self._configured[pair] for pair in self.health.observations}
+        probes = {pair: self._configured_probes[pair] for pair in self.health.observations}
         regions = {
             pair: replace(plan.regions[pair[1]], url=probe.url) for pair, probe in probes.items()
         }
@@ -118,7 +123,7 @@ class ServiceMonitor(Component):
                 overlapping=True,
                 inverted=probe.inverted,
                 addresses=probe.addresses
-                or self._usable.get(pair[1])
+                or self._usable_addresses.get(pair[1])
                 or direct_addresses(regions[pair], plan.services),
                 token=token_for(self._plans.config, plan, pair[1]),
             )
@@ -132,12 +137,13 @@ class ServiceMonitor(Component):
         self, key: Hashable, ok: bool, reason: str, body: bytes | None, now: float
     ) -> None:
         if self.health.record_probe(cast("Pair", key), ok, reason, now):
-            self._changed = True
+            self._has_new_results = True
 
     def _is_changing(self, key: Hashable) -> bool:
         return self.health.observations[cast("Pair", key)].tracker.changing
 
     def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
+        """Record the results of other nodes, and run at once the checks that they put in doubt."""
         suspect: set[Pair] = set()
         for report in reports:
             vantage = report.get(REGION) if kind == "region" else report.node
@@ -156,19 +162,19 @@ class ServiceMonitor(Component):
         """Return `Status.services` according to the checks alone, and log the changes."""
         if not self.health.options:
             return {}
-        if self._changed:  # one report for all changes: a failing region may cause hundreds
-            self._changed = False
-            self._hurry()
-        chosen = self.health.choose(now)
-        usable = self._find_usable()
-        if chosen or usable != self._usable:
-            self._usable = usable
+        if self._has_new_results:  # one report for all changes: a failing region may cause hundreds
+            self._has_new_results = False
+            self._report_now()
+        observers_changed = self.health.choose(now)
+        usable = self._find_usable_addresses()
+        if observers_changed or usable != self._usable_addresses:
+            self._usable_addresses = usable
             self._set_targets()
         region_health = self._regions.health
         results = self.health.evaluate(
             regions, region_health.suspects, isolated=region_health.isolated
         )
-        statuses = self.health.statuses(self._failing_over.values(), regions, results)
+        statuses = self.health.statuses(self._failover_services.values(), regions, results)
         self._log_changes(statuses, regions)
         return statuses
 
@@ -186,18 +192,20 @@ class ServiceMonitor(Component):
         An override for a region suspends its checks, and implies nothing about its services.
         """
         overridden = {name for name, status in regions.items() if status.forced}
-        down_before = self._down
-        self._down = {
+        down_before = self._down_services
+        self._down_services = {
             OverrideTarget.parse(key)
             for key, status in statuses.items()
             if status.state is State.DOWN
         }
-        self._down |= {target for target in down_before if target.region in overridden}
+        self._down_services |= {target for target in down_before if target.region in overridden}
         changed: dict[tuple[str, bool], list[str]] = {}
-        for target in sorted(down_before ^ self._down, key=str):
+        for target in sorted(down_before ^ self._down_services, key=str):
             region = target.region
             if region in regions and regions[region].state is not State.DOWN:
-                changed.setdefault((region, target in self._down), []).append(target.service)
+                changed.setdefault((region, target in self._down_services), []).append(
+                    target.service
+                )
         for (region, is_down), services in changed.items():
             more = f" and {len(services) - NAMES_MAX} more" if len(services) > NAMES_MAX else ""
             names = ", ".join(services[:NAMES_MAX]) + more
@@ -227,17 +235,17 @@ class ServiceMonitor(Component):
                 if region.name not in regions or regions[region.name].state is not State.UP:
                     continue
                 key = service_key(name, region.name)
-                is_down = OverrideTarget(region.name, service=name) in self._down
+                is_down = OverrideTarget(region.name, service=name) in self._down_services
                 states[key] = State.DOWN if is_down else State.UP
                 if is_down and (is_only_observer or self.health.agreed(name, region.name)):
                     agreed.append(key)
-        return self._lost.observe(states, agreed)
+        return self._outages.observe(states, agreed)
 
     def restore(self, saved: SavedServices) -> None:
         """Restore what `saved_state` returned in this node's last run."""
         down = frozenset(saved.services).intersection(self.health.options)
         self.health.down = down
-        self._lost.names = {
+        self._outages.names = {
             service_key(*pair) for pair, checked in self.health.shared.items() if checked in down
         }
 
@@ -256,7 +264,7 @@ class ServiceMonitor(Component):
         down = sorted(
             service_key(service, region)
             for service, region in self.health.down
-            if service in self._failing_over
+            if service in self._failover_services
         )
         summary = ServiceCheckSummary(
             total=len(self.health.options), local=local, interval_min_s=local / RATE, down=down

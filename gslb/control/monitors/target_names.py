@@ -32,15 +32,19 @@ from gslb.runtime.context import NodeContext
 
 RETRY_S = 5.0  # the time until the next lookup after a failure
 PAUSE_MAX_S = 300.0  # the longest time between two lookups, even if the TTL is longer
-SAVE_S = 600.0  # how often the time of the last good reply is saved, for the next start
-SPARE_MAX = 1000  # names of earlier Plans whose addresses are kept, for a rollback
+SAVE_INTERVAL_S = 600.0  # how often the time of the last good reply is saved, for the next start
+UNUSED_NAMES_MAX = 1000  # names of earlier Plans whose addresses are kept, for a rollback
 UNRESOLVED_S = 600.0  # a region's target without a good reply for this time is a problem
 
 log = logging.getLogger("gslb.control")
 
 
 class TargetNames(Component):
-    """The host names of one node's Plan, and their addresses."""
+    """Keeps the addresses of the host names in a node's Plan up to date.
+
+    Each name has a task that resolves it again when its TTL expires. If a lookup fails, the last
+    good addresses are kept. `addresses` and `aliases` return the results without any I/O.
+    """
 
     def __init__(
         self, context: NodeContext, plans: Plans, looked_up: Callable[[str], None]
@@ -52,29 +56,30 @@ class TargetNames(Component):
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._aliases: set[str] = set()
         self._region_names: set[str] = set()
-        # The names of earlier Plans and of the next one, the newest last.
-        self._spare: dict[str, ResolvedName] = {}
+        # Results for names that only earlier Plans or the next one use. The newest comes last.
+        self._unused_names: dict[str, ResolvedName] = {}
         self._saved_at = 0.0
-        self.known: dict[str, ResolvedName] = {}
+        self.known: dict[str, ResolvedName] = {}  # results for the names of the current Plan
         context.directory.restore("targets", self._restore)
 
     def _restore(self, saved: JsonObject) -> None:
         self.known = {name: restored(entry) for name, entry in saved.items()}
 
     def configure(self, plan: Plan) -> None:
+        """Start resolving the names of a new Plan, and stop resolving those that it lacks."""
         self._aliases = alias_targets(plan) if self._context.role == "edge" else set()
         self._region_names = {name for region in plan.regions.values() for name in region.names}
         names = self._region_names | self._aliases
         for name in self._tasks.keys() - names:
             self._tasks.pop(name).cancel()
-        cached = self._spare | self.known
+        cached = self._unused_names | self.known
         self.known = {name: cached.get(name, ResolvedName()) for name in sorted(names)}
         unused = [
             (name, resolved)
             for name, resolved in cached.items()
             if name not in names and resolved.at
         ]
-        self._spare = dict(unused[-SPARE_MAX:])
+        self._unused_names = dict(unused[-UNUSED_NAMES_MAX:])
         for name in names - self._tasks.keys():
             self._tasks[name] = keep_running(
                 f"the addresses of {name}", partial(self._keep_resolving, name)
@@ -129,7 +134,7 @@ class TargetNames(Component):
         all_replies = await asyncio.gather(*(_look_up(name, config, plan) for name in names))
         for name, replies in zip(names, all_replies, strict=True):
             results[name] = renewed(ResolvedName(), replies, time.time())
-            cache = self.known if name in self.known else self._spare
+            cache = self.known if name in self.known else self._unused_names
             if results[name].at or name in cache:
                 cache[name] = renewed(cache.get(name, ResolvedName()), replies, time.time())
         if names:
@@ -148,6 +153,7 @@ class TargetNames(Component):
         )
 
     async def _keep_resolving(self, name: str) -> None:
+        """Resolve one name repeatedly, and log and save the changes of its addresses."""
         while True:
             replies = await _look_up(name, self._plans.config, self._plans.plan)
             previous = self.known[name]
@@ -164,14 +170,14 @@ class TargetNames(Component):
                 addresses = [*current.ipv4, *current.ipv6]
                 text = f"the target {name} has new addresses"
                 emit(log, "target", name, "resolved", text, level=logging.INFO, addresses=addresses)
-            if has_changed or time.monotonic() - self._saved_at >= SAVE_S:
+            if has_changed or time.monotonic() - self._saved_at >= SAVE_INTERVAL_S:
                 self._save()
             self._on_lookup(name)
             await asyncio.sleep(RETRY_S if current.problem else min(current.ttl_s, PAUSE_MAX_S))
 
     def _save(self) -> None:
         self._saved_at = time.monotonic()
-        cached = self._spare | self.known
+        cached = self._unused_names | self.known
         self._context.directory.save(
             "targets",
             {name: json_fields(resolved) for name, resolved in cached.items() if resolved.at},

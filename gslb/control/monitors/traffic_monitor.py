@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace
 from functools import partial
 from operator import sub
+from typing import NamedTuple
 
 from gslb.balancer.failed_requests import NEARLY_ALL, FailedRequest, common_path
 from gslb.balancer.routing.pool_services import services_of_pools
@@ -57,10 +58,11 @@ from gslb.runtime.context import NodeContext
 from gslb.runtime.messages import FailedRequests
 from gslb.runtime.publisher import Publisher
 
-COMPARE_S = 10.0
-# The length of a third of each comparison window, in units of COMPARE_S. Servers with few requests
-# need a window of a minute, others half of that.
-THIRDS = (2, 1)
+COMPARE_S = 10.0  # the interval between two comparisons
+# Servers are compared over two windows, each of which consists of three steps. These are the
+# lengths of a step, in units of COMPARE_S. Servers with few requests need a window of a minute,
+# others half of that.
+WINDOW_STEPS = (2, 1)
 KINDS_MAX = 10_000  # kinds of failed requests that are stored at a time
 COUNTRIES_MAX = 3
 
@@ -68,8 +70,22 @@ COUNTRIES_MAX = 3
 RecentTraffic = tuple[TrafficSample, TrafficSample, Mapping[str, PoolCounters]]
 
 
+class _PoolFailures(NamedTuple):
+    """The request rate of a failing pool, and the share of these requests that failed."""
+
+    requests_per_s: float
+    failed_share: float
+
+    @property
+    def failures_per_s(self) -> float:
+        return self.requests_per_s * self.failed_share
+
+
 class TrafficMonitor(Component):
-    """The traffic of one region node; an edge has none."""
+    """Finds the slow and failing servers of a region node by comparing those of each pool.
+
+    It also summarizes the node's traffic for its report to the other nodes. At an edge it is idle.
+    """
 
     def __init__(
         self,
@@ -79,13 +95,21 @@ class TrafficMonitor(Component):
         measure: Callable[[], RecentTraffic] | None,
         summarize: Callable[[], TrafficSummary] | None = None,
     ) -> None:
-        """`measure` is Traffic.recent, and `summarize` ServerRegistry.summary; None at an edge."""
+        """Create the monitor.
+
+        Args:
+            context: The identity and the clock of the node.
+            plans: Provides the current Plan.
+            publisher: Provides the current Status, and the workers' reports of failed requests.
+            measure: Returns the recent counters (`Traffic.recent`); None at an edge.
+            summarize: Returns the traffic summary (`ServerRegistry.summary`); None at an edge.
+        """
         self._context = context
         self._plans = plans
         self._publisher = publisher
-        self._measure = measure
+        self._recent_traffic = measure
         self._summarize = summarize
-        self._samples = deque[Mapping[str, PoolCounters]](maxlen=3 * max(THIRDS) + 1)
+        self._samples = deque[Mapping[str, PoolCounters]](maxlen=3 * max(WINDOW_STEPS) + 1)
         # The time of the worker's message, the kind of request, and the count.
         self._failures = deque[tuple[float, FailedRequest, int]](maxlen=KINDS_MAX)
         self._faults: dict[tuple[str, str], ServerFault] = {}
@@ -106,8 +130,8 @@ class TrafficMonitor(Component):
         self._failures.extend((now, request, count) for request, count in message.counts)
 
     async def run(self) -> None:
-        while self._measure is not None:
-            self.compare(*self._measure(), time.monotonic())
+        while self._recent_traffic is not None:
+            self.compare(*self._recent_traffic(), time.monotonic())
             await asyncio.sleep(COMPARE_S)
 
     # Servers
@@ -123,10 +147,10 @@ class TrafficMonitor(Component):
         balancer = self._plans.plan.balancer
         assert balancer is not None
         self._samples.append(servers)
-        while self._failures and self._failures[0][0] < now - 3 * max(THIRDS) * COMPARE_S:
+        while self._failures and self._failures[0][0] < now - 3 * max(WINDOW_STEPS) * COMPARE_S:
             self._failures.popleft()
         current: dict[tuple[str, str], ServerFault] = {}
-        for step in THIRDS:
+        for step in WINDOW_STEPS:
             if len(self._samples) > 3 * step:
                 for fault in self._find_faults(step, old, new, now):
                     current[fault.kind, fault.server] = fault
@@ -187,17 +211,17 @@ class TrafficMonitor(Component):
     def _build_report(self, old: TrafficSample, new: TrafficSample) -> TrafficReport:
         """Return the traffic summary that `report` sends to the other nodes."""
         window_s = max(new.at - old.at, COMPARE_S)
-        failing = {}  # by pool: requests a second, and the share that failed
+        failing: dict[str, _PoolFailures] = {}
         for name, current in new.pools.items():
             previous = old.pools.get(name, PoolSample())
             count = current.requests - previous.requests
             failed = current.failed - previous.failed
             if is_failing(failed, count):
-                failing[name] = count / window_s, failed / count
+                failing[name] = _PoolFailures(count / window_s, failed / count)
         self._failing_since = {
             name: self._failing_since.get(name, int(self._context.unix_s())) for name in failing
         }
-        worst_pools = sorted(failing, key=lambda name: -failing[name][0] * failing[name][1])
+        worst_pools = sorted(failing, key=lambda name: -failing[name].failures_per_s)
         worst_faults = sorted(
             self._faults.values(),
             key=lambda fault: -fault.outlier.value / max(fault.outlier.usual, 0.001),
@@ -215,8 +239,8 @@ class TrafficMonitor(Component):
             failing=tuple(
                 FailingService(
                     service=self._services.get(name, name),
-                    requests_per_s=round(failing[name][0], 1),
-                    failed_share=round(failing[name][1], 4),
+                    requests_per_s=round(failing[name].requests_per_s, 1),
+                    failed_share=round(failing[name].failed_share, 4),
                     since_unix_s=self._failing_since[name],
                     countries=self._countries(name),
                 )

@@ -23,13 +23,14 @@ class OverrideApi(Component):
     """Checks the requests of operators, and passes them to OverrideControl.
 
     Args:
-        context: The node.
-        plans: Its Plans.
-        publisher: Its Status.
-        control: Its overrides.
+        context: The identity and the clock of the node.
+        plans: Provides the current Plan and configuration.
+        publisher: Provides the current Status.
+        control: Stores the overrides.
         previews: Answers requests with `dry_run`.
-        leaders: See LeaderMonitor.known.
-        remote_servers: See ServerTables.servers_elsewhere.
+        leaders: Returns the leader of each service that has one.
+        remote_servers: Returns the servers of other regions as `region/pool/server`, or None if an
+            override from this node wouldn't reach them.
     """
 
     def __init__(
@@ -52,14 +53,14 @@ class OverrideApi(Component):
         self._remote_servers = remote_servers
 
     def add_routes(self, api: Operations) -> None:
-        api.get("/overrides", "List the active overrides", self._list)
+        api.get("/overrides", "List the active overrides", self._list_overrides)
         summary = "Set or remove an override of a region, a service in a region, a pool or a server"
-        api.change("POST", "/overrides", summary, self._post, self._preview)
+        api.change("POST", "/overrides", summary, self._set_override, self._preview)
 
-    def _list(self) -> OverrideList:
+    def _list_overrides(self) -> OverrideList:
         return OverrideList(self._control.describe().overrides, self._control.overrides.refused)
 
-    def _post(self, body: OverrideRequest) -> OverrideList:
+    def _set_override(self, body: OverrideRequest) -> OverrideList:
         return self.apply(body.to_change())
 
     async def _preview(self, body: OverrideRequest) -> OverridePreview:
@@ -78,7 +79,7 @@ class OverrideApi(Component):
             message = f"{violation}; --break-glass ignores this rule, and is recorded"
             raise ChangeRefused(message, 409, "target")
         self._control.apply(change, target, violation)
-        return self._list()
+        return self._list_overrides()
 
     def check(self, change: OverrideChange) -> tuple[OverrideTarget, str]:
         """Return the normalized target, and the safety rule that the change would break, or "".

@@ -39,15 +39,19 @@ log = logging.getLogger("gslb.overrides")
 
 
 class OverrideControl(Component):
-    """The overrides that one node knows.
+    """Holds the overrides that one node knows, and computes their effects.
+
+    An override arrives either from an operator, through `apply`, or in the report of another node.
+    Every change is saved on disk and takes effect at once. The evaluator calls `regions`,
+    `services`, `servers` and `weights` to get the forced states for each new Status.
 
     Args:
-        context: The node.
-        plans: Its Plans.
-        publisher: Its Status.
+        context: The identity, the clock and the state directory of the node.
+        plans: Provides the current Plan.
+        publisher: Provides the current Status.
         evaluate: Makes a new Status at once.
-        failing_checks: Returns the errors of the failing checks of what has an override, by region
-            or by `pool/server id` of this node's region.
+        failing_checks: Returns the last error of each overridden region or server whose health
+            check fails. The keys are region names, or `pool/server id` in this node's region.
     """
 
     def __init__(
@@ -113,6 +117,7 @@ class OverrideControl(Component):
         self._evaluate()  # the operator's override counts at once
 
     def _emit_change(self, override: Override, violation: str) -> None:
+        """Log an event for an override that an operator has set or removed."""
         details: JsonObject = {}
         if override.action.endswith("auto"):
             text = f"override removed: {override.target} by {override.author}"
@@ -140,10 +145,13 @@ class OverrideControl(Component):
         return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(self._context.unix_s(at_ms)))
 
     def delay_failback(self, recovered: Iterable[str]) -> bool:
-        """Drain what has recovered, if its `failback` says so. Return whether anything was.
+        """Keep recovered regions and services drained if their `failback` setting requires it.
 
         Args:
             recovered: Regions, and `service@region` where only a service was down.
+
+        Returns:
+            Whether any drain was set.
         """
         now_ms = self._context.now_ms()
         drained = False
@@ -156,6 +164,7 @@ class OverrideControl(Component):
         return drained
 
     def _set_failback_drain(self, drain: FailbackDrain, now_ms: int) -> bool:
+        """Set and log a drain that delays a failback. Return False if it was refused."""
         target = drain.target
         try:
             self.overrides.set(
@@ -174,9 +183,10 @@ class OverrideControl(Component):
         emit(log, "failback", target, "pending", text, author=FAILBACK, reason=drain.reason)
         return True
 
-    # Among nodes
+    # Reports between nodes
 
     def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
+        """Merge the overrides in the reports of other nodes, and apply any that are new."""
         changed = False
         for report in reports:
             received = report.validated(OVERRIDES)
@@ -186,8 +196,8 @@ class OverrideControl(Component):
                 self._received.clear()
             self._received[report.node] = received
             self.overrides.refused += received.dropped
-            then_ms = self._context.sent_ms(report)
-            if self.overrides.merge_entries(received.value, self._context.now_ms(), then_ms):
+            sent_ms = self._context.sent_ms(report)
+            if self.overrides.merge_entries(received.value, self._context.now_ms(), sent_ms):
                 changed = True
         if changed:
             active = self.overrides.active(self._context.now_ms())
@@ -196,7 +206,7 @@ class OverrideControl(Component):
             self._evaluate()
 
     def report(self) -> Mapping[str, object]:
-        """The overrides for other nodes, within REPORT_MAX_BYTES."""
+        """Return the overrides to send to other nodes, limited to REPORT_MAX_BYTES."""
         return {OVERRIDES.name: self.overrides.rows(REPORT_MAX_BYTES)}
 
     def _save(self) -> None:
@@ -215,7 +225,10 @@ class OverrideControl(Component):
         }
 
     def taken_out(self) -> set[str]:
-        """Return the regions that are out on purpose: by an override, or as their nodes stop."""
+        """Return the regions that get no clients on purpose.
+
+        These are regions that an override drains or marks down, and those whose nodes are stopping.
+        """
         names = {name for name, (state, _) in self.regions().items() if state is not State.UP}
         for name, region in self._publisher.status.regions.items():
             if region.state is State.DRAINING:
@@ -247,13 +260,16 @@ class OverrideControl(Component):
         return overrides_by_region(self.overrides, self._plans.plan.regions, self._context.now_ms())
 
     def _by_server(self, kind: str, active: Iterable[Override]) -> Mapping[ServerKey, Override]:
-        """Match overrides to servers. It caches by `kind`, since it runs four times a second."""
+        """Return the override in `active` that applies to each server of this node.
+
+        This runs four times a second, so the result is cached under the name `kind`.
+        """
         plan = self._plans.plan
-        of_servers = tuple(override for override in active if override.parsed_target.pool)
-        inputs = (of_servers, plan.generation)
+        server_overrides = tuple(override for override in active if override.parsed_target.pool)
+        inputs = (server_overrides, plan.generation)
         cached_inputs, by_server = self._server_cache.get(kind, (None, {}))
         if cached_inputs != inputs:
-            by_server = overrides_by_server(of_servers, self._context.region, plan)
+            by_server = overrides_by_server(server_overrides, self._context.region, plan)
             self._server_cache[kind] = (inputs, by_server)
         return by_server
 
@@ -282,9 +298,11 @@ class OverrideControl(Component):
         return override.text
 
     def sessions(self) -> tuple[float, float | None]:
-        """Return the share of its sessions that this region node serves, and for how many seconds.
+        """Return how this region node treats its sticky sessions during a drain.
 
-        None means until they end.
+        Returns:
+            The share of its sessions that it still serves, and for how many more seconds it serves
+            them. None means that it serves them until they end.
         """
         now_ms = self._context.now_ms()
         override = self.overrides.of_region(self._context.region, now_ms)
@@ -292,7 +310,7 @@ class OverrideControl(Component):
             return 1.0, None
         return override.session_share(now_ms), override.sessions_end_in_s(now_ms)
 
-    # For operators
+    # Status and metrics
 
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
         now_ms = self._context.now_ms()

@@ -1,8 +1,8 @@
-"""Finds the users whom a drain would log out, since no region can forward them.
+"""Estimates which users a drain would log out, because no region can forward their requests.
 
-Only the nodes of a `gslb region` forward requests to the region of their session. Where another
-balancer serves a region, nobody knows who is logged in. But an edge knows the networks that
-recently queried DNS, and where it sends them.
+Only `gslb region` nodes forward a request to the region that holds its session. If another balancer
+serves a region, gslb doesn't know who is logged in there. But an edge knows which networks have
+recently queried DNS, and to which region it sends each of them.
 """
 
 from __future__ import annotations
@@ -35,12 +35,17 @@ from gslb.model import (
 )
 from gslb.steering.geo.locate import Locator
 
-# services for which a sample of clients shows why logins are lost, if no recent clients are known
+# If no recent clients are known, a sample of clients is evaluated for at most this many services.
 KINDS_MAX = 5
 
 
 class SessionRule(NamedTuple):
-    """A region's pools with sticky sessions, and those that forward to sessions elsewhere."""
+    """Describes how one region handles sticky sessions.
+
+    Attributes:
+        sticky: The names of its pools that have sticky sessions.
+        forwarded: Those of them that forward a request to the region that holds its session.
+    """
 
     sticky: AbstractSet[str] = frozenset()
     forwarded: AbstractSet[str] = frozenset()
@@ -68,41 +73,46 @@ def drain_cost(
         move_sessions: Whether the sessions must move to other regions, too.
     """
     draining = dict.fromkeys(drained, RegionStatus(State.DRAINING))
-    after = replace(status, services={**status.services, **draining})
-    services = list(_services(plan, drained))
-    active = [service for service in services if recent.get(service.name)]
-    work = sum(len(recent[service.name]) * len(service.regions) for service in active)
+    drained_status = replace(status, services={**status.services, **draining})
+    services = list(_affected_services(plan, drained))
+    queried_services = [service for service in services if recent.get(service.name)]
+    work = sum(len(recent[service.name]) * len(service.regions) for service in queried_services)
     step = math.ceil(work / WORK_MAX)  # every `step`-th network is examined; 0 if none is known
-    recent_clients = [(service, recent[service.name][::step]) for service in active]
+    recent_clients = [(service, recent[service.name][::step]) for service in queried_services]
 
     results = []
-    regions = {OverrideTarget.parse(pair).region for pair in drained}
+    remaining_regions = {OverrideTarget.parse(pair).region for pair in drained}
     # The sample covers the regions without recent clients. It counts as 0 networks.
-    for clients, networks_per_unit in ((recent_clients, step), (_sample(services), 0)):
-        if not regions:
+    for clients, networks_per_unit in ((recent_clients, step), (_sample_clients(services), 0)):
+        if not remaining_regions:
             break
-        lost: dict[tuple[str, str], set[int]] = {}
+        units_by_cause: dict[tuple[str, str], set[int]] = {}
         covered: set[str] = set()
         for service, units in clients:
-            for unit, region, new in _moves(service, units, locator, status, after):
-                if region in regions and service_key(service.name, region) in drained:
+            for unit, region, new_names in _moved_clients(
+                service, units, locator, status, drained_status
+            ):
+                if region in remaining_regions and service_key(service.name, region) in drained:
                     covered.add(region)
-                    new_regions = [plan.regions[name] for name in new]
+                    new_regions = [plan.regions[name] for name in new_names]
                     reason = _logout_reason(
                         plan.regions[region], new_regions, rules, move_sessions=move_sessions
                     )
                     if reason:
-                        lost.setdefault((region, reason), set()).add(unit)
-        for (region, reason), lost_units in lost.items():
+                        units_by_cause.setdefault((region, reason), set()).add(unit)
+        for (region, reason), lost_units in units_by_cause.items():
             results.append(LostLogins(region, reason, len(lost_units) * networks_per_unit))
-        regions -= covered
+        remaining_regions -= covered
     return sorted(results)
 
 
-def _moves(
+def _moved_clients(
     service: Service, units: Sequence[int], locator: Locator, status: Status, after: Status
 ) -> Iterator[tuple[int, str, Regions]]:
-    """Yield each client that gets other regions `after`: its unit, an old region, the new ones."""
+    """Yield the clients whose regions differ between the Statuses `status` and `after`.
+
+    A client is yielded once for each of its old regions, as (unit, old region, new regions).
+    """
     networks = locate(locator, units)
     old_regions = regions_of(service, units, networks, status)
     new_regions = regions_of(service, units, networks, after)
@@ -111,8 +121,11 @@ def _moves(
             yield from ((unit, region, new) for region in old)
 
 
-def _services(plan: Plan, drained: AbstractSet[str]) -> Iterator[Service]:
-    """Yield the services that lose a region, except region names, which follow them."""
+def _affected_services(plan: Plan, drained: AbstractSet[str]) -> Iterator[Service]:
+    """Yield the services that lose a region.
+
+    The host names of regions are skipped, because they follow the services behind them.
+    """
     for service in plan.services.values():
         if not service.home and any(
             service_key(service.name, region.name) in drained for region in service.regions
@@ -120,7 +133,7 @@ def _services(plan: Plan, drained: AbstractSet[str]) -> Iterator[Service]:
             yield service
 
 
-def _sample(services: Iterable[Service]) -> list[tuple[Service, list[int]]]:
+def _sample_clients(services: Iterable[Service]) -> list[tuple[Service, list[int]]]:
     """Return evenly spread clients for a few services that are steered differently."""
     kinds = list({steered_by(service): service for service in services}.values())[:KINDS_MAX]
     return [(service, even_sample(sample_size(kinds))) for service in kinds]

@@ -30,9 +30,9 @@ class DrainCosts(Component):
         self._lock = asyncio.Lock()
 
     def add_routes(self, api: Operations) -> None:
-        api.get("/drain-cost", "Estimate which users a drain would log out", self._answer)
+        api.get("/drain-cost", "Estimate which users a drain would log out", self._get_drain_cost)
 
-    async def _answer(self, query: DrainCostQuery) -> DrainCost:
+    async def _get_drain_cost(self, query: DrainCostQuery) -> DrainCost:
         try:
             target = parse_target(query.target)
         except ValueError as error:
@@ -42,9 +42,9 @@ class DrainCosts(Component):
     async def find(self, target: OverrideTarget, *, move_sessions: bool) -> Sequence[LostLogins]:
         """Return who a drain of `target` would log out. Raises ChangeRefused or GeoError."""
         plan = self._plans.plan
-        rules = _rules(self._plans.config)
+        rules = _session_rules(self._plans.config)
         status = with_own_region(plan, self._publisher.status)
-        drained = _drained(plan, target)
+        drained = _drained_pairs(plan, target)
         recent = self._plans.recent.networks()
         if not drained and not target.pool:
             raise ChangeRefused(
@@ -57,11 +57,11 @@ class DrainCosts(Component):
             )
 
         async with self._lock:
-            # servers that drain keep their sessions
+            # The drain of a server costs nothing, because the server keeps its sessions.
             return await asyncio.to_thread(find) if drained else []
 
 
-def _drained(plan: Plan, target: OverrideTarget) -> frozenset[str]:
+def _drained_pairs(plan: Plan, target: OverrideTarget) -> frozenset[str]:
     """Return what an override of this target drains, as `service@region`."""
     pattern = str(target)
     pairs = {
@@ -74,7 +74,7 @@ def _drained(plan: Plan, target: OverrideTarget) -> frozenset[str]:
     )
 
 
-def _rules(config: Config) -> dict[str, SessionRule]:
+def _session_rules(config: Config) -> dict[str, SessionRule]:
     """Return how each `gslb region` handles sessions."""
     rules = {}
     for name, balancer in config.balancers.items():

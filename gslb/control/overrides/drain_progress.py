@@ -19,29 +19,34 @@ from gslb.runtime.messages import UsedSessions
 from gslb.runtime.publisher import Publisher
 from gslb.store.store import Report
 
-ACTIVE_S = 120.0
+SESSION_IDLE_S = 120.0  # a session that wasn't used for this time no longer counts
 SESSIONS_MAX = 100_000  # sessions that are counted
 REPORT_TIMEOUT_S = 30.0  # the last report of another node counts for this time
-RESULTS = ("proxied", "redirected", "no_region", "second_hop")
+# The values of the label `result` of the metric `gslb_region_failover_total`.
+FAILOVER_RESULTS = ("proxied", "redirected", "no_region", "second_hop")
 
 
 class DrainProgress(Component):
-    """One region node's drain."""
+    """Tracks how far the drain of this region node has progressed.
+
+    The evaluator calls `update` to say whether the node is draining. The progress appears in
+    `/status`. The node also reports to the other nodes of its region whether it has finished.
+    """
 
     def __init__(self, context: NodeContext, plans: Plans, publisher: Publisher) -> None:
         self._context = context
         self._scoreboard = context.scoreboard
         self._plans = plans
-        # other nodes of the region that still have clients, and when they reported that
-        self._busy: dict[str, float] = {}
-        # by id, when a worker last reported that it is used
-        self._sessions: dict[bytes, float] = {}
+        # The region's other nodes that still have clients, with the time of their last report.
+        self._busy_nodes: dict[str, float] = {}
+        # Maps the id of a session to the time when a worker last reported its use.
+        self._session_used_at: dict[bytes, float] = {}
         self._sessions_end_in_s: float | None = None
         publisher.on(UsedSessions, self._record_sessions)
         self._reason = ""
-        self._since: float | None = None
-        # requests that were sent to other regions before the drain
-        self._before: dict[str, int] = {}
+        self._draining_since: float | None = None
+        # How many requests had been sent to other regions when the drain began, by result.
+        self._failovers_before_drain: dict[str, int] = {}
 
     def update(self, reason: str, now: float, sessions_end_in_s: float | None) -> None:
         """Record whether the node drains.
@@ -54,66 +59,68 @@ class DrainProgress(Component):
         self._reason = reason
         draining = bool(reason)
         self._sessions_end_in_s = sessions_end_in_s
-        if draining == (self._since is not None):
+        if draining == (self._draining_since is not None):
             return
-        self._since = now if draining else None
-        self._before = self._failed_over()
-        self._sessions.clear()
+        self._draining_since = now if draining else None
+        self._failovers_before_drain = self._failover_counts()
+        self._session_used_at.clear()
 
     def _record_sessions(self, slot: int, message: UsedSessions) -> None:
         del slot
         now = time.monotonic()
         for session in message.ids:
-            self._sessions.pop(session, None)  # keeps them in the order of their last use
-            self._sessions[session] = now
-        while len(self._sessions) > SESSIONS_MAX:
-            del self._sessions[next(iter(self._sessions))]
+            self._session_used_at.pop(session, None)  # keeps them in the order of their last use
+            self._session_used_at[session] = now
+        while len(self._session_used_at) > SESSIONS_MAX:
+            del self._session_used_at[next(iter(self._session_used_at))]
 
     def _sessions_left(self, now: float) -> int:
-        """Count the sessions that were used within ACTIVE_S; 0 if all had to leave."""
-        while self._sessions:
-            oldest = next(iter(self._sessions))
-            if now - self._sessions[oldest] <= ACTIVE_S:
+        """Count the sessions that were used within SESSION_IDLE_S; 0 if all had to leave."""
+        while self._session_used_at:
+            oldest = next(iter(self._session_used_at))
+            if now - self._session_used_at[oldest] <= SESSION_IDLE_S:
                 break
-            del self._sessions[oldest]
-        return 0 if self._sessions_end_in_s == 0 else len(self._sessions)
+            del self._session_used_at[oldest]
+        return 0 if self._sessions_end_in_s == 0 else len(self._session_used_at)
 
     def report(self) -> Mapping[str, object]:
         progress = self._progress(time.monotonic())
         return {} if progress is None else {DRAINED.name: _is_node_drained(progress)}
 
     def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
-        """See Component. A region has drained when all its nodes have."""
+        """Record which other nodes of the region are still busy. All of them must finish."""
         if kind != "region":
             return
         for report in reports:
             if report.get(REGION) == self._context.region and report.node != self._context.node:
-                self._busy.pop(report.node, None)
+                self._busy_nodes.pop(report.node, None)
                 if report.get(DRAINED) is False:
-                    self._busy[report.node] = now
+                    self._busy_nodes[report.node] = now
 
     def describe(self) -> DrainStatus:
         return DrainStatus(self._progress(time.monotonic()))
 
     def _progress(self, now: float) -> DrainReport | None:
         """Return the progress of the drain; None if the node doesn't drain."""
-        if self._since is None:
+        if self._draining_since is None:
             return None
         plan = self._plans.plan
-        elapsed_s = now - self._since
-        ends_in_s = max(0.0, plan.ttls_by_region().get(self._context.region, 0.0) - elapsed_s)
-        sticky = plan.balancer is not None and any(
-            pool.sticky for pool in plan.balancer.pools.values()
-        )
-        unseen_s = (
-            max(0.0, ACTIVE_S - elapsed_s) if sticky and self._sessions_end_in_s != 0 else 0.0
-        )
+        elapsed_s = now - self._draining_since
+        dns_ends_in_s = max(0.0, plan.ttls_by_region().get(self._context.region, 0.0) - elapsed_s)
+        pools = plan.balancer.pools.values() if plan.balancer is not None else ()
+        sessions_known_in_s = 0.0
+        if any(pool.sticky for pool in pools) and self._sessions_end_in_s != 0:
+            sessions_known_in_s = max(0.0, SESSION_IDLE_S - elapsed_s)
         # Connections of old workers after a restart in place: each has a request, or is a tunnel.
-        old = self._scoreboard.old_workers.connections
-        clients = self._sum("gslb_http_active_connections") + old
-        requests = self._sum("gslb_http_active_requests") + self._sum("gslb_http_tunnels") + old
+        old_connections = self._scoreboard.old_workers.connections
+        clients = self._counter_total("gslb_http_active_connections") + old_connections
+        requests = (
+            self._counter_total("gslb_http_active_requests")
+            + self._counter_total("gslb_http_tunnels")
+            + old_connections
+        )
         busy_nodes = sorted(
-            name for name, seen_at in self._busy.items() if now - seen_at < REPORT_TIMEOUT_S
+            name for name, seen_at in self._busy_nodes.items() if now - seen_at < REPORT_TIMEOUT_S
         )
         progress = DrainReport(
             reason=self._reason,
@@ -121,21 +128,25 @@ class DrainProgress(Component):
             clients_left=clients,
             requests_left=requests,
             sessions_left=self._sessions_left(now),
-            sessions_known_in_s=round(unseen_s, 1),
+            sessions_known_in_s=round(sessions_known_in_s, 1),
             sessions_end_in_s=self._sessions_end_in_s,
             region_failover={
-                name: count - self._before[name] for name, count in self._failed_over().items()
+                name: count - self._failovers_before_drain[name]
+                for name, count in self._failover_counts().items()
             },
-            dns_ends_in_s=round(ends_in_s, 1),
+            dns_ends_in_s=round(dns_ends_in_s, 1),
             busy_nodes=busy_nodes,
             done=False,
         )
         return replace(progress, done=_is_node_drained(progress) and not busy_nodes)
 
-    def _failed_over(self) -> dict[str, int]:
-        return {name: self._sum("gslb_region_failover_total", result=name) for name in RESULTS}
+    def _failover_counts(self) -> dict[str, int]:
+        return {
+            name: self._counter_total("gslb_region_failover_total", result=name)
+            for name in FAILOVER_RESULTS
+        }
 
-    def _sum(self, name: str, **labels: str) -> int:
+    def _counter_total(self, name: str, **labels: str) -> int:
         return total(self._scoreboard.counters, self._plans.plan.counters, name, **labels)
 
 

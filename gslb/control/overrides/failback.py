@@ -11,7 +11,12 @@ from gslb.model import OverrideTarget, Plan, service_key
 
 
 class FailbackDrain(NamedTuple):
-    """A drain that delays the return of clients. With `expires_ms` 0, an operator must end it."""
+    """A drain that delays the return of clients to a region or service that has recovered.
+
+    Attributes:
+        target: The region, or `service@region`.
+        expires_ms: When the drain ends; 0 if an operator must end it.
+    """
 
     target: str
     expires_ms: int
@@ -26,7 +31,9 @@ class FailbackDrain(NamedTuple):
 def failback_drains(
     recovered: str, plan: Plan, overrides: Overrides, now_ms: int
 ) -> Iterator[FailbackDrain]:
-    """Yield the drains for something that has recovered. None replaces an operator's override.
+    """Yield the drains to set for a region or service that has recovered.
+
+    A target that has an operator's override is skipped, so that the override stays in effect.
 
     Args:
         recovered: A region, or `service@region` if only this service was down there.
@@ -34,7 +41,7 @@ def failback_drains(
         overrides: The current overrides.
         now_ms: The time on the node's clock.
     """
-    for target, delay_s in _delays(recovered, plan).items():
+    for target, delay_s in _failback_delays(recovered, plan).items():
         if not delay_s:
             continue
         existing = overrides.entries.get((target, False))
@@ -43,7 +50,7 @@ def failback_drains(
         yield FailbackDrain(target, 0 if math.isinf(delay_s) else now_ms + int(delay_s * 1000))
 
 
-def _delays(recovered: str, plan: Plan) -> dict[str, float]:
+def _failback_delays(recovered: str, plan: Plan) -> dict[str, float]:
     """Return the `failback` of what has recovered; for a region, also those of its services."""
     target = OverrideTarget.parse(recovered)
     if target.service:

@@ -48,7 +48,7 @@ class OverridePreview:
 
 
 class OverridePreviews:
-    """Combines what other components know of clients, loads and sessions."""
+    """Predicts the effects of an override on clients, region loads and logins."""
 
     def __init__(
         self, plans: Plans, clients: ClientMap, cluster: ClusterMonitor, costs: DrainCosts
@@ -81,7 +81,9 @@ class OverridePreviews:
             self._clients.status, pairs, target, action, self._cluster.state_by_health
         )
         locations = await self._clients.find(after=after)
-        regions = self._loads(shares_by_region(locations, before=True), shares_by_region(locations))
+        regions = self._load_changes(
+            shares_by_region(locations, before=True), shares_by_region(locations)
+        )
         lost_logins: Sequence[LostLogins] = ()
         if action in {"drain", "down"}:
             move_sessions = action == "down" or change.sessions_until_s is not None
@@ -94,19 +96,19 @@ class OverridePreviews:
             lost_logins=lost_logins,
         )
 
-    def _loads(
+    def _load_changes(
         self, before: Mapping[str, float], after: Mapping[str, float]
     ) -> list[RegionLoadChange]:
         """Return each region's share of the clients and its load."""
-        moments = self._cluster.recent_traffic()
+        traffic_samples = self._cluster.recent_traffic()
         changes = []
         for name, region in self._plans.plan.regions.items():
             share = before.get(name, 0.0)
             share_after = after.get(name, 0.0)
             load = None
             load_after = None
-            if moments and region.capacity:
-                rate = moments[-1].requests_per_s
+            if traffic_samples and region.capacity:
+                rate = traffic_samples[-1].requests_per_s
                 load = rate * share / region.capacity
                 load_after = rate * share_after / region.capacity
             changes.append(

@@ -15,12 +15,16 @@ from gslb.health.services.leadership import possible_leaders
 from gslb.model import Leadership, OverrideTarget, Plan, State, Status
 from gslb.steering.restrictions import fenced_groups, follows_leader
 
-_TAKE_OUT = frozenset({"drain", "down", f"{WEIGHT}0"})  # actions that stop new clients
+_EXCLUDING_ACTIONS = frozenset({"drain", "down", f"{WEIGHT}0"})  # actions that stop new clients
 
 
 @dataclass(frozen=True, slots=True)
 class SafetyCheck:
     """Checks a new override against the current state of the cluster.
+
+    Create an instance for each request, and call `violation`. It applies the override to a copy of
+    the current ones. Each `_check_…` method then returns a message if that copy breaks its rule,
+    and "" otherwise.
 
     Attributes:
         plan: The current Plan.
@@ -46,7 +50,7 @@ class SafetyCheck:
         Raises:
             ChangeRefused: There are too many overrides to add this one.
         """
-        if target.pool or action not in _TAKE_OUT:
+        if target.pool or action not in _EXCLUDING_ACTIONS:
             return ""
         proposed = Overrides("probe")
         proposed.merge(self.current.rows(), self.now_ms)
@@ -62,22 +66,26 @@ class SafetyCheck:
         )
 
     def _check_configured_rules(self, proposed: Overrides, target: OverrideTarget) -> str:
+        """Check the rules under the key `safety` of the configuration."""
         if target.service:  # these rules are about whole regions
             return ""
         capacities = {name: region.capacity for name, region in self.plan.regions.items()}
-        return violated_rule(self.rules, capacities, self._unavailable(proposed, self.plan.regions))
+        return violated_rule(
+            self.rules, capacities, self._unavailable_regions(proposed, self.plan.regions)
+        )
 
     def _check_fences(self, proposed: Overrides) -> str:
-        """A fence must keep a region, since its clients can go nowhere else."""
+        """Check that every fence keeps a region, since its clients can go nowhere else."""
         for service in self.plan.services.values():
             if service.home:
                 continue
             for regions, locations in fenced_groups(service).items():
                 if self._empties_fence(proposed, regions, service.name):
-                    unavailable = self._unavailable(proposed, sorted(regions), service.name)
+                    unavailable = self._unavailable_regions(proposed, sorted(regions), service.name)
                     return (
                         f"the fence of {service.name} for {some_names(locations)} would have no "
-                        f"region left, and its clients would still be sent to {_list(unavailable)}"
+                        "region left, and its clients would still be sent to "
+                        f"{_format_reasons(unavailable)}"
                     )
         return ""
 
@@ -94,7 +102,7 @@ class SafetyCheck:
         return not self._are_all_unavailable(self.current, regions, service)
 
     def _check_leaders(self, proposed: Overrides, action: str) -> str:
-        """The leader of a service must not be taken out, since its clients can go nowhere else.
+        """Check that no service loses its leader, since its clients can go nowhere else.
 
         The health of its region doesn't matter: a leader keeps its clients while it is down, too.
         """
@@ -113,7 +121,10 @@ class SafetyCheck:
         return ""
 
     def _check_last_region(self, proposed: Overrides) -> str:
-        """A service must keep a region. Otherwise all of its regions get clients again."""
+        """Check that every service keeps a region.
+
+        A service without any would fail open, and send clients to all of its regions again.
+        """
         for service in self.plan.services.values():
             if service.home or follows_leader(service.chain) or len(service.regions) < 2:
                 continue
@@ -121,14 +132,14 @@ class SafetyCheck:
             if self._are_all_unavailable(self.current, regions, service.name):
                 continue
             if self._are_all_unavailable(proposed, regions, service.name):
-                unavailable = self._unavailable(proposed, regions, service.name)
+                unavailable = self._unavailable_regions(proposed, regions, service.name)
                 return (
                     f"{service.name} would have no region left, and so send clients to all of "
-                    f"them: {_list(unavailable)}"
+                    f"them: {_format_reasons(unavailable)}"
                 )
         return ""
 
-    def _unavailable(
+    def _unavailable_regions(
         self, overrides: Overrides, regions: Iterable[str], service: str = ""
     ) -> dict[str, str]:
         """Return the regions that take no new clients (of `service`), each with the reason."""
@@ -143,7 +154,7 @@ class SafetyCheck:
     def _are_all_unavailable(
         self, overrides: Overrides, regions: Collection[str], service: str
     ) -> bool:
-        return all(self._unavailable(overrides, [region], service) for region in regions)
+        return all(self._unavailable_regions(overrides, [region], service) for region in regions)
 
     def _is_taken_out(self, overrides: Overrides, region: str, service: str) -> bool:
         """Return whether `overrides` keep new clients from a region, even if it is healthy."""
@@ -155,5 +166,5 @@ class SafetyCheck:
         return all(self._is_taken_out(overrides, region, service) for region in regions)
 
 
-def _list(reasons: Mapping[str, str]) -> str:
+def _format_reasons(reasons: Mapping[str, str]) -> str:
     return ", ".join(f"{name} ({reason})" for name, reason in reasons.items())

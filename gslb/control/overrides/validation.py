@@ -61,6 +61,7 @@ class OverrideValidator:
         return target
 
     def _check_exists(self, target: OverrideTarget) -> None:
+        """Raise ChangeRefused unless the target matches a known region, service, pool or server."""
         pools: set[str] = set()
         if target.service:
             names = [
@@ -88,7 +89,7 @@ class OverrideValidator:
         raise ChangeRefused(f"unknown target {pattern!r}; known: {shown}", 404, "target")
 
     def _servers(self, region: str) -> list[OverrideTarget]:
-        """Return the servers of `region`, or all if it has none or is a pattern."""
+        """Return the servers of `region`. If it has none or is a pattern, return all servers."""
         is_own = self.region and matches(region, self.region)
         if self.remote_servers is None and not is_own:
             message = (
@@ -101,7 +102,10 @@ class OverrideValidator:
         return [server for server in servers if server.region == region] or servers
 
     def _check_removal(self, target: OverrideTarget) -> None:
-        """An override is removed by exactly its own target, not by one that overlaps with it."""
+        """Raise ChangeRefused if a removal names an unknown target, or overlaps with an override.
+
+        An override can only be removed with exactly the target with which it was set.
+        """
         text = str(target)
         if any(override.target == text for override in self.active):
             return

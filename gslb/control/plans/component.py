@@ -1,8 +1,10 @@
 """Builds the Plans of a node: from the configuration, and again when servers or weights change.
 
-The supervisor keeps the active configuration in memory. If control is replaced, the new process
-continues with it, even if the files are invalid by then. So the generations of Plans and the slots
-of metrics never go back.
+A Plan is the compiled form of the configuration, which the workers use to answer clients.
+
+The supervisor keeps the active configuration in memory. If the control process is replaced, the new
+process continues with that configuration, even if the files on disk are invalid by then. As a
+result, the generation numbers of Plans and the slots assigned to metrics never go back.
 """
 
 from __future__ import annotations
@@ -48,7 +50,7 @@ from gslb.steering.geo.locate import Locator
 CONFIG = "config"
 ACCEPTED = "accepted"
 SERVERS = "servers"
-_ZEROS = array("q", bytes(8 * SERVER_CELLS))
+_ZEROED_SERVER_CELLS = array("q", bytes(8 * SERVER_CELLS))
 
 T = TypeVar("T")
 
@@ -56,26 +58,31 @@ log = logging.getLogger("gslb.control")
 
 
 class Plans(Component):
-    """The current Plan of a node, and its inputs.
+    """Holds the current Plan of a node, and builds a new one whenever one of its inputs changes.
 
-    Other components set `rows`, `found` or `weights`, and then call `renew`.
+    Other components read `plan` and `config` from here. The rollout replaces the configuration with
+    `read` and `apply`. At a region node, the servers also change at run time, through
+    `set_registry_rows`, `set_discovered_servers` and `set_weight_factors`.
 
     Args:
-        context: The node.
-        publisher: Keeps the inputs for the next control process.
+        context: The identity and the shared resources of the node.
+        publisher: Hands the inputs of the Plan to the supervisor, for the next control process.
         on_plan: Called after each new Plan.
 
     Attributes:
         plan: The current Plan.
         locator: Finds the locations of clients for that Plan.
         config: The active configuration.
-        accepted: Its texts, and those of the previous one.
-        since_ms: When it was applied, on the node's clock.
-        reading: Held while a configuration or a GeoIP database is read and applied.
-        rows: The rows of the server registry.
-        found: The servers discovered by DNS, by pool.
-        weights: Factors for the weights of servers, from overrides and agents.
-        declared: The configured pools with their discovered servers.
+        accepted: The source texts of the active configuration and of the previous one.
+        since_ms: When the active configuration was applied, on the node's clock.
+        reload_lock: Held while a configuration or a GeoIP database is read and applied.
+        registry_rows: The servers that were registered or changed through the admin API.
+        discovered_servers: The servers that were discovered by DNS, by pool.
+        weight_factors: The factors by which overrides and agents scale the weights of servers.
+        declared_pools: The configured pools, including their discovered servers.
+        series: Assigns the shared memory cells of the workers' counters.
+        recent: The client networks that have recently queried this node.
+        geo: The node's copies of the GeoIP databases.
     """
 
     def __init__(
@@ -85,10 +92,11 @@ class Plans(Component):
         self._publisher = publisher
         self._on_plan = on_plan
         self._header = context.scoreboard.rows[0].header
-        self.reading = asyncio.Lock()
+        self.reload_lock = asyncio.Lock()
         # The loop's default executor would delay the exit of control.
         self._executor = SerialExecutor("reload")
 
+        # After a restart of control, continue with the values that its predecessor has left.
         inherited = {
             name: unpack(file)
             for name, file in context.published.items()
@@ -102,17 +110,19 @@ class Plans(Component):
         self.config: Config = inherited.get(CONFIG, context.config)
         self.accepted: Accepted = accepted
         self.since_ms: int = since_ms
-        self._replaced_before: int = replaced  # processes that were replaced before `since_ms`
+        # How many processes the supervisor had replaced when the configuration was applied.
+        self._replaced_processes_at_apply: int = replaced
         self.series: SeriesTable = series
         # The result of `needs_restart`, with the configuration for which it was computed.
         self._restart_cache: tuple[Config, Sequence[str]] = (context.config, ())
-        self._own_secret = b""  # signs session cookies if the cluster has no secret
+        # Signs session cookies if the cluster has no secret. It is loaded on first use.
+        self._local_session_secret = b""
 
-        self.rows: Rows = rows
-        self.found: Mapping[str, Sequence[Server]] = {}
-        self.weights: Mapping[ServerKey, float] = {}
+        self.registry_rows: Rows = rows
+        self.discovered_servers: Mapping[str, Sequence[Server]] = {}
+        self.weight_factors: Mapping[ServerKey, float] = {}
         self._configured_pools: Mapping[str, Pool] = {}
-        self.declared: Mapping[str, Pool] = {}
+        self.declared_pools: Mapping[str, Pool] = {}
 
         listeners = [
             listener.address
@@ -120,9 +130,10 @@ class Plans(Component):
             if not listener.address.startswith(UNIX)
         ]
         admin = [host_port(*sock.getsockname()[:2]) for sock in context.sockets.admin[:1]]
-        self._own_admins = list(map(split, admin))  # a reload may configure another address
+        # The admin address in use. After a reload, the configuration may name another one.
+        self._own_admin_addresses = list(map(split, admin))
         addresses = (*listeners, *admin)
-        self._listening = [*map(split, addresses), *expand_wildcards(addresses)]
+        self._listen_addresses = [*map(split, addresses), *expand_wildcards(addresses)]
         self._excluded_servers: list[str] = []  # servers at one of gslb's own addresses
 
         self.recent = RecentNetworkCollector(context, publisher)
@@ -138,7 +149,7 @@ class Plans(Component):
     def own_addresses(self) -> Sequence[tuple[str, int]]:
         """The addresses that no server can have: this node's listeners, and all admin APIs."""
         admins = self.plan.balancer.admins if self.plan.balancer is not None else ()
-        return (*self._listening, *admins)
+        return (*self._listen_addresses, *admins)
 
     @property
     def needs_restart(self) -> Sequence[str]:
@@ -155,9 +166,9 @@ class Plans(Component):
 
     def servers(self) -> Iterable[ServerKey]:
         """Return every configured, discovered and registered server, once."""
-        pools = self.declared.values()
+        pools = self.declared_pools.values()
         declared = [ServerKey(pool.name, server.id) for pool in pools for server in pool.servers]
-        return dict.fromkeys([*declared, *self.rows])
+        return dict.fromkeys([*declared, *self.registry_rows])
 
     async def in_thread(self, work: Callable[[], T]) -> T:
         """Run `work` in the thread that loads and compares configurations, one job at a time."""
@@ -169,24 +180,42 @@ class Plans(Component):
 
     # Building Plans
 
-    def renew(self) -> None:
-        """Build the next Plan of a region node after `rows`, `found` or `weights` has changed."""
+    def set_registry_rows(self, rows: Rows) -> None:
+        """Replace the rows of the server registry, and build a new Plan."""
+        self.registry_rows = rows
+        self._rebuild_pools()
+
+    def set_discovered_servers(self, servers: Mapping[str, Sequence[Server]]) -> None:
+        """Replace the servers that were discovered by DNS, and build a new Plan."""
+        self.discovered_servers = servers
+        self._rebuild_pools()
+
+    def set_weight_factors(self, factors: Mapping[ServerKey, float]) -> None:
+        """Replace the factors for the weights of servers, and build a new Plan."""
+        self.weight_factors = factors
+        self._rebuild_pools()
+
+    def _rebuild_pools(self) -> None:
+        """Build the next Plan of a region node, without compiling the configuration again."""
         assert self.plan.balancer is not None
         generation = self._header[PLAN_GENERATION] + 1
         balancer = replace(self.plan.balancer, pools=self._configured_pools)
-        self._set_plan(self._complete(replace(self.plan, generation=generation, balancer=balancer)))
+        plan = replace(self.plan, generation=generation, balancer=balancer)
+        self._set_plan(self._add_runtime_state(plan))
         self._header[PLAN_GENERATION] = generation
         self._on_plan()
 
     def _set_plan(self, plan: Plan) -> None:
+        """Make `plan` the current Plan. The caller announces it with `on_plan`."""
         self.plan = plan
         self._context.region = plan.balancer.region if plan.balancer is not None else ""
-        self._publisher.keep(SERVERS, (self.series, self.rows))
+        self._publisher.keep(SERVERS, (self.series, self.registry_rows))
         self.locator = Locator(
             self.geo.locations.database, plan.services, plan.corrections, self.geo.asns.database
         )
 
     def _compile(self, config: Config) -> Plan:
+        """Compile `config` into a complete Plan with the next generation number."""
         generation = self._header[PLAN_GENERATION] + 1
         plan = self._compile_for_node(config, generation, self.geo.locations.source)
         self._header[PLAN_GENERATION] = generation
@@ -207,7 +236,7 @@ class Plans(Component):
             session_secret=secret,
             old_session_secrets=tuple(old_secrets),
         )
-        return self._complete(plan)
+        return self._add_runtime_state(plan)
 
     def _compile_for_node(self, config: Config, generation: int, geo: GeoSource | None) -> Plan:
         name = self._context.name
@@ -218,31 +247,31 @@ class Plans(Component):
     def _session_secrets(self, config: Config) -> list[bytes]:
         """Return the secrets of session cookies: the cluster's, or else this node's own.
 
-        The first one signs. When the cluster gets its first secret, the sessions that this node has
-        signed stay valid.
+        The first secret signs new cookies, and the others only verify. When the cluster gets its
+        first secret, the cookies that this node has signed with its own secret stay valid.
         """
         if config.secrets.cookie:
             secrets = [secret.encode() for secret in config.secrets.cookie]
-            if self._own_secret:
-                secrets.append(self._own_secret)
+            if self._local_session_secret:
+                secrets.append(self._local_session_secret)
             return secrets
-        if not self._own_secret:
-            self._own_secret = self._context.directory.session_secret()
-        return [self._own_secret]
+        if not self._local_session_secret:
+            self._local_session_secret = self._context.directory.session_secret()
+        return [self._local_session_secret]
 
-    def _complete(self, plan: Plan) -> Plan:
+    def _add_runtime_state(self, plan: Plan) -> Plan:
         """Add discovered and registered servers, weights, and the slots of metrics to a Plan."""
         if plan.balancer is not None:
             self._configured_pools = plan.balancer.pools
-            self.declared = with_discovered(self._configured_pools, self.found)
-            balancer, excluded = self._merge_registry(plan.balancer, self.declared)
+            self.declared_pools = with_discovered(self._configured_pools, self.discovered_servers)
+            balancer, excluded = self._merge_registry(plan.balancer, self.declared_pools)
             if excluded and excluded != self._excluded_servers:
                 log.error(
                     "servers are not used: gslb itself listens at their addresses",
                     extra={"servers": excluded},
                 )
             self._excluded_servers = excluded
-            pools = with_weights(balancer.pools, self.weights)
+            pools = with_weights(balancer.pools, self.weight_factors)
             plan = replace(plan, balancer=replace(balancer, pools=pools))
 
         workers = self._context.scoreboard.workers
@@ -250,7 +279,7 @@ class Plans(Component):
         keys = map(str, self.servers())
         for first_cell in self.series.assign_servers(keys, plan.generation, oldest_generation):
             for row in workers:
-                row.cells[first_cell : first_cell + SERVER_CELLS] = _ZEROS
+                row.cells[first_cell : first_cell + SERVER_CELLS] = _ZEROED_SERVER_CELLS
         return replace(plan, counters={**self.series.assign(plan), **self.series.servers})
 
     def _merge_registry(
@@ -260,9 +289,9 @@ class Plans(Component):
 
         Servers at an address on which gslb itself listens are left out, and returned separately.
         """
-        admins = tuple(dict.fromkeys((*balancer.admins, *self._own_admins)))
-        pools = merge(declared, self.rows.values())
-        pools, excluded = without_own(pools, (*self._listening, *admins))
+        admins = tuple(dict.fromkeys((*balancer.admins, *self._own_admin_addresses)))
+        pools = merge(declared, self.registry_rows.values())
+        pools, excluded = without_own(pools, (*self._listen_addresses, *admins))
         return replace(balancer, pools=pools, admins=admins), excluded
 
     # For the rollout
@@ -295,11 +324,14 @@ class Plans(Component):
         return self._compile_for_node(config, generation=0, geo=None)
 
     async def draft(self, config: Config) -> Plan:
-        """Return the Plan that `config` would give, as far as clients and servers are affected."""
+        """Return a preview of the Plan for `config`, without changing any state.
+
+        The preview has the services and all servers of the real Plan, but no GeoIP databases.
+        """
         plan = await self.in_thread(partial(self.compile_draft, config))
         if plan.balancer is None:
             return plan
-        declared = with_discovered(plan.balancer.pools, self.found)
+        declared = with_discovered(plan.balancer.pools, self.discovered_servers)
         balancer, _ = self._merge_registry(plan.balancer, declared)
         return replace(plan, balancer=balancer)
 
@@ -340,30 +372,31 @@ class Plans(Component):
         self._on_plan()
 
     def _mark_applied(self) -> None:
+        """Record that a new configuration or GeoIP database is in use from now on."""
         self.since_ms = self._context.now_ms()
-        self._replaced_before = self._context.scoreboard.replaced
+        self._replaced_processes_at_apply = self._context.scoreboard.replaced
 
     def processes_lost(self) -> bool:
         """Return whether a process has died or hung since the configuration was applied."""
-        return self._context.scoreboard.replaced > self._replaced_before
+        return self._context.scoreboard.replaced > self._replaced_processes_at_apply
 
     async def save_accepted(self, accepted: Accepted) -> None:
         """Store `accepted` for the next control process, and on disk for the next start."""
         changed = accepted != self.accepted
         self.accepted = accepted
-        self._publisher.keep(ACCEPTED, (accepted, self.since_ms, self._replaced_before))
-        # The next tick is too late: by then the operator has a response, and control may be dead.
+        self._publisher.keep(ACCEPTED, (accepted, self.since_ms, self._replaced_processes_at_apply))
+        # Hand it over now. By the next tick, the operator has a response, and control may be dead.
         self._publisher.settle()
         if changed:
             await asyncio.to_thread(self._save)
 
     def _save(self) -> None:
-        if self.accepted.current.version and self.accepted != Accepted.saved(
-            self._context.directory
-        ):
-            self._context.directory.save(STATE_FILE, self.accepted.to_json())
+        """Write the accepted configuration to the state directory, unless it is there already."""
+        directory = self._context.directory
+        if self.accepted.current.version and self.accepted != Accepted.saved(directory):
+            directory.save(STATE_FILE, self.accepted.to_json())
 
-    # For operators
+    # Status and metrics
 
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
         if self.geo.problem:

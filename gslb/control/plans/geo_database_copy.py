@@ -22,14 +22,17 @@ from gslb.store.directory import StateDirectory
 FILES: Mapping[type[GeoFile[Any]], str] = {Database: "geo.mmdb", AsnDatabase: "asn.mmdb"}
 
 D = TypeVar("D", bound=GeoFile[Any])
-UNSEEN: FileStamp = (0, 0, 0)
+NEVER_OPENED: FileStamp = (0, 0, 0)
 Check = Callable[[GeoFile[Any]], None]  # raises GeoError for a database that must not be used
 
 log = logging.getLogger("gslb.control")
 
 
 class GeoDatabaseCopy(Generic[D]):
-    """The active database of one kind.
+    """Manages the copy of one GeoIP database, either of locations or of AS numbers.
+
+    Call `resume` when control starts. Then poll `changed`, and call `open` when it returns True. If
+    the new file is unusable, the previous database stays in use.
 
     Attributes:
         database: The open database; None if there is none.
@@ -40,19 +43,26 @@ class GeoDatabaseCopy(Generic[D]):
     def __init__(self, directory: StateDirectory, kind: type[D]) -> None:
         self._kind: type[D] = kind
         self._directory = directory
-        self._file = FILES[kind]
-        self._path = directory.path / self._file
-        self._opened: FileStamp | None = UNSEEN  # the configured file, when it was opened …
-        self._seen: FileStamp | None = None  # … and when `changed` looked at it
+        self._file_name = FILES[kind]
+        self._copy_path = directory.path / self._file_name
+        # The stamp of the configured file when it was last opened, and when it was last polled.
+        self._stamp_when_opened: FileStamp | None = NEVER_OPENED
+        self._stamp_when_polled: FileStamp | None = None
         self.database: D | None = None
         self.source: GeoSource | None = None
         self.problem = ""
 
     def changed(self, path: str) -> bool:
-        """Return whether the file has changed since it was opened, but not since the last call."""
-        before = self._seen
-        self._seen = file_stamp(path)
-        return self._seen == before and self._seen != self._opened
+        """Return whether the file at `path` has been replaced and is ready to be opened.
+
+        It counts as ready if it differs from the file that was opened last, but hasn't changed
+        since the previous call. This skips a file that is still being written.
+        """
+        before = self._stamp_when_polled
+        self._stamp_when_polled = file_stamp(path)
+        return (
+            self._stamp_when_polled == before and self._stamp_when_polled != self._stamp_when_opened
+        )
 
     def open(self, path: str | None, check: Check | None = None) -> None:
         """Switch to the file at `path`, unless it can't be read. This may take seconds."""
@@ -61,46 +71,47 @@ class GeoDatabaseCopy(Generic[D]):
             self.source = None
             self.problem = ""
             return
-        self._seen = file_stamp(path)
-        self._opened = self._seen
+        self._stamp_when_polled = file_stamp(path)
+        self._stamp_when_opened = self._stamp_when_polled
         try:
-            self._use(self._copied(path, check))
+            self._use(self._open_copy(path, check))
             self.problem = ""
         except GeoError as error:
             self.problem = str(error)
             if self.database is None:
                 with contextlib.suppress(GeoError):
-                    self._use(self._kind(self._path, mapped=True))
+                    self._use(self._kind(self._copy_path, mapped=True))
             log.error("%s; %s", error, self._describe_fallback())
 
     def resume(self, path: str | None) -> None:
-        """Open the existing copy, if there is one, since the file may have been refused.
+        """Open the existing copy if there is one, and the file at `path` otherwise.
 
+        The copy is preferred because the previous control process may have refused the file.
         `changed` then reports the file as changed.
         """
         if path is not None:
             with contextlib.suppress(GeoError):
-                self._use(self._kind(self._path, mapped=True))
+                self._use(self._kind(self._copy_path, mapped=True))
                 return
         self.open(path)
 
-    def _copied(self, path: str, check: Check | None) -> D:
+    def _open_copy(self, path: str, check: Check | None) -> D:
         """Open the copy, after renewing it if the file has changed. Raises GeoError."""
-        copy = file_stamp(self._path)
-        if copy and self._opened and copy[1:] == self._opened[1:]:
+        copy_stamp = file_stamp(self._copy_path)
+        if copy_stamp and self._stamp_when_opened and copy_stamp[1:] == self._stamp_when_opened[1:]:
             with contextlib.suppress(GeoError):
-                return self._kind(self._path, mapped=True)
+                return self._kind(self._copy_path, mapped=True)
         database = self._kind(path)
         if check is not None and self.database is not None:
             check(database)
-        if not self._directory.write(self._file, database.content, database.modified_ns):
+        if not self._directory.write(self._file_name, database.content, database.modified_ns):
             return database
-        return self._kind(self._path, mapped=True)
+        return self._kind(self._copy_path, mapped=True)
 
     def _use(self, database: D) -> None:
         self.database = database
         self.source = GeoSource(
-            str(database.path), database.stamp, mapped=database.path == self._path
+            str(database.path), database.stamp, mapped=database.path == self._copy_path
         )
 
     def _describe_fallback(self) -> str:
@@ -117,7 +128,7 @@ class GeoDatabaseCopies:
     def __init__(self, directory: StateDirectory) -> None:
         self.locations = GeoDatabaseCopy(directory, Database)
         self.asns = GeoDatabaseCopy(directory, AsnDatabase)
-        self.refused = ""  # why files that have changed aren't opened
+        self.refused = ""  # why the canary holds back files that have changed; "" if it doesn't
 
     @property
     def sources(self) -> tuple[GeoSource | None, GeoSource | None]:
@@ -130,17 +141,17 @@ class GeoDatabaseCopies:
         return "; ".join(filter(None, (self.locations.problem, self.asns.problem, self.refused)))
 
     def open(self, database: str | None, asn_database: str | None) -> None:
-        """Use these files from now on, see GeoDatabaseCopy."""
+        """Switch to the files at these paths. See `GeoDatabaseCopy.open`."""
         self.locations.open(database)
         self.asns.open(asn_database)
 
     def resume(self, database: str | None, asn_database: str | None) -> None:
-        """Use what was in use before control was replaced, see GeoDatabaseCopy."""
+        """Reopen the databases that the previous control process used. See `GeoDatabaseCopy`."""
         self.locations.resume(database)
         self.asns.resume(asn_database)
 
     def changed(self, database: str | None, asn_database: str | None) -> bool:
-        """Whether one of the files has changed, see GeoDatabaseCopy."""
+        """Return whether one of the files has been replaced. See `GeoDatabaseCopy.changed`."""
         files = (self.locations, database), (self.asns, asn_database)
         # No short circuit: each call records the current stamp of its file.
         results = [copy.changed(path) for copy, path in files if path is not None]

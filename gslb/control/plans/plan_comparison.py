@@ -1,6 +1,7 @@
-"""Compares Plans as `gslb plan` does.
+"""Compares a new configuration or GeoIP database with the one in use, as `gslb plan` does.
 
-That takes up to a second, so it runs in a thread, and opens the GeoIP databases again for it.
+A comparison takes up to a second, so callers run it in a thread. For that reason, these functions
+open the GeoIP databases again instead of sharing them with the event loop.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ from gslb.steering.geo.database import AsnDatabase, Database, GeoFile
 from gslb.steering.geo.locate import Locator
 from gslb.store.directory import StateDirectory
 
-LISTED_MAX = 20  # names in a refusal
+LISTED_MAX = 20  # changes that are listed in the error of a refused reload
 
 log = logging.getLogger("gslb.control")
 
@@ -70,16 +71,17 @@ def compare_config(old: Plan, config: Config, recent: Recent) -> Comparison:
     new = compile_plan(config, generation=old.generation, region=None, geo=None)
     new = replace(
         new,
-        geo=_source(Database, config.geo.database, old.geo),
-        asn=_source(AsnDatabase, config.geo.asn_database, old.asn),
+        geo=_database_after_reload(Database, config.geo.database, old.geo),
+        asn=_database_after_reload(AsnDatabase, config.geo.asn_database, old.asn),
     )
     return compare_plans(old, locator_of(old), new, locator_of(new), recent)
 
 
 def refuse_at_start(old: Config, new: Config, directory: Path, state: StateDirectory) -> None:
-    """Like `refuse_large_changes`, for a starting node that last used `old`.
+    """Raise ConfigError if a starting node needs confirmation to change from `old` to `new`.
 
-    It uses the copies of the GeoIP databases in the node's state directory.
+    This is `refuse_large_changes` for a node that has no Plan yet. It uses the GeoIP databases and
+    the recent clients that are saved in the node's state directory.
     """
     copies = {}
     for kind, path in ((Database, old.geo.database), (AsnDatabase, old.geo.asn_database)):
@@ -93,9 +95,9 @@ def refuse_at_start(old: Config, new: Config, directory: Path, state: StateDirec
 
 
 def has_unproven_names(old: Config, new: Config) -> bool:
-    """Return whether `new` has host names that must be resolved first.
+    """Return whether `new` has host names that must be resolved before it can be applied.
 
-    A reload waits for that; a start doesn't.
+    A reload waits for these lookups, but a node that is starting doesn't.
     """
     before, after = (
         compile_plan(config, generation=0, region=None, geo=None) for config in (old, new)
@@ -115,7 +117,7 @@ def refuse_database(old: Plan, moves_max: float, recent: Recent, database: GeoFi
         )
 
 
-def _source(
+def _database_after_reload(
     kind: type[Database | AsnDatabase], path: str | None, used: GeoSource | None
 ) -> GeoSource | None:
     """Return the database that a reload would use.

@@ -13,10 +13,11 @@ from gslb.health.check import CHECKS
 from gslb.model import INACTIVE, MAINTENANCE, HealthCheck, Pool, Registration, Server, ServerKey
 
 URL_MAX_CHARACTERS = 1024
-HUNDREDTHS = 100
+HUNDREDTHS = 100  # scaled weights are expressed in hundredths of the configured unit
 # The fields that a Registration and a Server have in common.
 _SERVER_FIELDS = ("weight", "max_connections", "priority", "zone")
 
+# The content of the server registry: the servers that were added or changed at run time.
 Rows = Mapping[ServerKey, Registration]
 
 
@@ -108,19 +109,23 @@ def _scale_weights(pool: Pool, factors: Mapping[ServerKey, float]) -> Pool:
     return replace(pool, servers=tuple(servers))
 
 
-def own_check(row: Registration, of_pool: HealthCheck | None) -> HealthCheck | None:
+def own_check(row: Registration, pool_check: HealthCheck | None) -> HealthCheck | None:
     """Return the health check of a row that has its own; None if it uses that of its pool.
 
     `health_check_url` makes it an HTTP check. Without one, `protocol: tcp` makes it a TCP check.
     `timeout_ms` applies to either kind.
     """
-    base = of_pool or HealthCheck(None)
+    base = pool_check or HealthCheck(None)
     check = base.check
     url = ""
-    http = CHECKS.get("http")
+    http_check_type = CHECKS.get("http")
     if row.health_check_url is not None:
         url, path = split_check_url(row.health_check_url)
-        check = replace(check, path=path) if isinstance(check, http) else http(path=path)
+        check = (
+            replace(check, path=path)
+            if isinstance(check, http_check_type)
+            else http_check_type(path=path)
+        )
     elif row.protocol == "tcp":
         check = CHECKS.get("tcp")()
     timeout_s = base.timeout_s if row.timeout_ms is None else row.timeout_ms / 1000

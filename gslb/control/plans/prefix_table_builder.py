@@ -40,21 +40,21 @@ async def build(plan: Plan) -> bytes:
     )
     try:
         async with asyncio.timeout(TIMEOUT_S):
-            out, _ = await process.communicate(request)
+            image, _ = await process.communicate(request)
     except TimeoutError:
         raise NodeError(f"building prefix tables took longer than {TIMEOUT_S:.0f} s") from None
     finally:
         await kill_process(process)
     if process.returncode:
         raise NodeError(f"building prefix tables failed with exit code {process.returncode}")
-    return out
+    return image
 
 
 def main() -> int:
-    """The builder process."""
+    """Run the builder process, and return its exit code."""
     from gslb.steering.geo.build_tables import build_tables  # noqa: PLC0415 - control does not need it
 
-    # `systemctl kill -s HUP` sends it to all processes of a node
+    # `systemctl kill -s HUP` sends the signal to all processes of a node, including this one.
     signal.signal(signal.SIGHUP, signal.SIG_IGN)
     end_with_parent()
     os.nice(NICENESS)
@@ -67,8 +67,8 @@ def main() -> int:
     try:
         sys.stdout.buffer.write(image)
         sys.stdout.flush()
-    except BrokenPipeError:  # control is gone
-        # or Python reports it again at its exit
+    except BrokenPipeError:  # control has exited
+        # Discard the unwritten output. Otherwise Python reports the error again when it exits.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         return 1
     return 0

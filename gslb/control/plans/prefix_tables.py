@@ -28,50 +28,52 @@ from gslb.steering.geo.prefix_image import unpack
 from gslb.steering.geo.prefixes import ClassTable
 from gslb.store.image_files import ImageFiles
 
-FILES_MAX = 4
+FILES_MAX = 4  # sets of tables that are cached on disk
 
 log = logging.getLogger("gslb.control")
 
 
 class PrefixTables(Component):
-    """The prefix tables of one edge."""
+    """Builds the prefix tables for each new Plan of an edge, and sends them to the workers."""
 
     def __init__(self, plans: Plans, publisher: Publisher, folder: Path) -> None:
         self._plans = plans
         self._publisher = publisher
-        self._files = ImageFiles(folder, "tables", FILES_MAX)
-        self._building: asyncio.Task[None] | None = None
-        self._newest: tuple[str, Mapping[bytes, ClassTable]] = ("", {})  # and their stamp
+        self._cache = ImageFiles(folder, "tables", FILES_MAX)
+        self._build_task: asyncio.Task[None] | None = None
+        # The GeoIP stamp of the Plan for which tables were last built, and those tables.
+        self._last_built: tuple[str, Mapping[bytes, ClassTable]] = ("", {})
 
     def configure(self, plan: Plan) -> None:
         """Build the tables of `plan` in the background, and cancel an unfinished build."""
-        if self._building is not None:
-            self._building.cancel()
+        if self._build_task is not None:
+            self._build_task.cancel()
         if self._plans.locator.complete:
             return
-        stamp, tables = self._newest
-        if stamp == plan.geo_stamp and _keys(plan) <= tables.keys():
+        stamp, tables = self._last_built
+        if stamp == plan.geo_stamp and _chain_keys(plan) <= tables.keys():
             self._plans.locator.install(tables)  # the workers have them already
             return
-        self._building = keep_running("the tables of client subnets", partial(self._build, plan))
+        self._build_task = keep_running("the tables of client subnets", partial(self._build, plan))
 
     async def _build(self, plan: Plan) -> None:
-        inputs = repr((__version__, plan.geo_stamp, sorted(_keys(plan))))
+        """Load the tables of `plan` from the cache or build them, and then publish them."""
+        inputs = repr((__version__, plan.geo_stamp, sorted(_chain_keys(plan))))
         key = blake2b(inputs.encode(), digest_size=12).hexdigest()
-        image = await asyncio.to_thread(self._files.load, key)
+        image = await asyncio.to_thread(self._cache.load, key)
         if image is None:
             try:
                 image = SharedBytes(await prefix_table_builder.build(plan))
             except NodeError as error:
                 log.error("%s; the networks of the GeoIP database are used instead", error)
                 return
-            await asyncio.to_thread(self._files.save, key, image)
+            await asyncio.to_thread(self._cache.save, key, image)
         tables = unpack(image.data)
-        self._newest = (plan.geo_stamp, tables)
+        self._last_built = (plan.geo_stamp, tables)
         self._plans.locator.install(tables)  # for `explain`
         self._publisher.renew(NewTables(plan.geo_stamp, image))
         log.info("the tables of client subnets are ready, for %d chains of policies", len(tables))
 
 
-def _keys(plan: Plan) -> set[bytes]:
+def _chain_keys(plan: Plan) -> set[bytes]:
     return {chain_key(service) for service in plan.services.values()}

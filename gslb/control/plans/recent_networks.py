@@ -11,11 +11,15 @@ from gslb.runtime.messages import RecentNetworks
 from gslb.runtime.publisher import Publisher
 from gslb.store.directory import StateDirectory
 
-SAVE_S = 600.0
+SAVE_INTERVAL_S = 600.0
 
 
 class RecentNetworkCollector(Component):
-    """The recent networks of one edge; a region node, which has no DNS, has none."""
+    """Collects the client networks that the DNS workers report, and saves them periodically.
+
+    They are used to estimate which clients a reload or a drain would affect. A region node serves
+    no DNS, so its collection stays empty.
+    """
 
     def __init__(self, context: NodeContext, publisher: Publisher) -> None:
         self._context = context
@@ -25,17 +29,20 @@ class RecentNetworkCollector(Component):
         )
 
     def sample(self) -> dict[str, tuple[int, ...]]:
+        """Return a limited sample of the recent networks of each service that has enough."""
         return self._clients.sample(self._context.now_ms())
 
     def networks(self) -> dict[str, list[int]]:
+        """Return all recent networks, by service."""
         return self._clients.networks(self._context.now_ms())
 
     async def run(self) -> None:
         while True:
-            await asyncio.sleep(SAVE_S)
+            await asyncio.sleep(SAVE_INTERVAL_S)
             await self.stop()
 
     async def stop(self) -> None:
+        """Save the networks in the state directory."""
         await asyncio.to_thread(
             self._context.directory.save, "recent-networks", self._clients.to_json()
         )

@@ -27,7 +27,12 @@ log = logging.getLogger("gslb.parent")
 class StartConfig:
     """The configuration with which a node starts.
 
-    `is_fallback` means that it isn't the one on disk. The reload after the start reports why.
+    Attributes:
+        config: The loaded configuration.
+        directory: The node's state directory, already opened.
+        accepted: The source texts of this configuration and of the previous one.
+        is_fallback: Whether this is the node's last configuration instead of the one on disk. The
+            reload after the start reports the reason.
     """
 
     config: Config
@@ -43,7 +48,10 @@ class Starter:
     node: NodeOptions
 
     def choose(self, inherited: Inherited) -> StartConfig:
-        """Choose the files if they change little or are the first; else the last configuration.
+        """Return the configuration with which the node should start.
+
+        The files on disk are used if the node has no earlier configuration, or if they don't need
+        an operator's confirmation. Otherwise the node starts with its last configuration.
 
         Raises:
             ConfigError, UnknownName, StateError: The node can't start.
@@ -59,16 +67,16 @@ class Starter:
         if accepted.current.version == version:
             return StartConfig(config, directory, accepted)
         if not inherited.dry_run and accepted.current.version:
-            old = self._read_again(accepted)
+            last_config = self._load_last_config(accepted)
             was_held_back = version in {
                 accepted.pending,
                 accepted.rollback.version,
                 accepted.auto_rolled_back,
             }
-            if old is not None and (
-                was_held_back or _needs_confirmation(old, config, self.node, directory)
+            if last_config is not None and (
+                was_held_back or _needs_confirmation(last_config, config, self.node, directory)
             ):
-                return StartConfig(old, directory, accepted, is_fallback=True)
+                return StartConfig(last_config, directory, accepted, is_fallback=True)
         return StartConfig(config, directory, accepted.using(texts.pack()))
 
     def _fall_back(self, error: ConfigError | UnknownName, inherited: Inherited) -> StartConfig:
@@ -77,21 +85,25 @@ class Starter:
         state = self.node.command_line.state_directory
         if state is None and isinstance(usable, Config):
             state = Path(usable.state.directory)
-        if inherited.dry_run or state is None or not (state / self._name / STATE_FILE).is_file():
+        if (
+            inherited.dry_run
+            or state is None
+            or not (state / self._state_name / STATE_FILE).is_file()
+        ):
             raise error
         directory = self._open_state(state, inherited)
         accepted = Accepted.saved(directory)
-        config = self._read_again(accepted)
+        config = self._load_last_config(accepted)
         if config is None:
             raise error
         return StartConfig(config, directory, accepted, is_fallback=True)
 
-    def _read_again(self, accepted: Accepted) -> Config | None:
+    def _load_last_config(self, accepted: Accepted) -> Config | None:
         """Load the last configuration; return None if it can't be used any more."""
         try:
             return self.node.read(accepted.current)[0]
         except (ConfigError, UnknownName, ValueError) as error:
-            # for example if the file of a secret is gone
+            # This happens, for example, if the file of a secret has been deleted.
             log.warning(
                 "the last configuration can't be used any more",
                 extra={"reason": str(error)},
@@ -99,7 +111,7 @@ class Starter:
             return None
 
     @property
-    def _name(self) -> str:
+    def _state_name(self) -> str:
         """The name of the node's state directory."""
         if self.node.role == "edge":
             return self.node.name
@@ -107,22 +119,22 @@ class Starter:
 
     def _take_over_state(self, config: Config, inherited: Inherited) -> None:
         """Take over the state directory that this node had before its region was renamed."""
-        was = config.region_of(self.node.name).was if self.node.role == "region" else None
-        old = Path(config.state.directory) / f"{was}-{self.node.node_id}"
+        former_name = config.region_of(self.node.name).was if self.node.role == "region" else None
+        former_directory = Path(config.state.directory) / f"{former_name}-{self.node.node_id}"
         if (
-            was in {None, self.node.name}
+            former_name in {None, self.node.name}
             or inherited.dry_run
-            or not old.is_dir()
-            or old.with_name(self._name).exists()
+            or not former_directory.is_dir()
+            or former_directory.with_name(self._state_name).exists()
         ):
             return
-        # raises StateLocked if the node still runs by that name
-        StateDirectory(old.parent, old.name).close()
-        with contextlib.suppress(OSError):  # then it starts with an empty state
-            old.rename(old.with_name(self._name))
+        # This raises StateLocked if the node is still running under its former name.
+        StateDirectory(former_directory.parent, former_directory.name).close()
+        with contextlib.suppress(OSError):  # on failure, the node starts with an empty state
+            former_directory.rename(former_directory.with_name(self._state_name))
 
     def _open_state(self, path: Path | str, inherited: Inherited) -> StateDirectory:
-        return StateDirectory(Path(path), self._name, inherited.lock_of)
+        return StateDirectory(Path(path), self._state_name, inherited.lock_of)
 
 
 def _needs_confirmation(old: Config, new: Config, node: NodeOptions, state: StateDirectory) -> bool:
@@ -140,6 +152,6 @@ def _needs_confirmation(old: Config, new: Config, node: NodeOptions, state: Stat
         refuse_at_start(old, new, node.config_directory, state)
         refused = int(node.role == "edge" and has_unproven_names(old, new))
     except ConfigError:
-        pass  # the node reloads when it serves, and logs why
+        pass  # the node reloads once it is running, and logs the reason then
     finally:
         os._exit(refused)

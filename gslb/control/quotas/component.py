@@ -37,14 +37,18 @@ if TYPE_CHECKING:
 BATCH_MAX = 256  # requests in one script
 QUEUE_MAX = 16_384  # requests that wait for Redis; further ones are counted locally
 RETRY_S = 1.0  # after a failure of Redis, limits are counted locally for this time
-NODE_S = 15.0  # a node that has sent no report for this time has no share of the limits
-LATER = -1  # the message number of grants that arrive from Redis after the immediate reply
+PEER_TIMEOUT_S = 15.0  # a node that has sent no report for this time has no share of the limits
+DEFERRED_REPLY = -1  # the message number of grants that arrive from Redis after the immediate reply
 
 log = logging.getLogger("gslb.control")
 
 
 class Quotas(Component):
-    """All rate limits of a region node; an edge has none."""
+    """Answers the workers' requests for quotas, for all rate limits of a region node.
+
+    A quota is a number of tokens that a worker may spend without asking again. An edge has no rate
+    limits, so this component is idle there.
+    """
 
     def __init__(self, context: NodeContext, plans: Plans, publisher: Publisher) -> None:
         self._context = context
@@ -57,15 +61,23 @@ class Quotas(Component):
         self._peers: dict[str, float] = {}  # the region's other nodes, and when each last reported
         self._redis: RedisQuotas | None = None
         self._redis_settings: tuple[str, str, str] | None = None
+        # The requests that wait for Redis, each with the slot of the worker that sent it.
         self._queue: deque[tuple[int, QuotaRequest]] = deque()
-        self._charges: list[QuotaRequest] = []  # at most one for each request of the last batch
-        self._task: asyncio.Task[None] | None = None
+        # Tokens that were granted, but not counted in Redis yet. There is at most one entry for
+        # each request of the last batch.
+        self._pending_charges: list[QuotaRequest] = []
+        self._redis_task: asyncio.Task[None] | None = None
+        # After a failure, Redis isn't used until this time on the monotonic clock.
         self._retry_at = 0.0
         self._redis_ok = True
         # The number of grants, by limit and source ("node" or "redis").
         self.granted: dict[tuple[str, str], int] = {}
 
     def configure(self, plan: Plan) -> None:
+        """Apply the rate limits of a new Plan, and reconnect to Redis if its settings changed.
+
+        A limit that is unchanged keeps its counters.
+        """
         old = self._limits
         self._limits = plan.balancer.limits.rates if plan.balancer is not None else {}
         self._bounds = {
@@ -114,7 +126,7 @@ class Quotas(Component):
         if not self._limits or not senders:
             return
         previous = self._peers
-        self._peers = {name: at for name, at in previous.items() if now - at <= NODE_S}
+        self._peers = {name: at for name, at in previous.items() if now - at <= PEER_TIMEOUT_S}
         self._peers |= dict.fromkeys(senders, now)
         self._peers.pop(self._node, None)
         if self._peers.keys() != previous.keys():
@@ -142,12 +154,12 @@ class Quotas(Component):
             else:
                 grants.append(self._grant_locally(request, now))
         self._publisher.send_to(slot, QuotaGrants(message.number, tuple(grants)))
-        if self._queue and self._task is None:
-            self._task = run_once("quotas by Redis", self._grant_by_redis())
+        if self._queue and self._redis_task is None:
+            self._redis_task = run_once("quotas by Redis", self._grant_by_redis())
 
     def _grant_locally(self, request: QuotaRequest, now: float) -> QuotaGrant:
         """Grant a quota from this node's own counters."""
-        self._count(request.limit, "node")
+        self._count_grant(request.limit, "node")
         return self._bounds[request.limit].grant(request, now)
 
     async def _grant_by_redis(self) -> None:
@@ -169,15 +181,15 @@ class Quotas(Component):
                         grant = self._grant_locally(request, time.monotonic())
                     grants_by_slot.setdefault(slot, []).append(grant)
                 for slot, grants in grants_by_slot.items():
-                    self._publisher.send_to(slot, QuotaGrants(LATER, tuple(grants)))
+                    self._publisher.send_to(slot, QuotaGrants(DEFERRED_REPLY, tuple(grants)))
         finally:
-            self._task = None
+            self._redis_task = None
 
     async def _query_redis(self, requests: Sequence[QuotaRequest]) -> Sequence[tuple[int, float]]:
         """Return the tokens and the delay for each request; nothing if Redis is unavailable."""
         redis = self._redis
-        charges = self._charges
-        self._charges = []
+        charges = self._pending_charges
+        self._pending_charges = []
         if redis is None or not requests or time.monotonic() < self._retry_at:
             return ()
         valid_charges = [charge for charge in charges if charge.limit in self._limits]
@@ -187,9 +199,9 @@ class Quotas(Component):
             )
         except StoreUnavailable as error:
             self._retry_at = time.monotonic() + RETRY_S
-            self._log_change(ok=False, reason=str(error))
+            self._log_redis_state(ok=False, reason=str(error))
             return ()
-        self._log_change(ok=True)
+        self._log_redis_state(ok=True)
         return quotas[: len(requests)]
 
     def _bounded_grant(self, request: QuotaRequest, tokens: int, delay_s: float) -> QuotaGrant:
@@ -197,18 +209,18 @@ class Quotas(Component):
 
         Tokens that Redis has not counted are charged there with the next batch.
         """
-        self._count(request.limit, "redis")
+        self._count_grant(request.limit, "redis")
         grant, uncounted = self._bounds[request.limit].bound(
             request, tokens, delay_s, time.monotonic()
         )
         if uncounted:
-            self._charges.append(QuotaRequest(request.limit, request.key, 0, 0, uncounted))
+            self._pending_charges.append(QuotaRequest(request.limit, request.key, 0, 0, uncounted))
         return grant
 
-    def _count(self, limit: str, source: str) -> None:
+    def _count_grant(self, limit: str, source: str) -> None:
         self.granted[limit, source] = self.granted.get((limit, source), 0) + 1
 
-    def _log_change(self, *, ok: bool, reason: str = "") -> None:
+    def _log_redis_state(self, *, ok: bool, reason: str = "") -> None:
         if ok == self._redis_ok:
             return
         self._redis_ok = ok
@@ -246,8 +258,8 @@ class Quotas(Component):
     # Shutdown
 
     async def stop(self) -> None:
-        if self._task is not None:
-            self._task.cancel()
+        if self._redis_task is not None:
+            self._redis_task.cancel()
         if self._redis is not None:
             await self._redis.close()
 

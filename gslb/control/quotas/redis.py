@@ -22,7 +22,7 @@ from gslb.store.redis_client import RedisEndpoint
 
 TIMEOUT_S = 0.5  # per batch; after it, the node counts locally
 
-_GRANT = """
+_GRANT_SCRIPT = """
 local clock = redis.call('TIME')
 local now = clock[1] + clock[2] / 1000000
 local results = {}
@@ -80,13 +80,13 @@ return results
 
 
 class RedisQuotas(RedisEndpoint):
-    """The shared limits of one region in one Redis."""
+    """A client for the Redis that counts the shared rate limits of one region."""
 
     def __init__(self, url: str, cluster: str, region: str) -> None:
-        """Raise StateError for an invalid URL."""
+        """Create the client. Raises StateError if the URL is invalid."""
         super().__init__(url, cluster, TIMEOUT_S)
         self._region = region
-        self._script = self._client.register_script(_GRANT)
+        self._script = self._client.register_script(_GRANT_SCRIPT)
 
     async def grant(
         self, requests: Sequence[tuple[RateLimit, QuotaRequest]]
@@ -120,8 +120,8 @@ class RedisQuotas(RedisEndpoint):
         replies: list[Any] = await self._script(keys, arguments)
         quotas = []
         for reply, (_, request) in zip(replies, requests, strict=True):
-            given, wait_s = reply.split()
-            tokens = max(request.minimum, min(int(given), request.want))
+            granted, wait_s = reply.split()
+            tokens = max(request.minimum, min(int(granted), request.want))
             quotas.append((tokens, max(0.0, float(wait_s))))
         return quotas
 

@@ -5,6 +5,9 @@ first node of the first region. No coordinator is needed: the first edge or regi
 in the configuration that is running, and the first node of a region is the first by name. All nodes
 see this in each other's reports. Without the shared store, a node can't see the others. Then the
 first edge or region in the configuration goes first, and the others follow by the clock.
+
+The canary node is the node that applies a new configuration first. Another node applies it only
+after the canary node has used it for the configured time without a problem.
 """
 
 from __future__ import annotations
@@ -15,7 +18,8 @@ from enum import Enum
 
 from gslb.model import NodeId
 
-BEGIN_MAX_MS = 600_000  # the first edge must apply the configuration within this time
+# A node refuses a new configuration if its canary node hasn't applied it within this time.
+BEGIN_MAX_MS = 600_000
 
 
 class CanaryStep(Enum):
@@ -68,7 +72,7 @@ class CanaryDecision:
         step: What to do.
         reason: The reason, for operators.
         until_ms: When the canary ends; 0 if it hasn't begun.
-        canary_node: See Canary.
+        canary_node: The node that is the canary; "" if that is not settled yet.
     """
 
     step: CanaryStep
@@ -93,55 +97,65 @@ def evaluate_canary(
         reports: What the other running nodes report, by name; None without the shared store.
         now_ms: The time on the node's clock.
     """
-    first = canary.canary_node or canary_node_for(node, order, reports)
+    canary_node = canary.canary_node or canary_node_for(node, order, reports)
     if reports is None:
         until_ms = canary.requested_ms + canary.duration_ms
-        if first == node or now_ms >= until_ms:
-            return CanaryDecision(CanaryStep.APPLY, canary_node=first)
-        reason = f"{first} is the canary, and without Redis the result is unknown: this node waits"
+        if canary_node == node or now_ms >= until_ms:
+            return CanaryDecision(CanaryStep.APPLY, canary_node=canary_node)
+        reason = (
+            f"{canary_node} is the canary, and without Redis the result is unknown: this node waits"
+        )
         return CanaryDecision(CanaryStep.WAIT, reason, until_ms)
-    if first == node:
+    if canary_node == node:
         return CanaryDecision(CanaryStep.APPLY, canary_node=node)
 
-    report = reports.get(first)
+    report = reports.get(canary_node)
     if report is not None and report.refused == canary.version:
-        reason = f"{first} doesn't accept this configuration: see `gslb status`"
+        reason = f"{canary_node} doesn't accept this configuration: see `gslb status`"
         return CanaryDecision(CanaryStep.REFUSE, reason)
     if report is None or report.version != canary.version:
         if canary.canary_node:
             outcome = "no longer uses it" if report else "is unreachable"
             return CanaryDecision(
-                CanaryStep.REFUSE, f"{first} was the canary for this configuration, and {outcome}"
+                CanaryStep.REFUSE,
+                f"{canary_node} was the canary for this configuration, and {outcome}",
             )
-        return _before_canary(canary, first, order, reports, now_ms)
+        return _before_canary(canary, canary_node, order, reports, now_ms)
     if report.problem:
-        reason = f"{first} has had a problem since it applied this configuration: {report.problem}"
+        reason = (
+            f"{canary_node} has had a problem since it applied this configuration: {report.problem}"
+        )
         return CanaryDecision(CanaryStep.REFUSE, reason)
     until_ms = report.since_ms + canary.duration_ms
     step = CanaryStep.APPLY if now_ms >= until_ms else CanaryStep.WAIT
-    return CanaryDecision(step, f"{first} is the canary", until_ms, first)
+    return CanaryDecision(step, f"{canary_node} is the canary", until_ms, canary_node)
 
 
 def _before_canary(
     canary: Canary,
-    first: str,
+    canary_node: str,
     order: Sequence[str],
     reports: Mapping[str, NodeConfiguration],
     now_ms: int,
 ) -> CanaryDecision:
-    """Decide while the canary node `first` hasn't applied the configuration. It may wait, too."""
-    its_decision = evaluate_canary(canary, first, order, reports, now_ms)
-    if its_decision.step is CanaryStep.REFUSE:
-        return its_decision
-    if its_decision.step is CanaryStep.WAIT:
-        if not its_decision.until_ms:
-            return its_decision
-        reason = f"{first} is the next canary"
-        return CanaryDecision(CanaryStep.WAIT, reason, its_decision.until_ms + canary.duration_ms)
-    if now_ms >= max(canary.requested_ms, its_decision.until_ms) + BEGIN_MAX_MS:
-        reason = f"{first} must apply it first, but has another one: run `gslb reload` there"
+    """Decide what to do while the canary node hasn't applied the configuration yet.
+
+    That node may itself be waiting for another one, so its own decision is evaluated first.
+    """
+    upstream_decision = evaluate_canary(canary, canary_node, order, reports, now_ms)
+    if upstream_decision.step is CanaryStep.REFUSE:
+        return upstream_decision
+    if upstream_decision.step is CanaryStep.WAIT:
+        if not upstream_decision.until_ms:
+            return upstream_decision
+        reason = f"{canary_node} is the next canary"
+        return CanaryDecision(
+            CanaryStep.WAIT, reason, upstream_decision.until_ms + canary.duration_ms
+        )
+    if now_ms >= max(canary.requested_ms, upstream_decision.until_ms) + BEGIN_MAX_MS:
+        reason = f"{canary_node} must apply it first, but has another one: run `gslb reload` there"
         return CanaryDecision(CanaryStep.REFUSE, reason)
-    reason = f"{first} must apply it first: run `gslb reload` there, too"
+    reason = f"{canary_node} must apply it first: run `gslb reload` there, too"
     return CanaryDecision(CanaryStep.WAIT, reason)
 
 
@@ -156,15 +170,15 @@ def evaluate_file_canary(
 
     The arguments are those of `evaluate_canary`.
     """
-    first = canary_node_for(node, order, reports)
-    if first == node:
+    canary_node = canary_node_for(node, order, reports)
+    if canary_node == node:
         return CanaryDecision(CanaryStep.APPLY, canary_node=node)
     until_ms = canary.requested_ms + canary.duration_ms
     if now_ms < until_ms:
-        return CanaryDecision(CanaryStep.WAIT, f"{first} is the canary", until_ms)
-    report = reports.get(first) if reports is not None else None
+        return CanaryDecision(CanaryStep.WAIT, f"{canary_node} is the canary", until_ms)
+    report = reports.get(canary_node) if reports is not None else None
     if report is not None and report.problem:
-        reason = f"{first}, which uses it, has a problem: {report.problem}"
+        reason = f"{canary_node}, which uses it, has a problem: {report.problem}"
         return CanaryDecision(CanaryStep.REFUSE, reason)
     return CanaryDecision(CanaryStep.APPLY)
 

@@ -55,8 +55,16 @@ log = logging.getLogger("gslb.control")
 
 
 @dataclass(frozen=True, slots=True)
-class _Pending:
-    """A new configuration that waits for its canary. `confirmed`: see ReloadRequest.accept."""
+class _PendingConfig:
+    """A new configuration that waits for its canary.
+
+    Attributes:
+        config: The loaded configuration.
+        texts: Its source texts.
+        canary: The canary that this node follows.
+        decision: The result of the last evaluation of that canary.
+        confirmed: Whether an operator has accepted the configuration regardless of its impact.
+    """
 
     config: Config
     texts: PackedTexts
@@ -66,7 +74,11 @@ class _Pending:
 
 
 class Reloads(Component):
-    """The reloads of one node.
+    """Decides whether and when a node applies a new configuration, and rolls it back.
+
+    `reload` reads the files and checks their impact on clients and servers. It then applies them,
+    refuses them, or keeps them pending until another node has tried them as the canary. `run`
+    finishes pending reloads in the background, and follows the rollbacks of other nodes.
 
     Attributes:
         refused: Why the configuration on disk is not in use; "" if it is, or is pending.
@@ -90,21 +102,24 @@ class Reloads(Component):
         self._header = context.scoreboard.rows[0].header
         self._directory = str(context.config_directory)
         self.refused = ""
-        self._counts = {"ok": 0, "refused": 0}
-        self._next: asyncio.Task[ReloadResult] | None = None  # it hasn't begun to read the files
-        self._requests: list[ReloadRequest] = []  # the requests that `_next` will carry out
-        self._pending: _Pending | None = None
-        self._without_servers = ""  # the version that would leave clients without servers
-        self._is_reload_due = self._needs_reload()  # until the first reload has ended
-        self._was_isolated = False  # when the active configuration was applied
-        self._rollback: Rollback | None = None  # from another node, and not carried out yet
+        self._reload_counts = {"ok": 0, "refused": 0}
+        # The reload that is queued, but hasn't begun to read the files yet.
+        self._next: asyncio.Task[ReloadResult] | None = None
+        self._queued_requests: list[ReloadRequest] = []  # `_next` will carry these out
+        self._pending: _PendingConfig | None = None
+        # The version that was refused because it would leave clients without servers.
+        self._version_without_servers = ""
+        # Whether this process has yet to finish a reload that was due when it started.
+        self._is_reload_due = self._needs_reload()
+        # Whether this node reached no region when the active configuration was applied.
+        self._was_isolated = False
+        # A rollback that another node has reported, and that this node hasn't carried out yet.
+        self._received_rollback: Rollback | None = None
 
     async def prepare(self) -> None:
         """Watch the servers as after a reload, if the node starts with a new configuration."""
-        if (
-            Accepted.saved(self._context.directory).current.version
-            != self.plans.accepted.current.version
-        ):
+        saved = Accepted.saved(self._context.directory)
+        if saved.current.version != self.plans.accepted.current.version:
             self._precheck.watch(self.plans.config.reload.canary)
 
     async def run(self) -> None:
@@ -112,15 +127,18 @@ class Reloads(Component):
         while True:
             await asyncio.sleep(CHECK_INTERVAL_S)
             self._versions.check_store()
-            async with self.plans.reading:
-                if self._rollback is not None:
-                    await self._follow_rollback(self._rollback)
+            async with self.plans.reload_lock:
+                if self._received_rollback is not None:
+                    await self._follow_rollback(self._received_rollback)
                 if self._pending is not None:
                     await self._check_pending(self._pending)
                 await self._roll_back_if_servers_lost()
 
     def access(self) -> AdminAccess:
-        """Return who may use the admin API. This doesn't wait for a canary: no client sees it."""
+        """Return the settings for access to the admin API.
+
+        Those of a pending configuration apply at once, because they don't affect clients.
+        """
         config = self.plans.config if self._pending is None else self._pending.config
         return config.admin
 
@@ -131,7 +149,9 @@ class Reloads(Component):
     # Reloads
 
     async def reload(self, request: ReloadRequest | None = None) -> ReloadResult:
-        """Read the files as they are now or later, and apply them or start their canary.
+        """Read the configuration files, and apply them or start their canary.
+
+        The files are always read after this call has begun.
 
         The options of `request` apply to all callers that share this reload.
 
@@ -139,13 +159,13 @@ class Reloads(Component):
             ConfigError: The configuration was refused, and nothing has changed.
         """
         if request is not None:
-            self._requests.append(request)
+            self._queued_requests.append(request)
         if self._next is None:
             self._next = asyncio.create_task(self._reload_next())
         return await asyncio.shield(self._next)
 
     def missed(self) -> bool:
-        """Return whether a new control process must reload.
+        """Return whether a new control process must make up for a reload that was missed.
 
         That is the case if a configuration is pending, or if no control process has handled the
         last SIGHUP. Each SIGHUP counts only once, since it may be what ended the last process.
@@ -159,22 +179,23 @@ class Reloads(Component):
         return has_new_hup or bool(self.plans.accepted.pending)
 
     async def _reload_next(self) -> ReloadResult:
-        """Reload after the running reload has ended."""
-        async with self.plans.reading:
+        """Wait until the running reload has ended, and then carry out the queued requests."""
+        async with self.plans.reload_lock:
             self._next = None  # from here on, this reload may miss changes of the files
-            requests = self._requests
-            self._requests = []
+            requests = self._queued_requests
+            self._queued_requests = []
             hups = self._header[HUPS]
             try:
                 return await self._reload(requests)
             except ConfigError as error:
-                self._refuse(error.summary, str(error))
+                self._record_refusal(error.summary, str(error))
                 raise
             finally:
                 self._header[HUPS_ANSWERED] = hups
                 self._is_reload_due = False
 
     async def _reload(self, requests: Sequence[ReloadRequest]) -> ReloadResult:
+        """Read and check the configuration, and apply it at once or through a canary."""
         config, texts = await self.plans.read()
         is_new = texts.version != self.plans.accepted.current.version
         confirmation = next((request for request in requests if request.accept), None)
@@ -214,14 +235,15 @@ class Reloads(Component):
         accepted = decisions.after_reload(self.plans.accepted, texts, now_ms, confirmed=confirmed)
         await self.plans.open_databases(config)
         if confirmed or texts.version != self.plans.accepted.current.version:
-            self._without_servers = ""
+            self._version_without_servers = ""
             self._precheck.watch(config.reload.canary, confirmed=confirmed)
         self._was_isolated = self._regions.health.isolated
-        self._counts["ok"] += 1
+        self._reload_counts["ok"] += 1
         return await self.plans.apply(config, accepted)
 
-    def _refuse(self, summary: str, reason: str) -> None:
-        self._counts["refused"] += 1
+    def _record_refusal(self, summary: str, reason: str) -> None:
+        """Count and log a refused configuration. `/status` shows `summary`, the log `reason`."""
+        self._reload_counts["refused"] += 1
         self.refused = summary
         text = "the new configuration is refused; the previous one stays active"
         emit(
@@ -247,7 +269,7 @@ class Reloads(Component):
         decision = await self._await_canary_report(config, canary)
 
         if decision.step is CanaryStep.WAIT:
-            await self._keep_pending(_Pending(config, texts, canary, decision, confirmed))
+            await self._keep_pending(_PendingConfig(config, texts, canary, decision, confirmed))
             return ReloadResult(
                 self.plans.plan.generation,
                 needs_restart=[f"{key} changed" for key in self.plans.needs_restart_for(config)],
@@ -292,14 +314,15 @@ class Reloads(Component):
             canary, context.node, order, self._versions.running(), context.now_ms()
         )
 
-    async def _keep_pending(self, pending: _Pending) -> None:
+    async def _keep_pending(self, pending: _PendingConfig) -> None:
+        """Remember a configuration that waits for its canary, and log why it waits."""
         if self._pending is None or self._pending.decision.reason != pending.decision.reason:
             text = f"the new configuration is pending: {self._describe_decision(pending.decision)}"
             emit(log, "configuration", self._directory, "pending", text)
         self._pending = pending
         await self.plans.save_accepted(replace(self.plans.accepted, pending=pending.texts.version))
 
-    async def _check_pending(self, pending: _Pending) -> None:
+    async def _check_pending(self, pending: _PendingConfig) -> None:
         """Apply the pending configuration if its canary has passed; refuse it if that failed."""
         decision = self._evaluate_canary(pending.config, pending.canary)
         if decision.step is CanaryStep.WAIT:
@@ -309,7 +332,7 @@ class Reloads(Component):
             await self._keep_pending(replace(pending, decision=decision, canary=canary))
         elif decision.step is CanaryStep.REFUSE:
             self._pending = None
-            self._refuse(f"{decision.reason} ({SKIP_CANARY_HINT})", decision.reason)
+            self._record_refusal(f"{decision.reason} ({SKIP_CANARY_HINT})", decision.reason)
         else:
             try:
                 if not pending.confirmed:
@@ -317,7 +340,7 @@ class Reloads(Component):
                 await self._apply(pending.config, pending.texts, confirmed=pending.confirmed)
             except ConfigError as error:
                 self._pending = None
-                self._refuse(error.summary, str(error))
+                self._record_refusal(error.summary, str(error))
 
     # Rollbacks
 
@@ -330,7 +353,7 @@ class Reloads(Component):
         Raises:
             ConfigError: There is no previous configuration, or it can't be used any more.
         """
-        async with self.plans.reading:
+        async with self.plans.reload_lock:
             rollback = decisions.requested_rollback(
                 self.plans.accepted, self._pending_version, author, self._context.now_ms()
             )
@@ -340,13 +363,13 @@ class Reloads(Component):
 
     async def _follow_rollback(self, rollback: Rollback) -> None:
         """Carry out a rollback that an operator has requested at another node."""
-        self._rollback = None
+        self._received_rollback = None
         accepted = self.plans.accepted
         if decisions.must_roll_back(accepted, self._pending_version, rollback):
             try:
                 await self._apply_rollback(rollback)
             except ConfigError as error:
-                self._refuse(error.summary, str(error))
+                self._record_refusal(error.summary, str(error))
             else:
                 return
         await self.plans.save_accepted(replace(accepted, rollback=rollback))
@@ -384,20 +407,21 @@ class Reloads(Component):
             problems = [decisions.servers_lost_error(self._directory)]
         else:
             problems = await self._precheck.check(config)
-        self._without_servers = texts.version if problems else ""
+        self._version_without_servers = texts.version if problems else ""
         if problems:
             # A restart must not apply it, either.
             await self.plans.save_accepted(replace(accepted, pending=texts.version))
             raise ConfigError(problems)
 
     async def _roll_back_if_servers_lost(self) -> None:
+        """Return to the previous configuration if the new one has left clients without servers."""
         accepted = self.plans.accepted
         try:
             problems = await self._precheck.lost_servers()
             if problems:
                 version = accepted.current.version
-                self._without_servers = version
-                self._refuse(ConfigError(problems).summary, "\n".join(map(str, problems)))
+                self._version_without_servers = version
+                self._record_refusal(ConfigError(problems).summary, "\n".join(map(str, problems)))
                 await self._restore_previous(
                     replace(accepted, pending=version, auto_rolled_back=version)
                 )
@@ -407,7 +431,7 @@ class Reloads(Component):
                 "the previous configuration can't be used any more", extra={"reason": str(error)}
             )
 
-    # Among nodes
+    # Reports between nodes
 
     def _canary_problems(self) -> Iterator[str]:
         """Yield why other nodes must not follow this one to the active configuration."""
@@ -425,7 +449,7 @@ class Reloads(Component):
             version=accepted.current.version,
             since_ms=self.plans.since_ms,
             problem=next(self._canary_problems(), ""),
-            refused=self._without_servers,
+            refused=self._version_without_servers,
         )
         return {
             CONFIGURATION.name: json_fields(configuration),
@@ -433,17 +457,18 @@ class Reloads(Component):
         }
 
     def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
+        """Record the versions that other nodes use, and any rollback that is newer than ours."""
         self._versions.receive(kind, reports, now)
-        latest = self._rollback or self.plans.accepted.rollback
+        latest = self._received_rollback or self.plans.accepted.rollback
         for report in reports:
             rollback = report.get(ROLLBACK)
             if rollback is None:
                 continue
             if latest.at_ms < rollback.at_ms < self._context.now_ms() + AHEAD_MAX_MS:
                 latest = Rollback(rollback.version, rollback.at_ms, rollback.author)
-                self._rollback = latest
+                self._received_rollback = latest
 
-    # For operators
+    # Status and metrics
 
     def _describe_decision(self, decision: CanaryDecision) -> str:
         if not decision.until_ms:
@@ -472,8 +497,8 @@ class Reloads(Component):
             needs_restart=needs_restart,
             reload_due=self._is_reload_due,
         )
-        return RolloutStatus(configuration, ReloadCounts(**self._counts))
+        return RolloutStatus(configuration, ReloadCounts(**self._reload_counts))
 
     def gauge(self, put: Callable[..., None]) -> None:
-        for result, count in self._counts.items():
+        for result, count in self._reload_counts.items():
             put("gslb_config_reloads_total", count, result=result)

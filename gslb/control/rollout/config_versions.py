@@ -11,7 +11,7 @@ from gslb.control.sync.models import StoreEndpointStatus
 from gslb.runtime.context import NodeContext
 from gslb.store.store import Report
 
-LIVE_S = 10.0  # a node that has sent no new report for this time counts as stopped
+NODE_TIMEOUT_S = 10.0  # a node that has sent no new report for this time counts as stopped
 SETTLED_S = 3.0  # the time to receive the other nodes' reports once the store is reachable
 
 
@@ -19,19 +19,19 @@ class ConfigVersions:
     """The configuration versions of the other edges, or of the other region nodes.
 
     Args:
-        context: The node.
+        context: The identity and the clock of this node.
         endpoints: Returns the state of each endpoint of the shared store.
     """
 
     def __init__(
         self, context: NodeContext, endpoints: Callable[[], Sequence[StoreEndpointStatus]]
     ) -> None:
-        self._kind = "view" if context.role == "edge" else "region"
+        self._report_kind = "view" if context.role == "edge" else "region"
         self._context = context
         self._endpoints = endpoints
-        # each node's last report, and its time
-        self._nodes: dict[str, tuple[NodeConfiguration, float]] = {}
-        self._store_since: float | None = None
+        # Maps the name of each node to its last reported configuration and the time of that report.
+        self._last_reports: dict[str, tuple[NodeConfiguration, float]] = {}
+        self._store_up_since: float | None = None
 
     @property
     def shared(self) -> bool:
@@ -39,7 +39,8 @@ class ConfigVersions:
         return any(endpoint.is_shared for endpoint in self._endpoints())
 
     def receive(self, kind: str, reports: Sequence[Report], now: float) -> None:
-        for report in reports if kind == self._kind else ():
+        """Record the configurations that other nodes of this role report, and drop silent nodes."""
+        for report in reports if kind == self._report_kind else ():
             reported = report.get(CONFIGURATION)
             if report.node == self._context.node or reported is None:
                 continue
@@ -48,16 +49,17 @@ class ConfigVersions:
             configuration = NodeConfiguration(
                 reported.version, since_ms, reported.problem, reported.refused
             )
-            self._nodes[report.node] = configuration, now
-        for name in [name for name, (_, seen_at) in self._nodes.items() if now - seen_at > LIVE_S]:
-            del self._nodes[name]
+            self._last_reports[report.node] = configuration, now
+        for name, (_, seen_at) in list(self._last_reports.items()):
+            if now - seen_at > NODE_TIMEOUT_S:
+                del self._last_reports[name]
 
     def check_store(self) -> None:
         """Record since when the shared store has been reachable."""
         if not any(endpoint.up and endpoint.is_shared for endpoint in self._endpoints()):
-            self._store_since = None
-        elif self._store_since is None:
-            self._store_since = time.monotonic()
+            self._store_up_since = None
+        elif self._store_up_since is None:
+            self._store_up_since = time.monotonic()
 
     def running(self) -> dict[str, NodeConfiguration] | None:
         """Return the configuration of each running node.
@@ -66,12 +68,12 @@ class ConfigVersions:
         """
         self.check_store()
         now = time.monotonic()
-        if self._store_since is None or now - self._store_since < SETTLED_S:
+        if self._store_up_since is None or now - self._store_up_since < SETTLED_S:
             return None
         return {
             name: configuration
-            for name, (configuration, seen_at) in self._nodes.items()
-            if now - seen_at < LIVE_S
+            for name, (configuration, seen_at) in self._last_reports.items()
+            if now - seen_at < NODE_TIMEOUT_S
         }
 
     def followers(self, order: Sequence[str]) -> list[str]:

@@ -21,17 +21,17 @@ def lost_pools(
         dead: The pools of `old` without a usable server.
         failing: The same for `new`.
     """
-    before = _users(old)
-    after = _users(new)
-    served = {user for user, pools in before.items() if not set(pools) <= set(dead)}
-    empty = {user for user, pools in after.items() if set(pools) <= set(failing)}
-    lost = empty & served
-    if not lost and served and len(empty) == len(after):
-        lost = empty  # all routes have changed, and none has a server
-    return tuple(sorted({pool for user in lost for pool in after[user]}))
+    before = _pools_by_route(old)
+    after = _pools_by_route(new)
+    served = {route for route, pools in before.items() if not set(pools) <= set(dead)}
+    unserved = {route for route, pools in after.items() if set(pools) <= set(failing)}
+    lost = unserved & served
+    if not lost and served and len(unserved) == len(after):
+        lost = unserved  # all routes have changed, and none has a server
+    return tuple(sorted({pool for route in lost for pool in after[route]}))
 
 
-def _users(plan: Plan) -> dict[Hashable, tuple[str, ...]]:
+def _pools_by_route(plan: Plan) -> dict[Hashable, tuple[str, ...]]:
     """Return the pools of each route and TCP listener. Of equal routes, the first one counts."""
     assert plan.balancer is not None
     routes: dict[Hashable, tuple[str, ...]] = {

@@ -21,7 +21,10 @@ log = logging.getLogger("gslb.control")
 
 
 class GeoUpdates(Component):
-    """Watches the GeoIP files of one node. `versions` has what the other nodes report."""
+    """Polls the GeoIP files of one node, and switches to a file that has been replaced.
+
+    `versions` provides the reports of the other nodes, which show whether the canary is healthy.
+    """
 
     def __init__(self, context: NodeContext, plans: Plans, versions: ConfigVersions) -> None:
         self._context = context
@@ -33,7 +36,8 @@ class GeoUpdates(Component):
         changed_ms = 0  # when the change was first seen
         while True:
             await asyncio.sleep(CHECK_INTERVAL_S)
-            async with self._plans.reading:  # otherwise a reload could change the paths meanwhile
+            # Without the lock, a reload could change the paths in the meantime.
+            async with self._plans.reload_lock:
                 paths = self._plans.config.geo
                 geo.refused = ""
                 if not await asyncio.to_thread(geo.changed, paths.database, paths.asn_database):
@@ -47,7 +51,10 @@ class GeoUpdates(Component):
                     geo.refused = decision.reason
 
     def _evaluate_canary(self, changed_ms: int) -> CanaryDecision:
-        """Edges follow the first edge. A region node uses a new database at once."""
+        """Decide whether to apply a file whose change was first seen at `changed_ms`.
+
+        Edges follow the first edge. A region node uses a new database at once.
+        """
         context = self._context
         config = self._plans.config
         if context.role == "region" or not config.reload.canary:

@@ -26,7 +26,7 @@ CHANGES_MAX = 50  # lines in a response
 
 
 class ReloadPreviews:
-    """The dry runs of one node."""
+    """Answers the dry runs of reloads and rollbacks, with the checks of a real reload."""
 
     def __init__(self, context: NodeContext, plans: Plans, precheck: ServerPreCheck) -> None:
         self._directory = context.config_directory
@@ -36,7 +36,7 @@ class ReloadPreviews:
         self._lock = asyncio.Lock()
 
     async def reload(self, *, accept: bool) -> ReloadPreview:
-        """Preview a reload of the files on disk. `accept`: see ReloadRequest."""
+        """Preview a reload of the files on disk. With `accept`, its impact isn't checked."""
         return await self._preview(None, accept=accept)
 
     async def rollback(self, pending: str) -> ReloadPreview:
@@ -57,18 +57,19 @@ class ReloadPreviews:
         return await self._preview(previous, accept=True)
 
     async def _preview(self, saved: PackedTexts | None, *, accept: bool) -> ReloadPreview:
+        """Preview a change to the `saved` configuration, or to the files on disk if it is None."""
         async with self._lock:
             try:
                 config, texts = await self._plans.read(saved)
                 problems = [] if accept else await self._refusals(config, texts)
             except ConfigError as error:
                 return ReloadPreview(allowed=False, problems=list(map(str, error.problems)))
-            changes = await asyncio.to_thread(self._changes, config)
+            changes = await asyncio.to_thread(self._describe_changes, config)
         return ReloadPreview(
             allowed=not problems, problems=list(map(str, problems)), changes=changes
         )
 
-    def _changes(self, config: Config) -> Sequence[str]:
+    def _describe_changes(self, config: Config) -> Sequence[str]:
         restart_keys = self._plans.needs_restart_for(config)
         notes = [f"{key} changed: this needs a restart" for key in restart_keys]
         try:

@@ -37,7 +37,7 @@ from gslb.runtime.context import NodeContext
 from gslb.runtime.publisher import Publisher
 
 # A server must pass its check within this time, unless its failures decide sooner.
-CHECKED_MAX_S = 10.0
+PROBING_MAX_S = 10.0
 LISTED_MAX = 20  # pools in a refusal
 _PROBE_OPTIONS = ProbeOptions(timeout_s=3.0)
 
@@ -45,7 +45,12 @@ log = logging.getLogger("gslb.control")
 
 
 class ServerPreCheck:
-    """Finds out whether clients would still have servers with another configuration."""
+    """Finds out whether clients would still have servers with another configuration.
+
+    Before a reload, `check` probes the servers of the new configuration. Some mistakes only show
+    once it is in use, so the rollout also calls `watch` when it applies the configuration, and then
+    polls `lost_servers` to decide whether to roll back.
+    """
 
     def __init__(
         self,
@@ -58,11 +63,13 @@ class ServerPreCheck:
         self._context = context
         self._plans = plans
         self._publisher = publisher
-        self._watched_until = 0.0  # monotonic
+        # When the watch after a reload ends, on the monotonic clock.
+        self._watched_until = 0.0
         self._confirmed = False
-        self._served: Collection[str] = ()  # the pools that had a server before the last reload
-        # the dead pools that were already compared with the previous configuration
-        self._compared: Collection[str] = ()
+        # The pools that had a server before the last reload.
+        self._previously_served_pools: Collection[str] = ()
+        # The dead pools that were already compared with the previous configuration.
+        self._compared_dead_pools: Collection[str] = ()
 
     async def check(self, config: Config) -> list[ConfigProblem]:
         """Return why clients would lose their last server with `config`; [] if they wouldn't.
@@ -72,9 +79,9 @@ class ServerPreCheck:
         """
         old = self._plans.plan
         if old.balancer is None:
-            return await self._lost_regions(config)
+            return await self._check_regions(config)
         new = await self._plans.draft(config)
-        dead = self._dead()
+        dead = self._dead_pools()
         unchanged = set(map(_check_inputs, _pools(old)))
         changed = [
             await _with_discovered(pool)
@@ -82,9 +89,11 @@ class ServerPreCheck:
             if _check_inputs(pool) not in unchanged
         ]
         failing = dict.fromkeys(dead - {pool.name for pool in changed}, "its servers are down")
-        return await self._lost(old, dead, new, failing | await self._failing(changed))
+        return await self._find_lost_pools(
+            old, dead, new, failing | await self._probe_pools(changed)
+        )
 
-    async def _lost_regions(self, config: Config) -> list[ConfigProblem]:
+    async def _check_regions(self, config: Config) -> list[ConfigProblem]:
         """Find regions that are up, but fail with the probes of `config`, as after a typo."""
         before = self._plans.config.regions
         states = self._publisher.status.regions
@@ -107,14 +116,14 @@ class ServerPreCheck:
         self._load_keys([target.tls for target in targets if target.tls is not None])
         results = await asyncio.gather(*map(self._probe_twice, targets))
         return [
-            self._problem(
+            self._config_problem(
                 f"region {name}", f"it is up, but not with this configuration: {result.reason}"
             )
             for name, result in zip(changed, results, strict=True)
             if not result.ok
         ]
 
-    def _problem(self, key: str, text: str) -> ConfigProblem:
+    def _config_problem(self, key: str, text: str) -> ConfigProblem:
         return ConfigProblem(
             str(self._context.config_directory),
             0,
@@ -130,7 +139,7 @@ class ServerPreCheck:
 
     def _load_keys(self, settings: Collection[ServerTls]) -> None:
         """Give the prober the certificates and CAs that only the new configuration has."""
-        needed = _keys(settings)
+        needed = _read_keys(settings)
         loaded = self._prober.keys
         if (
             needed.pairs.keys() - loaded.pairs.keys()
@@ -153,12 +162,17 @@ class ServerPreCheck:
         """
         self._watched_until = time.monotonic() + for_s
         self._confirmed = confirmed
-        self._compared = ()
-        self._served = {pool.name for pool in _pools(self._plans.plan)} - self._dead()
+        self._compared_dead_pools = ()
+        self._previously_served_pools = {
+            pool.name for pool in _pools(self._plans.plan)
+        } - self._dead_pools()
 
     def problem(self) -> str:
-        """Return what other nodes must know before they apply the same configuration, or ""."""
-        down = set(self._served) & self._dead()
+        """Return which pools have lost all servers since the last reload; "" if none has.
+
+        Other nodes read this in the report, and then don't apply the same configuration.
+        """
+        down = set(self._previously_served_pools) & self._dead_pools()
         return f"clients of {', '.join(sorted(down)[:LISTED_MAX])} have no server" if down else ""
 
     async def lost_servers(self) -> list[ConfigProblem]:
@@ -170,21 +184,22 @@ class ServerPreCheck:
         Raises:
             ConfigError: The previous configuration can't be loaded.
         """
-        before = self._plans.accepted.previous
+        previous_texts = self._plans.accepted.previous
         is_over = self._confirmed or time.monotonic() > self._watched_until
-        if is_over or before.version in {"", self._plans.accepted.current.version}:
+        if is_over or previous_texts.version in {"", self._plans.accepted.current.version}:
             return []
-        dead = self._dead()
-        if dead <= set(self._compared):
+        dead = self._dead_pools()
+        if dead <= set(self._compared_dead_pools):
             return []
-        self._compared = dead
-        old = await self._plans.draft((await self._plans.read(before))[0])
+        self._compared_dead_pools = dead
+        previous_config, _ = await self._plans.read(previous_texts)
+        old = await self._plans.draft(previous_config)
         current = self._plans.plan
         # A pool that is new may not have found its servers yet.
         pools = [await _with_discovered(pool) for pool in _pools(current) if pool.name in dead]
-        return await self._lost(old, (), current, await self._failing(pools))
+        return await self._find_lost_pools(old, (), current, await self._probe_pools(pools))
 
-    async def _lost(
+    async def _find_lost_pools(
         self, old: Plan, dead: Collection[str], new: Plan, failing: Mapping[str, str]
     ) -> list[ConfigProblem]:
         """Report the pools that leave clients without a server in `new`, but not in `old`.
@@ -194,7 +209,7 @@ class ServerPreCheck:
         """
         if not lost_pools(old, new, dead, failing):
             return []
-        lost = lost_pools(old, new, {*dead, *await self._failing(_pools(old))}, failing)
+        lost = lost_pools(old, new, {*dead, *await self._probe_pools(_pools(old))}, failing)
         if not lost:
             log.info(
                 "the servers of %s are down with the previous configuration, too",
@@ -203,18 +218,18 @@ class ServerPreCheck:
         text = "with this configuration, clients have no server"
         region = self._context.region  # all regions read the same files
         return [
-            self._problem(f"pool {name} in {region}", f"{text}: {failing[name]}")
+            self._config_problem(f"pool {name} in {region}", f"{text}: {failing[name]}")
             for name in lost[:LISTED_MAX]
         ]
 
-    async def _failing(self, pools: Iterable[Pool]) -> dict[str, str]:
+    async def _probe_pools(self, pools: Iterable[Pool]) -> dict[str, str]:
         """Probe pools, and return those in which too few servers pass, with the last error."""
         checked = [_with_check(pool) for pool in pools]
         failing = {pool.name: "it has no servers" for pool in checked}
-        missing = {
-            pool.name: _needed(pool) for pool in checked if pool.servers
-        }  # successes still needed
-        left = {pool.name: len(pool.servers) for pool in checked}  # servers that may still pass
+        # For each pool without a result yet: how many more of its servers must pass.
+        passes_needed = {pool.name: _servers_needed(pool) for pool in checked if pool.servers}
+        # For each pool: how many of its servers have no result yet, and so may still pass.
+        undecided_servers = {pool.name: len(pool.servers) for pool in checked}
         trackers: dict[Hashable, Tracker] = {
             str(ServerKey(pool.name, server.id)): Tracker(1, (server.health or health).fall)
             for pool in checked
@@ -229,18 +244,18 @@ class ServerPreCheck:
             pool, server = ServerKey.parse(str(key))
             before = trackers[key].state
             after = trackers[key].observe(ok, now)
-            if pool in missing:
+            if pool in passes_needed:
                 if after is State.UP:
-                    missing[pool] -= 1
+                    passes_needed[pool] -= 1
                 if before is State.UNKNOWN and after is not None:
-                    left[pool] -= 1
+                    undecided_servers[pool] -= 1
                 if not ok:
                     failing[pool] = f"{server}: {reason}"
-                if missing[pool] <= 0:
+                if passes_needed[pool] <= 0:
                     del failing[pool]
-                if missing[pool] <= 0 or left[pool] < missing[pool]:
-                    del missing[pool]
-            if not missing:
+                if passes_needed[pool] <= 0 or undecided_servers[pool] < passes_needed[pool]:
+                    del passes_needed[pool]
+            if not passes_needed:
                 done.set()
 
         if trackers:
@@ -250,13 +265,13 @@ class ServerPreCheck:
             await probes.run()
             try:
                 with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(CHECKED_MAX_S):
+                    async with asyncio.timeout(PROBING_MAX_S):
                         await done.wait()
             finally:
                 await probes.stop()
         return failing
 
-    def _dead(self) -> set[str]:
+    def _dead_pools(self) -> set[str]:
         """Return the active pools that have no usable server, or too few."""
         states = self._publisher.status.servers
         affected = {ServerKey.parse(key).pool for key in states}
@@ -275,7 +290,8 @@ async def _with_discovered(pool: Pool) -> Pool:
     if pool.servers or pool.discovery is None:
         return pool
     with contextlib.suppress(NoReply):
-        return replace(pool, servers=(await resolve(pool.discovery))[0])
+        servers, _ = await resolve(pool.discovery)
+        return replace(pool, servers=servers)
     return pool
 
 
@@ -306,7 +322,7 @@ def _with_check(pool: Pool) -> Pool:
     )
 
 
-def _needed(pool: Pool) -> int:
+def _servers_needed(pool: Pool) -> int:
     """Return how many servers must be up for clients to be served."""
     if pool.panic == "fail":
         return max(1, math.ceil(pool.panic_threshold * len(pool.servers)))
@@ -318,7 +334,7 @@ def _probe_settings(region: RegionFile) -> tuple[object, ...]:
     return region.url, region.addresses, region.targets, region.check
 
 
-def _keys(settings: Collection[ServerTls]) -> TlsSecrets:
+def _read_keys(settings: Collection[ServerTls]) -> TlsSecrets:
     """Load the certificates and CAs of these settings. If one can't be read, its checks fail."""
     if not any(tls.pair or tls.ca for tls in settings):
         return TlsSecrets()

@@ -49,7 +49,9 @@ class ServersApi(Component):
 
     def add_routes(self, api: Operations) -> None:
         api.get("/summary", "The traffic of the region, and of each pool", self._summary)
-        api.get("/servers", "The servers, with their settings, health and counters", self._list)
+        api.get(
+            "/servers", "The servers, with their settings, health and counters", self._list_servers
+        )
         api.change(
             "POST",
             "/servers",
@@ -57,8 +59,10 @@ class ServersApi(Component):
             self._register,
             self._preview_register,
         )
-        api.get("/servers/{server_id}", "A server, if its id is unique among all pools", self._find)
-        api.get(SERVER_PATH, "A server", self._show)
+        api.get(
+            "/servers/{server_id}", "A server, if its id is unique among all pools", self._get_by_id
+        )
+        api.get(SERVER_PATH, "A server", self._get)
         api.change(
             "PATCH",
             SERVER_PATH,
@@ -80,11 +84,11 @@ class ServersApi(Component):
     def _summary(self) -> TrafficSummary:
         return self._registry.summary()
 
-    def _list(self, query: ServersQuery) -> ServerList:
+    def _list_servers(self, query: ServersQuery) -> ServerList:
         servers = self._registry.servers()
         return ServerList([server for server in servers if query.pool in {None, server.pool}])
 
-    def _find(self, server_id: str) -> ServerDetails:
+    def _get_by_id(self, server_id: str) -> ServerDetails:
         matches = [server for server in self._registry.servers() if server.server_id == server_id]
         if len(matches) > 1:
             paths = ", ".join(f"/v1/servers/{server.pool}/{server_id}" for server in matches)
@@ -93,7 +97,7 @@ class ServersApi(Component):
             raise ChangeRefused(f"there is no server {server_id!r}", 404)
         return matches[0]
 
-    def _show(self, pool: str, server_id: str) -> ServerDetails:
+    def _get(self, pool: str, server_id: str) -> ServerDetails:
         return self._registry.server(ServerKey(pool, server_id))
 
     async def _history(self, pool: str, server_id: str) -> ServerMetricsHistory:

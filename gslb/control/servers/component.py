@@ -54,11 +54,12 @@ from gslb.runtime.component import Component
 from gslb.runtime.context import NodeContext
 from gslb.runtime.publisher import Publisher
 
-LOAD_S = 1.0  # how long startup waits for the rows; if they arrive later, a new Plan is built
+# How long startup waits for the rows. If they arrive later, a new Plan is built.
+LOAD_TIMEOUT_S = 1.0
 TICK_S = 1.0  # the interval for sampling the counters, and for attempts to open the database
 PLAN_INTERVAL_S = 0.2  # the minimum time between Plans; changes in between are batched
-CLOSE_S = 2.0
-WAIT_S = 3.0  # how long a change waits for earlier ones
+CLOSE_TIMEOUT_S = 2.0
+LOCK_TIMEOUT_S = 3.0  # how long a change waits for earlier ones
 CORRUPT_FILES_MAX = 10  # corrupt files that `/status` lists
 INVALID_ROWS_MAX = 10  # invalid rows that `/status` lists
 
@@ -69,7 +70,11 @@ log = logging.getLogger("gslb.registry")
 
 
 class ServerRegistry(Component):
-    """The server registry of one region node.
+    """Stores the servers that are added to a region node, or changed, at run time.
+
+    The admin API and the autoscaler call `register`, `change` and `remove`. A change is written to
+    the database before it takes effect, and reaches the workers with the next Plan. For a dry run,
+    pass the result of `registration`, `modification` or `removal` to `preview`.
 
     Attributes:
         rows: The current rows. The mapping is replaced, never modified.
@@ -86,51 +91,50 @@ class ServerRegistry(Component):
         self._publisher = publisher
         self._monitor = monitor
         # Until the database is open, use the rows of the previous control process.
-        self.rows: Mapping[ServerKey, Registration] = plans.rows
+        self.rows: Mapping[ServerKey, Registration] = plans.registry_rows
         self.traffic = Traffic(context.scoreboard, plans)
         self.reason = "not open yet"
         self.changes = {"ok": 0, "refused": 0}
         self.corrupt_file_count = 0
         self.removed: Signal[[ServerKey]] = Signal()  # sent after a server was removed
         self._table = ServerTable(Path(context.directory.path) / FILE)
-        self._thread = SerialExecutor("registry")
+        self._executor = SerialExecutor("registry")
         self._lock = asyncio.Lock()
         self._corrupt_files: deque[str] = deque(maxlen=CORRUPT_FILES_MAX)
-        self._invalid: deque[str] = deque(maxlen=INVALID_ROWS_MAX)
-        self._timer: asyncio.TimerHandle | None = None
+        self._invalid_rows: deque[str] = deque(maxlen=INVALID_ROWS_MAX)
+        self._plan_timer: asyncio.TimerHandle | None = None
         self._planned_at = 0.0
-        self._record_at = time.monotonic()
-        self._opening: asyncio.Task[None] | None = None
+        self._save_metrics_at = time.monotonic()
+        self._open_task: asyncio.Task[None] | None = None
 
     # Lifecycle
 
     async def prepare(self) -> None:
-        """Load the rows for the first Plan, waiting at most LOAD_S."""
-        self._opening = run_once("opening the registry", self._open())
-        await asyncio.wait({self._opening}, timeout=LOAD_S)
-        if self.rows is not self._plans.rows:
-            self._plans.rows = self.rows
-            self._plans.renew()
+        """Load the rows for the first Plan, waiting at most LOAD_TIMEOUT_S."""
+        self._open_task = run_once("opening the registry", self._open())
+        await asyncio.wait({self._open_task}, timeout=LOAD_TIMEOUT_S)
+        if self.rows is not self._plans.registry_rows:
+            self._plans.set_registry_rows(self.rows)
 
     async def run(self) -> None:
         """Sample the counters, and reopen the database after a failure, until it is cancelled."""
         while True:
             self.traffic.sample()
-            if not self._table.is_open and (self._opening is None or self._opening.done()):
-                self._opening = run_once("opening the registry", self._open())
-            if self._table.is_open and time.monotonic() >= self._record_at:
-                await self._record()
-            if self.rows is not self._plans.rows:
-                self._plan_soon()
+            if not self._table.is_open and (self._open_task is None or self._open_task.done()):
+                self._open_task = run_once("opening the registry", self._open())
+            if self._table.is_open and time.monotonic() >= self._save_metrics_at:
+                await self._save_metrics()
+            if self.rows is not self._plans.registry_rows:
+                self._schedule_plan()
             await asyncio.sleep(TICK_S)
 
     async def stop(self) -> None:
-        """Close the database after the current write, waiting at most CLOSE_S."""
-        if self._timer is not None:
-            self._timer.cancel()
+        """Close the database after the current write, waiting at most CLOSE_TIMEOUT_S."""
+        if self._plan_timer is not None:
+            self._plan_timer.cancel()
         with contextlib.suppress(TimeoutError):
-            await asyncio.wait_for(self._in_thread(self._table.close), CLOSE_S)
-        self._thread.shutdown(wait=False)
+            await asyncio.wait_for(self._in_thread(self._table.close), CLOSE_TIMEOUT_S)
+        self._executor.shutdown(wait=False)
 
     @property
     def _balancer(self) -> Balancer:
@@ -139,7 +143,7 @@ class ServerRegistry(Component):
         return balancer
 
     async def _in_thread(self, work: Callable[..., T], *args: Any) -> T:
-        return await asyncio.get_running_loop().run_in_executor(self._thread, lambda: work(*args))
+        return await asyncio.get_running_loop().run_in_executor(self._executor, lambda: work(*args))
 
     async def _open(self) -> None:
         """Open the database and read its rows. A corrupt file is set aside and replaced."""
@@ -147,14 +151,14 @@ class ServerRegistry(Component):
             try:
                 rows = await self._in_thread(self._table.open)
             except DatabaseUnavailable as error:
-                self._failed(error)
+                self._mark_unavailable(error)
                 if error.corrupt:
                     # `_replace_file` logs its failure, and the next tick retries.
                     with contextlib.suppress(DatabaseUnavailable):
                         await self._replace_file(error)
                 return
-            self._succeeded()
-            self._invalid.clear()
+            self._mark_available()
+            self._invalid_rows.clear()
             usable = {row.key: row for row in rows if not self._is_invalid(row)}
             if usable != self.rows:
                 self.rows = usable
@@ -163,7 +167,7 @@ class ServerRegistry(Component):
         """Validate a row. An invalid row stays in the database, and is listed in `/status`."""
         problem = validation_error(row)
         if problem:
-            self._invalid.append(f"{row.key}: {problem}")
+            self._invalid_rows.append(f"{row.key}: {problem}")
             log.error(
                 "ignoring the invalid row %s of the server registry",
                 row.key,
@@ -187,11 +191,11 @@ class ServerRegistry(Component):
         try:
             renamed = await self._in_thread(replace)
         except DatabaseUnavailable as new_error:
-            self._failed(new_error)
+            self._mark_unavailable(new_error)
             raise
         self.corrupt_file_count += 1
         self._corrupt_files.append(str(renamed))
-        self._succeeded()
+        self._mark_available()
         log.error(
             "%s; renamed it to %s, and created a new one with the %d servers in memory",
             error,
@@ -199,7 +203,7 @@ class ServerRegistry(Component):
             len(self.rows),
         )
 
-    def _failed(self, error: DatabaseUnavailable) -> None:
+    def _mark_unavailable(self, error: DatabaseUnavailable) -> None:
         if str(error) != self.reason:
             log.error(
                 "the server registry is unavailable; changes are refused, traffic is unaffected",
@@ -207,7 +211,7 @@ class ServerRegistry(Component):
             )
         self.reason = str(error)
 
-    def _succeeded(self) -> None:
+    def _mark_available(self) -> None:
         if self.reason:
             log.info("opened the server registry: %s", self._table.path)
         self.reason = ""
@@ -223,7 +227,7 @@ class ServerRegistry(Component):
             ChangeRefused: If the registration is invalid, or exceeds a limit.
             DatabaseUnavailable: If it can't be saved.
         """
-        is_new = find_server(self._plans.declared, self.rows, key) is None
+        is_new = find_server(self._plans.declared_pools, self.rows, key) is None
         await self._change(key, self.registration(key, host, port, changes))
         return is_new
 
@@ -254,7 +258,7 @@ class ServerRegistry(Component):
         Raises:
             ChangeRefused: If the address is this node's own, or there are too many servers.
         """
-        pools = self._plans.declared
+        pools = self._plans.declared_pools
         if is_own_address(host, port, self._plans.own_addresses):
             raise ChangeRefused(f"gslb itself listens at {host} port {port}", 400, "port")
         count = sum(len(pool.servers) for pool in self._balancer.pools.values())
@@ -264,17 +268,19 @@ class ServerRegistry(Component):
 
     def modification(self, key: ServerKey, changes: PartialSettings) -> PendingChange:
         """Return a pending change to the settings of a server."""
-        return lambda now: change_server(self._plans.declared, self.rows, key, changes, now)
+        return lambda now: change_server(self._plans.declared_pools, self.rows, key, changes, now)
 
     def removal(self, key: ServerKey) -> PendingChange:
         """Return a pending change that removes a server."""
 
         def decide(_now: float) -> None:
-            remove_server(self._plans.declared, self.rows, key)  # raises if it can't be removed
+            remove_server(
+                self._plans.declared_pools, self.rows, key
+            )  # raises if it can't be removed
 
         return decide
 
-    def preview(self, key: ServerKey, decide: PendingChange) -> ServerPreview:
+    def preview(self, key: ServerKey, change: PendingChange) -> ServerPreview:
         """Return the effect of a pending change, without applying it.
 
         Raises:
@@ -283,31 +289,31 @@ class ServerRegistry(Component):
         """
         if not self._table.is_open:
             raise DatabaseUnavailable(self.reason)
-        new = decide(self._context.unix_s())
-        pools = self._plans.declared
+        new = change(self._context.unix_s())
+        pools = self._plans.declared_pools
         rows = {} if new is None else {key: new}  # only this server's row matters
         return preview_change(find_server(pools, self.rows, key), find_server(pools, rows, key))
 
-    async def _change(self, key: ServerKey, decide: PendingChange) -> None:
+    async def _change(self, key: ServerKey, change: PendingChange) -> None:
         """Apply one change at a time. Cancelling the caller doesn't interrupt a commit."""
         try:
-            async with asyncio.timeout(WAIT_S):
+            async with asyncio.timeout(LOCK_TIMEOUT_S):
                 await self._lock.acquire()
         except TimeoutError:
             self.changes["refused"] += 1
             raise DatabaseUnavailable("other changes are in progress: try again") from None
-        await asyncio.shield(asyncio.create_task(self._commit(key, decide)))
+        await asyncio.shield(asyncio.create_task(self._commit(key, change)))
 
-    async def _commit(self, key: ServerKey, decide: PendingChange) -> None:
+    async def _commit(self, key: ServerKey, change: PendingChange) -> None:
         """Compute, save and apply a change, and release the lock that the caller acquired."""
         try:
-            new = decide(self._context.unix_s())
-            if new is not self.rows.get(key):
-                await self._write(key, new)
+            new_row = change(self._context.unix_s())
+            if new_row is not self.rows.get(key):
+                await self._write(key, new_row)
                 rows = {other: row for other, row in self.rows.items() if other != key}
-                self.rows = rows if new is None else {**rows, key: new}
+                self.rows = rows if new_row is None else {**rows, key: new_row}
                 self.changes["ok"] += 1
-                self._plan_soon()
+                self._schedule_plan()
         except (DatabaseUnavailable, ChangeRefused):
             self.changes["refused"] += 1
             raise
@@ -325,35 +331,35 @@ class ServerRegistry(Component):
                 await self._in_thread(self._table.put, (row,))
         except DatabaseUnavailable as error:
             if not error.corrupt:
-                self._failed(error)
+                self._mark_unavailable(error)
                 raise
             await self._replace_file(error)
             raise DatabaseUnavailable(
                 f"{error}; it is renamed, and a new one is created: try again"
             ) from error
-        self._succeeded()
+        self._mark_available()
 
-    def _plan_soon(self) -> None:
+    def _schedule_plan(self) -> None:
         """Schedule a new Plan, no earlier than PLAN_INTERVAL_S after the last one."""
-        if self._timer is None:
+        if self._plan_timer is None:
             wait_s = max(0.0, self._planned_at + PLAN_INTERVAL_S - time.monotonic())
-            self._timer = asyncio.get_running_loop().call_later(wait_s, self._plan)
+            self._plan_timer = asyncio.get_running_loop().call_later(wait_s, self._update_plan)
 
-    def _plan(self) -> None:
-        self._timer = None
-        if self.rows is self._plans.rows:
+    def _update_plan(self) -> None:
+        """Build a new Plan, unless the current one already has the current rows."""
+        self._plan_timer = None
+        if self.rows is self._plans.registry_rows:
             return
         self._planned_at = time.monotonic()
-        self._plans.rows = self.rows
-        self._plans.renew()
+        self._plans.set_registry_rows(self.rows)
         log.info("servers changed at run time: plan %d", self._plans.plan.generation)
 
     # Traffic
 
-    async def _record(self) -> None:
+    async def _save_metrics(self) -> None:
         """Save a sample of each server with new traffic."""
         settings = self._plans.config.balancer_of(self._context.name).registry
-        self._record_at = time.monotonic() + settings.metrics_interval
+        self._save_metrics_at = time.monotonic() + settings.metrics_interval
         now = self._context.unix_s()
         async with self._lock:
             samples, mark_saved = self.traffic.unsaved(now)
@@ -362,13 +368,13 @@ class ServerRegistry(Component):
                     self._table.record, samples, now - settings.retention, settings.metrics_rows
                 )
             except DatabaseUnavailable as error:
-                self._failed(error)
+                self._mark_unavailable(error)
                 if error.corrupt:
                     with contextlib.suppress(DatabaseUnavailable):  # already logged
                         await self._replace_file(error)
                 return
             mark_saved()
-            self._succeeded()
+            self._mark_available()
 
     # Status and metrics
 
@@ -393,12 +399,12 @@ class ServerRegistry(Component):
         The set of servers is fixed at the time of the call.
         """
         states = self._monitor.rows()
-        listings = tuple(list_servers(self._plans.declared, self.rows))
+        listings = tuple(list_servers(self._plans.declared_pools, self.rows))
         return (self._describe_server(listing, states) for listing in listings)
 
     def server(self, key: ServerKey) -> ServerDetails:
         """Return one entry of `servers`. Raises ChangeRefused if the server doesn't exist."""
-        listing = find_server(self._plans.declared, self.rows, key)
+        listing = find_server(self._plans.declared_pools, self.rows, key)
         if listing is None:
             raise not_found(key)
         return self._describe_server(listing, self._monitor.rows())
@@ -440,7 +446,7 @@ class ServerRegistry(Component):
             ChangeRefused: If the server doesn't exist.
             DatabaseUnavailable: If the samples can't be read.
         """
-        if find_server(self._plans.declared, self.rows, key) is None:
+        if find_server(self._plans.declared_pools, self.rows, key) is None:
             raise not_found(key)
         rows = await self._in_thread(self._table.history, *key, HISTORY_MAX)
         return [
@@ -466,7 +472,7 @@ class ServerRegistry(Component):
         """Return the state of the database, and the servers that have a row in it."""
         servers = {
             str(listing.key): RegistryEntry(listing.origin, listing.note, listing.differs)
-            for listing in list_servers(self._plans.declared, self.rows)
+            for listing in list_servers(self._plans.declared_pools, self.rows)
             if listing.row is not None
         }
         registry = RegistryState(
@@ -475,7 +481,7 @@ class ServerRegistry(Component):
             file=str(self._table.path),
             rows=len(self.rows),
             corrupt_files=tuple(self._corrupt_files),
-            invalid_rows=tuple(self._invalid),
+            invalid_rows=tuple(self._invalid_rows),
             servers=servers,
         )
         return RegistryStatus(registry)

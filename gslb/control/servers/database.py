@@ -127,6 +127,7 @@ class ServerTable(SqliteFile):
             connection.executemany(_PUT, map(astuple, rows))
 
     def drop(self, pool: str, server_id: str) -> None:
+        """Delete the row of a server, if it has one."""
         with self._changing() as connection:
             connection.execute(
                 "DELETE FROM servers WHERE pool = ? AND server_id = ?", (pool, server_id)

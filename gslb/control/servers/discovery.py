@@ -38,12 +38,20 @@ class DiscoveredPool:
     """The discovered servers of one pool.
 
     `rule` and `task` are None while the servers have only been restored from disk.
+
+    Attributes:
+        rule: The name to resolve, and how.
+        servers: The result of the last successful lookup.
+        ttl_s: The TTL of that result.
+        resolved_at: The time of that lookup on the monotonic clock; None if there was none.
+        problem: Why the last lookup has failed; "" if it has succeeded.
+        task: The task that repeats the lookup.
     """
 
     rule: Discovery | None = None
     servers: tuple[Server, ...] = ()
     ttl_s: float = 0.0
-    found_at: float | None = None  # monotonic
+    resolved_at: float | None = None
     problem: str = "not resolved yet"
     task: asyncio.Task[None] | None = None
 
@@ -60,32 +68,35 @@ class SavedServer:
 
 
 class ServerDiscovery(Component):
-    """Runs DNS discovery for the pools of one region node."""
+    """Runs DNS discovery for the pools of one region node.
+
+    Each pool with a discovery rule has a task that resolves its name. Whenever the servers change,
+    they are saved on disk and put into a new Plan.
+    """
 
     def __init__(self, context: NodeContext, plans: Plans) -> None:
         self._context = context
         self._plans = plans
-        self.known: dict[str, DiscoveredPool] = {}
+        self.pools: dict[str, DiscoveredPool] = {}
         context.directory.restore("discovered", self._restore)
 
     @property
-    def found(self) -> dict[str, tuple[Server, ...]]:
+    def servers_by_pool(self) -> dict[str, tuple[Server, ...]]:
         """The servers of each pool that has any."""
-        return {name: pool.servers for name, pool in self.known.items() if pool.servers}
+        return {name: pool.servers for name, pool in self.pools.items() if pool.servers}
 
     # Lifecycle
 
     async def prepare(self) -> None:
         """Put the saved servers into the first Plan."""
-        self._plans.found = self.found
-        self._plans.renew()
+        self._plans.set_discovered_servers(self.servers_by_pool)
 
     def configure(self, plan: Plan) -> None:
         """Start and stop resolving names. Pools whose rule is unchanged are unaffected."""
         pools = plan.balancer.pools if plan.balancer is not None else {}
         rules = {name: pool.discovery for name, pool in pools.items() if pool.discovery is not None}
-        previous = self.known
-        self.known = {}
+        previous = self.pools
+        self.pools = {}
         for name, old in previous.items():
             if old.task is not None and old.rule != rules.get(name):
                 old.task.cancel()
@@ -98,16 +109,17 @@ class ServerDiscovery(Component):
                     f"discovery for pool {name}",
                     partial(self._resolve_forever, name, rule, discovered),
                 )
-            self.known[name] = discovered
+            self.pools[name] = discovered
 
     async def stop(self) -> None:
-        for pool in self.known.values():
+        for pool in self.pools.values():
             if pool.task is not None:
                 pool.task.cancel()
 
     async def _resolve_forever(
         self, pool: str, rule: Discovery, discovered: DiscoveredPool
     ) -> None:
+        """Resolve the name of one pool whenever its TTL expires, and publish any change."""
         while True:
             servers = discovered.servers
             problem = ""
@@ -121,7 +133,7 @@ class ServerDiscovery(Component):
                 if resolved:
                     servers = resolved
                     discovered.ttl_s = ttl_s
-                    discovered.found_at = time.monotonic()
+                    discovered.resolved_at = time.monotonic()
                 else:
                     problem = f"{rule.name} has no {rule.kind} records that lead to an address"
             changed = servers != discovered.servers
@@ -143,8 +155,7 @@ class ServerDiscovery(Component):
             discovered.problem = problem
             if changed:
                 self._save()
-                self._plans.found = self.found
-                self._plans.renew()
+                self._plans.set_discovered_servers(self.servers_by_pool)
             await asyncio.sleep(delay_s)
 
     # State and status
@@ -155,7 +166,7 @@ class ServerDiscovery(Component):
                 SavedServer(server.id, server.host, server.port, server.weight, server.priority)
                 for server in servers
             ]
-            for name, servers in self.found.items()
+            for name, servers in self.servers_by_pool.items()
         }
         self._context.directory.save("discovered", to_json(pools))
 
@@ -165,7 +176,7 @@ class ServerDiscovery(Component):
                 Server(row.id, row.host, row.port, row.weight, priority=row.priority)
                 for row in rows[:SERVERS_MAX]
             )
-            self.known[name] = DiscoveredPool(servers=servers)
+            self.pools[name] = DiscoveredPool(servers=servers)
 
     def describe(self) -> DiscoveryStatus:
         now = time.monotonic()
@@ -175,16 +186,16 @@ class ServerDiscovery(Component):
                 type=pool.rule.kind,
                 servers=[server.id for server in pool.servers],
                 ttl_s=pool.ttl_s,
-                age_s=None if pool.found_at is None else round(now - pool.found_at, 1),
+                age_s=None if pool.resolved_at is None else round(now - pool.resolved_at, 1),
                 problem=pool.problem,
             )
-            for name, pool in self.known.items()
+            for name, pool in self.pools.items()
             if pool.rule is not None
         }
         return DiscoveryStatus(pools)
 
     def gauge(self, put: Callable[..., None]) -> None:
-        for pool, discovered in self.known.items():
+        for pool, discovered in self.pools.items():
             put("gslb_discovery_ok", not discovered.problem, pool=pool)
             put("gslb_discovery_servers", len(discovered.servers), pool=pool)
 

@@ -33,14 +33,23 @@ from gslb.runtime.shared_memory import Scoreboard
 SAMPLE_INTERVAL_S = 5.0
 SAMPLES_MAX = 16  # a little more than WINDOW_S / SAMPLE_INTERVAL_S
 # The metrics that count a pool's requests, each with the results that are failures.
-_REQUESTS = {"gslb_http_requests_total": ("5xx",), "gslb_tcp_connections_total": TCP_RESULTS[1:]}
+_FAILURE_RESULTS_BY_METRIC = {
+    "gslb_http_requests_total": ("5xx",),
+    "gslb_tcp_connections_total": TCP_RESULTS[1:],
+}
 # The histograms of their durations.
-_TIMES = ("gslb_http_request_seconds", "gslb_tcp_connect_seconds")
+_DURATION_METRICS = ("gslb_http_request_seconds", "gslb_tcp_connect_seconds")
 
 
 @dataclass(frozen=True, slots=True)
 class PoolCells:
-    """The shared memory cells of a pool's counters. `times` has each histogram's first cell."""
+    """The positions of a pool's counters in shared memory.
+
+    Attributes:
+        requests: The cells that count its requests.
+        failed: Those of them that count failures.
+        times: The first cell of each histogram of durations.
+    """
 
     requests: list[int] = field(default_factory=list)
     failed: list[int] = field(default_factory=list)
@@ -48,32 +57,36 @@ class PoolCells:
 
 
 class Traffic:
-    """The traffic of one region node."""
+    """Reads the request counters that the workers of a region node keep in shared memory.
+
+    `of` and `servers` return totals since the node started. For rates, the registry calls `sample`
+    regularly, and `summary` and `recent` compare the samples of the last WINDOW_S.
+    """
 
     def __init__(self, scoreboard: Scoreboard, plans: Plans) -> None:
         self._scoreboard = scoreboard
         self._plans = plans
         self._samples: deque[TrafficSample] = deque(maxlen=SAMPLES_MAX)
         # The counters when they were last saved. They aren't zero if control has restarted.
-        self._recorded = {key: self.of(key) for key in plans.servers()}
+        self._saved_stats = {key: self.of(key) for key in plans.servers()}
         self._plan: Plan | None = None  # the Plan to which the following cells belong
-        self._cells: dict[str, PoolCells] = {}
-        self._removed: list[int] = []
-        self._services: dict[str, dict[str, int]] = {}  # by service and result
+        self._pool_cells: dict[str, PoolCells] = {}
+        self._removed_pool_cells: list[int] = []
+        self._service_cells: dict[str, dict[str, int]] = {}  # by service and result
 
     def of(self, key: ServerKey) -> ServerStats:
         """Return the counters of one server since the node started."""
-        first = self._plans.series.servers.get(str(key))
-        return NOTHING if first is None else stats_of(self._scoreboard.counters, first)
+        first_cell = self._plans.series.servers.get(str(key))
+        return NOTHING if first_cell is None else stats_of(self._scoreboard.counters, first_cell)
 
     def servers(self) -> dict[str, PoolCounters]:
         """Return the counters of all servers in the Plan, by pool."""
         pools: dict[str, dict[str, int]] = {}
-        for key, first in self._plans.series.servers.items():
+        for key, first_cell in self._plans.series.servers.items():
             pool, server = ServerKey.parse(key)
-            pools.setdefault(pool, {})[server] = first
+            pools.setdefault(pool, {})[server] = first_cell
         rows = [row.cells for row in self._scoreboard.workers]
-        return {pool: pool_counters(rows, firsts) for pool, firsts in pools.items()}
+        return {pool: pool_counters(rows, first_cells) for pool, first_cells in pools.items()}
 
     def copy(self) -> Sequence[Cells]:
         """Return a snapshot of all servers' counters, for `response_times`."""
@@ -91,11 +104,13 @@ class Traffic:
             A count for each of SERVER_TIMES, and one for slower responses. The list is empty if
             the server is newer than the snapshot.
         """
-        first = self._plans.series.servers.get(str(key))
-        if first is None or first + SERVER_CELLS > len(before[0]):
+        first_cell = self._plans.series.servers.get(str(key))
+        if first_cell is None or first_cell + SERVER_CELLS > len(before[0]):
             return []  # a new server
         rows = [row.cells for row in self._scoreboard.workers]
-        changes = zip(response_times(rows, first), response_times(before, first), strict=True)
+        changes = zip(
+            response_times(rows, first_cell), response_times(before, first_cell), strict=True
+        )
         # A difference can be negative if the cells belonged to another server before.
         return [max(0, count - old) for count, old in changes]
 
@@ -127,56 +142,56 @@ class Traffic:
             self._plan = self._plans.plan
             self._find_cells()
         rows = self._scoreboard.counters
-        before = self._samples[-1].pools if self._samples else {}
+        previous_pools = self._samples[-1].pools if self._samples else {}
 
         def total(cells: Iterable[int]) -> int:
             return sum(row[cell] for cell in cells for row in rows)
 
         pools = {}
-        for name, cells in self._cells.items():
+        for name, cells in self._pool_cells.items():
             requests = total(cells.requests)
-            old = before.get(name)
-            if old is not None and old.requests == requests:
+            previous = previous_pools.get(name)
+            if previous is not None and previous.requests == requests:
                 # Most pools of a large node are idle. Reusing their sample saves time and memory.
-                pools[name] = old
+                pools[name] = previous
             else:
                 times = [
                     PoolSample().times,
-                    *(summed(rows, first, len(TIMES) + 2) for first in cells.times),
+                    *(summed(rows, first_cell, len(TIMES) + 2) for first_cell in cells.times),
                 ]
                 pools[name] = PoolSample(
                     requests, total(cells.failed), array("q", map(sum, zip(*times, strict=True)))
                 )
         services = {}
-        for name, results in self._services.items():
+        for name, results in self._service_cells.items():
             if requests := total(results.values()):
                 failed = total(cell for result, cell in results.items() if result == "failed")
                 services[name] = ServiceSample(requests, failed)
-        return TrafficSample(now, pools, total(self._removed), services)
+        return TrafficSample(now, pools, total(self._removed_pool_cells), services)
 
     def _find_cells(self) -> None:
         """Find the cells of the Plan's pools, and of pools that have been removed."""
         balancer = self._plans.plan.balancer
         series = self._plans.series
         assert balancer is not None
-        self._cells = {name: PoolCells() for name in balancer.pools}
-        self._removed = []
-        for metric, failures in _REQUESTS.items():
+        self._pool_cells = {name: PoolCells() for name in balancer.pools}
+        self._removed_pool_cells = []
+        for metric, failures in _FAILURE_RESULTS_BY_METRIC.items():
             for (pool, result), cell in series.series(metric):
-                if pool in self._cells:
-                    self._cells[pool].requests.append(cell)
+                if pool in self._pool_cells:
+                    self._pool_cells[pool].requests.append(cell)
                     if result in failures:
-                        self._cells[pool].failed.append(cell)
+                        self._pool_cells[pool].failed.append(cell)
                 elif not pool.startswith(FAILOVER_POOL):
                     # Requests to a failover pool are counted by the region that serves them.
-                    self._removed.append(cell)
-        for metric in _TIMES:
+                    self._removed_pool_cells.append(cell)
+        for metric in _DURATION_METRICS:
             for (pool,), cell in series.series(metric):
-                if pool in self._cells:
-                    self._cells[pool].times.append(cell)
-        self._services = {}
+                if pool in self._pool_cells:
+                    self._pool_cells[pool].times.append(cell)
+        self._service_cells = {}
         for (service, result), cell in series.series("gslb_service_requests_total"):
-            self._services.setdefault(service, {})[result] = cell
+            self._service_cells.setdefault(service, {})[result] = cell
 
     # History
 
@@ -191,7 +206,7 @@ class Traffic:
         current = {}
         for key in self._plans.servers():
             stats = self.of(key)
-            previous = self._recorded.get(key, NOTHING)
+            previous = self._saved_stats.get(key, NOTHING)
             if stats != previous:
                 sample = ServerMetrics(
                     *key,
@@ -207,6 +222,6 @@ class Traffic:
             current[key] = stats
 
         def mark_saved() -> None:
-            self._recorded = current
+            self._saved_stats = current
 
         return samples, mark_saved

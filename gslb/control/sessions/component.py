@@ -35,11 +35,11 @@ if TYPE_CHECKING:
 
 # The sessions of all pools that a new worker or the next control process gets. A worker loads them
 # in 0.1 s.
-KNOWN_MAX = 50_000
+HANDOVER_SESSIONS_MAX = 50_000
 # After a longer restart, sessions may have moved to other regions, so only the records count.
 RESTART_MAX_S = 60
-WANTED_MAX = 10_000  # keys that wait for Redis; further ones get no answer
-READ_MAX = 200  # keys in one batch
+LOOKUPS_MAX = 10_000  # keys that wait for Redis; further ones get no answer
+LOOKUP_BATCH_MAX = 200  # keys in one batch
 
 log = logging.getLogger("gslb.control")
 
@@ -60,7 +60,11 @@ class SavedSessions:
 
 
 class SessionSync(Component):
-    """The sessions of one region node."""
+    """Shares the sticky sessions of a region node among its workers, and with other nodes.
+
+    It keeps a table of sessions for each sticky pool. The workers send it new sessions and lookups
+    as messages, so no other component needs to call it.
+    """
 
     def __init__(self, context: NodeContext, plans: Plans, publisher: Publisher) -> None:
         self._context = context
@@ -75,11 +79,13 @@ class SessionSync(Component):
         publisher.on(WantSessions, self._queue_lookup)
         publisher.greet_with(self._initial_sessions)
         self._store: SessionStore | None = None
-        self._settings: tuple[object, ...] = ()  # the settings of the store
-        self._lookups: deque[tuple[int, str, bytes]] = deque()  # slot, pool, key
-        self._reading: asyncio.Task[None] | None = None
+        self._store_settings: tuple[object, ...] = ()  # to detect when it must be reopened
+        # The lookups that wait for an answer, as (slot of the worker, pool, session key).
+        self._lookups: deque[tuple[int, str, bytes]] = deque()
+        self._lookup_task: asyncio.Task[None] | None = None
 
     def configure(self, plan: Plan) -> None:
+        """Update the tables for a new Plan, and reopen the store if its settings have changed."""
         config = self._plans.config
         dedicated_url = config.state.sessions_redis
         self._update_tables(plan)
@@ -93,9 +99,9 @@ class SessionSync(Component):
         )
         if not self._tables or not urls:
             settings = ()
-        if settings == self._settings:
+        if settings == self._store_settings:
             return
-        self._settings = settings
+        self._store_settings = settings
         old = self._store
         self._store = None
         if old is not None:
@@ -104,9 +110,9 @@ class SessionSync(Component):
             signer = Signer(
                 plan.cluster, config.secrets.cluster, required=config.state.require_signatures
             )
-            self._store = self._open(urls, signer, is_dedicated=bool(dedicated_url))
+            self._store = self._open_store(urls, signer, is_dedicated=bool(dedicated_url))
 
-    def _open(
+    def _open_store(
         self, urls: Sequence[str], signer: Signer, *, is_dedicated: bool
     ) -> SessionStore | None:
         """Open the store; return None if a URL is invalid.
@@ -154,33 +160,33 @@ class SessionSync(Component):
 
     def _initial_sessions(self) -> list[Sessions]:
         """Return the most recently renewed sessions, for a new worker."""
-        newest = self._newest().items()
+        newest = self._newest_sessions().items()
         return [
-            Sessions(name, tuple((key, server) for key, server, _ in rows[::-1]))
-            for name, rows in newest
+            Sessions(name, tuple((key, server) for key, server, _ in sessions[::-1]))
+            for name, sessions in newest
         ]
 
-    def _newest(self) -> dict[str, list[tuple[bytes, str, int]]]:
+    def _newest_sessions(self) -> dict[str, list[tuple[bytes, str, int]]]:
         """Return the most recently renewed sessions of each pool that has any.
 
         A session is a key, a server, and the Unix time of its renewal. The newest comes first.
         """
         now = int(self._unix_s())
-        pool_max = KNOWN_MAX // max(1, len(self._tables))
+        pool_max = HANDOVER_SESSIONS_MAX // max(1, len(self._tables))
         newest = {}
         for name, table in self._tables.items():
-            if rows := table.newest(now, pool_max):
-                newest[name] = rows
+            if sessions := table.newest(now, pool_max):
+                newest[name] = sessions
         return newest
 
     def _save(self) -> None:
         """Save the sessions for the next control process."""
-        if newest := self._newest():
+        if newest := self._newest_sessions():
             pools = {
-                name: [(key.hex(), server) for key, server, _ in rows[::-1]]
-                for name, rows in newest.items()
+                name: [(key.hex(), server) for key, server, _ in sessions[::-1]]
+                for name, sessions in newest.items()
             }
-            renewed = {name: [at for *_, at in rows[::-1]] for name, rows in newest.items()}
+            renewed = {name: [at for *_, at in sessions[::-1]] for name, sessions in newest.items()}
             saved = SavedSessions(int(self._unix_s()), pools, renewed)
             self._directory.save("sessions", json_fields(saved))
 
@@ -204,6 +210,7 @@ class SessionSync(Component):
     # New sessions
 
     def _receive_sessions(self, slot: int, message: Sessions) -> None:
+        """Store the new sessions of one worker, and pass them to the other workers and to Redis."""
         table = self._tables.get(message.pool)
         if table is None:
             return
@@ -216,15 +223,16 @@ class SessionSync(Component):
         if self._store is not None:
             self._store.write(
                 [
-                    self._record(message.pool, table, key, server, now)
+                    self._make_record(message.pool, table, key, server, now)
                     for key, server in message.entries
                 ]
             )
 
-    def _record(
+    def _make_record(
         self, pool: str, table: StickTable, key: bytes, server: str, at: int
     ) -> SessionRecord:
-        # `_open` has already loaded this module.
+        """Return the Redis record for a session that was renewed at the Unix time `at`."""
+        # `_open_store` has already loaded this module.
         from gslb.control.sessions.records import SessionRecord  # noqa: PLC0415 - see above
 
         region = self._plans.plan.regions[self._context.region].key
@@ -233,25 +241,28 @@ class SessionSync(Component):
     def _all_records(self) -> list[SessionRecord]:
         """Return the records of this node's sessions, for a Redis that has lost them."""
         return [
-            self._record(name, self._tables[name], *row)
-            for name, rows in self._newest().items()
-            for row in rows
+            self._make_record(name, self._tables[name], *session)
+            for name, sessions in self._newest_sessions().items()
+            for session in sessions
         ]
 
     # Lookups
 
     def _queue_lookup(self, slot: int, message: WantSessions) -> None:
         """Queue a worker's lookup. Keys that arrive during a query go into the next batch."""
-        if len(self._lookups) + len(message.keys) <= WANTED_MAX:
+        if len(self._lookups) + len(message.keys) <= LOOKUPS_MAX:
             self._lookups.extend((slot, message.pool, key) for key in message.keys)
-            if self._reading is None:
-                self._reading = run_once("the session lookup", self._read())
+            if self._lookup_task is None:
+                self._lookup_task = run_once("the session lookup", self._answer_lookups())
 
-    async def _read(self) -> None:
+    async def _answer_lookups(self) -> None:
         """Answer the queued lookups, one batch of keys at a time."""
         try:
             while self._lookups:
-                batch = [self._lookups.popleft() for _ in range(min(len(self._lookups), READ_MAX))]
+                batch = [
+                    self._lookups.popleft()
+                    for _ in range(min(len(self._lookups), LOOKUP_BATCH_MAX))
+                ]
                 records = await self._read_records([(pool, key.hex()) for _, pool, key in batch])
                 answers: dict[tuple[int, str], list[tuple[bytes, str, str]]] = {}
                 for (slot, pool, key), record in zip(batch, records, strict=True):
@@ -261,7 +272,7 @@ class SessionSync(Component):
                 for (slot, pool), entries in answers.items():
                     self._publisher.send_to(slot, FoundSessions(pool, tuple(entries)))
         finally:
-            self._reading = None
+            self._lookup_task = None
 
     async def _read_records(
         self, names: Sequence[tuple[str, str]]
@@ -291,7 +302,7 @@ class SessionSync(Component):
 
     async def stop(self) -> None:
         self._save()
-        if self._reading is not None:
-            self._reading.cancel()
+        if self._lookup_task is not None:
+            self._lookup_task.cancel()
         if self._store is not None:
             await self._store.close()

@@ -24,7 +24,7 @@ RECORD_MAX_BYTES = 1024  # longer records are ignored
 
 # Writes records without overwriting newer ones. Beyond the limit, it then removes those that expire
 # first. SET is the first write, because a full Redis refuses only the first write of a script.
-_WRITE = f"""
+_WRITE_SCRIPT = f"""
 local index, limit, last = KEYS[1], tonumber(ARGV[1]), 0
 for position = 2, #KEYS do
     local key, value, ttl_s, at = KEYS[position], unpack(ARGV, position * 3 - 4, position * 3 - 2)
@@ -52,7 +52,7 @@ return 0
 """
 
 # Like MGET, but returns '' for a value of another type, and truncates a value that is too long.
-_READ = f"""
+_READ_SCRIPT = f"""
 local found = {{}}
 for position, key in ipairs(KEYS) do
     local value = redis.pcall('GETRANGE', key, 0, {RECORD_MAX_BYTES - 1})
@@ -63,9 +63,15 @@ return found
 
 
 class SessionRecord(NamedTuple):
-    """The region and the server of a session.
+    """Says which region and server hold a sticky session.
 
-    `key` is a hash in hexadecimal. `at` and `expires` are Unix seconds.
+    Attributes:
+        pool: The pool to which the session belongs.
+        key: A hash of the session's key, in hexadecimal.
+        region: The region that holds the session.
+        server: The id of the server in that region.
+        at: When the session was last renewed, in Unix seconds.
+        expires: When the record expires, in Unix seconds.
     """
 
     pool: str
@@ -77,7 +83,7 @@ class SessionRecord(NamedTuple):
 
 
 class RedisSessions(RedisEndpoint):
-    """The session records in one Redis.
+    """A client that writes and reads the session records in one Redis.
 
     Args:
         url: The URL of the Redis.
@@ -90,15 +96,15 @@ class RedisSessions(RedisEndpoint):
 
     def __init__(self, url: str, signer: Signer, *, records_max: int = SHARED_MAX) -> None:
         super().__init__(url, signer.cluster, TIMEOUT_S)
-        self._index = f"{self._prefix}:{SESSIONS}"
+        self._index_key = f"{self._prefix}:{SESSIONS}"
         self._signer = signer
         self._records_max = records_max
-        self._write = self._client.register_script(_WRITE)
-        self._read = self._client.register_script(_READ)
+        self._write_script = self._client.register_script(_WRITE_SCRIPT)
+        self._read_script = self._client.register_script(_READ_SCRIPT)
 
     async def write(self, records: Sequence[SessionRecord]) -> None:
         """Write a batch in one round trip. Raises StoreUnavailable."""
-        keys = [self._index]
+        keys = [self._index_key]
         arguments = [str(self._records_max).encode()]
         for record in records:
             value = {
@@ -109,10 +115,10 @@ class RedisSessions(RedisEndpoint):
             }
             name = f"{record.pool}:{record.key}"
             ttl_s = max(1, record.expires - record.at)
-            keys.append(f"{self._index}:{name}")
+            keys.append(f"{self._index_key}:{name}")
             signed = self._signer.sign(f"{SESSIONS}:{name}", json.dumps(value).encode())
             arguments += [signed, str(ttl_s).encode(), str(record.at).encode()]
-        await self._with_timeout(self._write(keys, arguments))
+        await self._with_timeout(self._write_script(keys, arguments))
 
     async def read(self, names: Sequence[tuple[str, str]], now: int) -> list[SessionRecord | None]:
         """Read records in one round trip.
@@ -127,13 +133,13 @@ class RedisSessions(RedisEndpoint):
         Raises:
             StoreUnavailable: Redis has failed, or didn't answer in time.
         """
-        keys = [self._index, *(f"{self._index}:{pool}:{key}" for pool, key in names)]
+        keys = [self._index_key, *(f"{self._index_key}:{pool}:{key}" for pool, key in names)]
         return await self._with_timeout(self._read_records(keys, names, now))
 
     async def _read_records(
         self, keys: list[str], names: Sequence[tuple[str, str]], now: int
     ) -> list[SessionRecord | None]:
-        _, *values = await self._read(keys)
+        _, *values = await self._read_script(keys)
         return [
             decode(value, pool, key, self._signer, now)
             for value, (pool, key) in zip(values, names, strict=True)

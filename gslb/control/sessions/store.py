@@ -17,7 +17,7 @@ from gslb.common.tasks import keep_running
 from gslb.control.sessions.records import RedisSessions, SessionRecord
 from gslb.errors import StoreUnavailable
 
-WAITING_MAX = 50_000  # records that wait for one Redis; beyond it the oldest is dropped
+QUEUED_MAX = 50_000  # records that wait for one Redis; beyond it the oldest is dropped
 # The records in one WRITE_INTERVAL_S. More could delay the health reports in the same Redis.
 BATCH_MAX = 200
 WRITE_INTERVAL_S = 0.2
@@ -29,19 +29,25 @@ log = logging.getLogger("gslb.control")
 
 
 class SessionEndpoint:
-    """One Redis, with its write queue and its round-trip time."""
+    """Writes queued session records to one Redis in batches, and measures its round-trip time.
 
-    def __init__(self, redis: RedisSessions, known: Callable[[], Iterable[SessionRecord]]) -> None:
-        """`known` returns the records of all sessions, the newest first."""
+    After each batch, it reads the last record back. If that record is missing, Redis has lost its
+    data, and all sessions are queued again.
+    """
+
+    def __init__(
+        self, redis: RedisSessions, all_records: Callable[[], Iterable[SessionRecord]]
+    ) -> None:
+        """`all_records` returns the records of all sessions of this node, the newest first."""
         self.redis = redis
-        self._all_records = known
+        self._all_records = all_records
         # By pool and key. The last entry is written first.
-        self._waiting: OrderedDict[tuple[str, str], SessionRecord] = OrderedDict()
+        self._write_queue: OrderedDict[tuple[str, str], SessionRecord] = OrderedDict()
         self.round_trip_s = math.inf  # the moving average; infinite while Redis is unavailable
         self._up = True
         # The record that was written last, and until when Redis keeps it.
-        self._last: SessionRecord | None = None
-        self._last_until = 0.0
+        self._last_written: SessionRecord | None = None
+        self._last_written_expires_at = 0.0
         self._restored_at = -math.inf
 
     def add(self, records: Iterable[SessionRecord], *, newest: bool = True) -> None:
@@ -54,17 +60,17 @@ class SessionEndpoint:
         """
         for record in records:
             name = record.pool, record.key
-            if newest or name not in self._waiting:
-                self._waiting[name] = record
-                self._waiting.move_to_end(name, last=newest)
-        while len(self._waiting) > WAITING_MAX:
-            self._waiting.popitem(last=False)
+            if newest or name not in self._write_queue:
+                self._write_queue[name] = record
+                self._write_queue.move_to_end(name, last=newest)
+        while len(self._write_queue) > QUEUED_MAX:
+            self._write_queue.popitem(last=False)
 
     async def run(self) -> None:
         """Write the records, and test the connection, until it is cancelled."""
         tested_at = -math.inf
         while True:
-            if (self._waiting and self._up) or time.monotonic() - tested_at >= TEST_INTERVAL_S:
+            if (self._write_queue and self._up) or time.monotonic() - tested_at >= TEST_INTERVAL_S:
                 tested_at = time.monotonic()
                 await self._exchange()
             await asyncio.sleep(WRITE_INTERVAL_S)
@@ -76,15 +82,16 @@ class SessionEndpoint:
         """
         batch: list[SessionRecord] = []
         try:
-            if self._up and self._waiting:
+            if self._up and self._write_queue:
                 batch = [
-                    self._waiting.popitem()[1] for _ in range(min(len(self._waiting), BATCH_MAX))
+                    self._write_queue.popitem()[1]
+                    for _ in range(min(len(self._write_queue), BATCH_MAX))
                 ]
                 await self.redis.write(batch)
-                self._last = batch[0]
-                self._last_until = time.monotonic() + batch[0].expires - batch[0].at
+                self._last_written = batch[0]
+                self._last_written_expires_at = time.monotonic() + batch[0].expires - batch[0].at
             began = time.monotonic()
-            last = self._last
+            last = self._last_written
             if last is None:
                 records = await self.redis.read((), 0)
             else:
@@ -107,21 +114,29 @@ class SessionEndpoint:
         if not self._up:
             log.info("sessions are recorded again", extra={"redis": self.redis.endpoint})
         self._up = True
-        if last is not None and time.monotonic() < self._last_until and records == [None]:
-            self._last = None  # Redis has lost its data
+        if (
+            last is not None
+            and time.monotonic() < self._last_written_expires_at
+            and records == [None]
+        ):
+            self._last_written = None  # Redis has lost its data
             if time.monotonic() - self._restored_at >= RESTORE_INTERVAL_S:
                 self._restored_at = time.monotonic()
                 self.add(self._all_records(), newest=False)
 
 
 class SessionStore:
-    """The records in all Redis servers of a cluster. Needs a running event loop."""
+    """Replicates session records to all Redis servers of a cluster.
+
+    Creating a store starts a background task for each server, so it needs a running event loop.
+    Call `close` to stop these tasks.
+    """
 
     def __init__(
-        self, endpoints: Sequence[RedisSessions], known: Callable[[], Iterable[SessionRecord]]
+        self, endpoints: Sequence[RedisSessions], all_records: Callable[[], Iterable[SessionRecord]]
     ) -> None:
-        """`known` returns the records of all sessions, the newest first."""
-        self._endpoints = [SessionEndpoint(redis, known) for redis in endpoints]
+        """`all_records` returns the records of all sessions, the newest first."""
+        self._endpoints = [SessionEndpoint(redis, all_records) for redis in endpoints]
         self._tasks = [
             keep_running(f"sessions to {endpoint.redis.endpoint}", endpoint.run)
             for endpoint in self._endpoints

@@ -15,7 +15,14 @@ from gslb.common.tasks import Contained
 from gslb.control.plans.component import Plans
 from gslb.control.sync.models import StoreStatus
 from gslb.control.sync.problems import StoreProblems, duplicate_name
-from gslb.control.sync.store_sync import DUPLICATE_S, INTERVAL_S, MEET_S, StoreSync, open_store
+from gslb.control.sync.store_sync import (
+    DUPLICATE_S,
+    INTERVAL_S,
+    MEET_S,
+    LocalNode,
+    StoreSync,
+    open_store,
+)
 from gslb.control.sync.validation import ReportValidator
 from gslb.model import Plan
 from gslb.model.problems import Problem
@@ -55,18 +62,19 @@ class ReportSync(Component):
         self.signer = Signer(
             config.cluster, config.secrets.cluster, required=config.state.require_signatures
         )
-        self.sync = StoreSync(
-            open_store(config.state.redis, self.signer),
-            self.signer,
-            kind="view" if context.role == "edge" else "region",
-            node=context.node,
+        stores = open_store(config.state.redis, self.signer)
+        node = LocalNode(
+            name=context.node,
+            report_kind="view" if context.role == "edge" else "region",
             incarnation=context.directory.raise_incarnation(),
-            payload=self._report,
+            build_payload=self._report,
             on_reports=self._receive,
-            clock=time.monotonic,
-            interval_s=INTERVAL_S if config.state.redis else STANDALONE_INTERVAL_S,
             raise_incarnation=context.directory.raise_incarnation,
             now_ms=context.now_ms,
+        )
+        interval_s = INTERVAL_S if config.state.redis else STANDALONE_INTERVAL_S
+        self.sync = StoreSync(
+            stores, self.signer, node, clock=time.monotonic, interval_s=interval_s
         )
         self._validator = ReportValidator(DECLARED_FIELDS)
 

@@ -1,9 +1,13 @@
 """Publishes this node's report to the shared store, and reads those of the other nodes.
 
-Each endpoint has its own loop, so a frozen endpoint doesn't delay the others, and any one of them
-is enough. A report can arrive through several endpoints. The components get it once, and never an
-older one after it. If signatures are required, only reports count that are provably new
-(store/replay.py).
+Nodes never contact each other to share their state. Each one writes a report to the store, and
+polls the store for the reports of the others. A node whose report has changed also sends a "hint",
+a notification that makes the others poll at once.
+
+The store may have several endpoints, and any one of them is enough. Each endpoint has its own loop,
+so a frozen endpoint doesn't delay the others. The same report can therefore arrive several times.
+It is delivered only once, and never after a newer report of the same node. If signatures are
+required, a report is delivered only if it is provably not a replay (store/replay.py).
 """
 
 from __future__ import annotations
@@ -31,27 +35,40 @@ from gslb.store.signatures import Signer
 from gslb.store.store import KINDS, NUMBER_MAX, Order, Report, Store
 from gslb.store.unreachable_nodes import UnreachableNodes
 
+# The default time between two rounds. In a round, a node publishes its report and reads all others.
 INTERVAL_S = 0.5
+# The store deletes a report that hasn't been renewed for this time.
 REPORT_TTL_S = 15.0
-MEET_S = 5.0  # this long after its start, control has the reports of the other nodes
-EXCHANGE_MAX_S = 2.0  # a whole round; the store's own timeouts are shorter
-READ_MAX_S = 0.4  # the time for the reports of one kind in a round
+# This long after its start, the control process has received the reports of the other nodes.
+MEET_S = 5.0
+# The timeout of a whole round. The store's own timeouts are shorter.
+EXCHANGE_MAX_S = 2.0
+# The time that a round may spend on reading the reports of one kind.
+READ_MAX_S = 0.4
+# The longest delay between two attempts to reach an endpoint that is down.
 BACKOFF_MAX_S = 1.0
-HINTS_APART_S = 0.05  # the minimum time between two rounds, however many hints arrive
-LISTEN_AGAIN_S = 1.0
+# The minimum time between two rounds, however many hints arrive.
+ROUND_GAP_MIN_S = 0.05
+# The delay before subscribing to hints again after the subscription has ended.
+RESUBSCRIBE_DELAY_S = 1.0
+# The timeout for publishing the last report of a node that stops.
 FAREWELL_MAX_S = 0.5
 # The TTL of a stopping node's last report: long enough for all nodes to read it, and short enough
 # that none considers the node unreachable (see UnreachableNodes).
 FAREWELL_TTL_S = 3.0
 ENDPOINTS_MAX = 64
-SENDERS_MAX = 4096  # senders whose last report is remembered
+# The number of senders whose last report is remembered.
+SENDERS_MAX = 4096
 # For this share of an interval, all endpoints get the same report, so that other nodes verify its
 # signature only once.
-SAME_REPORT = 0.9
+REPORT_REUSE_RATIO = 0.9
 # Keeps a host with the key of one region from crowding out the nodes of other regions.
 NODES_OF_REGION_MAX = 64
-FULL_S = 60.0  # a store that had no room for a report counts as full for this time
-UNSIGNED_S = 60.0  # a node whose report had no valid signature is listed for this time
+# A store that had no room for a report is shown as full for this time.
+STORE_FULL_S = 60.0
+# A node whose report had no valid signature is listed in the status for this time.
+UNSIGNED_S = 60.0
+# The length, in characters, to which the text of an unexpected error is cut.
 REASON_MAX = 200
 # If the store has a newer report of this node twice within this time, another node uses its name.
 DUPLICATE_S = 60.0
@@ -76,91 +93,124 @@ def open_store(urls: Sequence[str], signer: Signer) -> tuple[Store, ...]:
 
 @dataclass(slots=True)
 class StoreEndpoint:
-    """One endpoint of the shared store, and its health."""
+    """One endpoint of the shared store, and its health.
+
+    Attributes:
+        store: The client for this endpoint.
+        up: Whether the last round has succeeded; None before the first round.
+        reason: Why the endpoint is down; "" if it is up.
+        responded_at: When the last successful round ended, on the monotonic clock.
+        round_trip_s: The duration of that round.
+        failures: The total number of rounds that have failed.
+        wakeup: Set to start the next round early.
+        published_fingerprint: Identifies the content of the report that was last published here.
+    """
 
     store: Store
-    up: bool | None = None  # None: not tried yet
+    up: bool | None = None
     reason: str = "not connected yet"
     responded_at: float | None = None
     round_trip_s: float = 0.0
     failures: int = 0
-    hinted: asyncio.Event = field(default_factory=asyncio.Event)
-    published: str = ""  # the payload that was published last
+    wakeup: asyncio.Event = field(default_factory=asyncio.Event)
+    published_fingerprint: str = ""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LocalNode:
+    """Describes the local node to StoreSync: its identity, and the callbacks for its reports.
+
+    Attributes:
+        name: The name under which the node's report is published.
+        report_kind: "view" for an edge, or "region" for a region node.
+        incarnation: The number with which the reports start. It increases with every restart, so
+            that the reports of a new process rank above those of the previous one.
+        build_payload: Returns the content of the node's next report.
+        on_reports: Called with a kind of report, a batch of new reports of this kind, and the time.
+        raise_incarnation: Saves and returns an incarnation that is greater than its argument. It
+            is called if the store has a newer report of this node than this process has made,
+            which happens if the state directory was lost.
+        now_ms: Returns the time, in milliseconds, on the clock that the node's reports refer to.
+    """
+
+    name: str
+    report_kind: str
+    incarnation: int
+    build_payload: Callable[[], Mapping[str, object]]
+    on_reports: Callable[[str, tuple[Report, ...], float], None]
+    raise_incarnation: Callable[[int], int] = lambda incarnation: incarnation + 1
+    now_ms: Callable[[], int] = lambda: int(time.time() * 1000)
 
 
 class StoreSync:
-    """Exchanges reports with every endpoint, once in `interval_s`.
+    """Keeps a node in sync with the rest of the cluster through the shared store.
+
+    Start `run` as a task. It publishes the node's report at regular intervals, and passes new
+    reports to the node's `on_reports` callback. Call `hurry` when the others should learn of a
+    change at once. To shut down, cancel the task and then call `close`.
+
+    A failure of the store is never raised to the caller. It is logged, retried, and shown in the
+    result of `endpoints`.
+
+    Args:
+        stores: A client for each endpoint of the store. See `open_store`.
+        signer: Holds the keys that decide whose reports are accepted.
+        node: The node on whose behalf reports are exchanged.
+        clock: Returns the time in seconds on a monotonic clock.
+        interval_s: The time between two rounds, unless a hint arrives earlier.
 
     Attributes:
+        incarnation: The incarnation in this node's current reports.
+        wall_clock: Returns the Unix time that the other nodes compare with their clocks.
+        replays: Tells new reports from replayed ones.
+        lost: Tracks the nodes that have stopped reporting.
         duplicate_at: When another node was last found to use this node's name.
     """
 
-    def __init__(  # noqa: PLR0913 - nearly all are keywords
+    def __init__(
         self,
         stores: Sequence[Store],
         signer: Signer,
+        node: LocalNode,
         *,
-        kind: str,
-        node: str,
-        incarnation: int,
-        payload: Callable[[], Mapping[str, object]],
-        on_reports: Callable[[str, tuple[Report, ...], float], None],
         clock: Callable[[], float],
         interval_s: float = INTERVAL_S,
-        raise_incarnation: Callable[[int], int] | None = None,
-        now_ms: Callable[[], int] = lambda: int(time.time() * 1000),
     ) -> None:
-        """Prepare the exchange; `run` starts it.
-
-        Args:
-            stores: The endpoints.
-            signer: Decides whose reports count.
-            kind: The kind of this node's report.
-            node: The name of this node.
-            incarnation: Its incarnation.
-            payload: Returns what to publish.
-            on_reports: Is called with a kind, a batch of new reports of this kind, and the time.
-            clock: Returns monotonic seconds.
-            interval_s: The time between two rounds without a hint.
-            raise_incarnation: Saves and returns an incarnation greater than its argument. It is
-                called if the store has a newer report of this node than this process has made,
-                which happens if the state directory was lost.
-            now_ms: The clock for the times in this node's reports.
-        """
-        self.incarnation = incarnation
         self._endpoints = tuple(StoreEndpoint(store) for store in stores)
         self._signer = signer
-        self._kind = kind
         self._node = node
-        self._payload = payload
-        self._on_reports = on_reports
         self._clock = clock
         self._interval_s = interval_s
-        self._raise_incarnation = raise_incarnation or (lambda at_least: at_least + 1)
+
+        self.incarnation = node.incarnation
         self.wall_clock = time.time
-        self._now_ms = now_ms
         self.replays = ReplayGuard(lambda: secrets.token_hex(6))
         self.lost = UnreachableNodes(REPORT_TTL_S)
 
-        # This node's last report, a text that changes with its content, and when it was made.
+        # This node's last report, the fingerprint of its content, and the time when it was made.
         self._report: Report | None = None
-        self._content = ""
+        self._report_fingerprint = ""
         self._reported_at = 0.0
         self._sequence = itertools.count(1)
-        self._raised_at = -math.inf  # when the store last had a newer report of this node
+        # When the store was last found to have a newer report under this node's name.
+        self._incarnation_raised_at = -math.inf
         self.duplicate_at = -math.inf
 
-        # By region and node: when its last report arrived.
-        self._nodes: dict[str, dict[str, float]] = {}
-        # By kind, node and `signed`: the order of the last report.
-        self._orders: dict[tuple[str, str, bool], Order] = {}
+        # For each region, maps the names of its nodes to the arrival time of their last report.
+        self._last_seen_by_region: dict[str, dict[str, float]] = {}
+        # Maps (kind, node, signed) to the (incarnation, sequence number) of the last report that
+        # was delivered. The sender that has been silent for the longest time comes first.
+        self._last_orders: dict[tuple[str, str, bool], Order] = {}
 
     async def run(self) -> None:
-        """Run until cancelled, even if the store is unreachable."""
+        """Exchange reports with all endpoints until this coroutine is cancelled.
+
+        It keeps running while the store is unreachable.
+        """
         tasks = [
             keep_running(f"{name} {endpoint.store.endpoint}", partial(work, endpoint))
             for endpoint in self._endpoints
-            for name, work in (("reports to", self._poll), ("hints from", self._listen))
+            for name, work in (("reports to", self._poll), ("hints from", self._listen_for_hints))
         ]
         try:
             await asyncio.wait(tasks)
@@ -177,117 +227,157 @@ class StoreSync:
                 async with asyncio.timeout(EXCHANGE_MAX_S):
                     await self._exchange(endpoint)
             except TimeoutError:
-                self._failed(endpoint, f"no response within {EXCHANGE_MAX_S:g} s")
+                self._record_failure(endpoint, f"no response within {EXCHANGE_MAX_S:g} s")
             except StateError as error:
-                self._failed(endpoint, str(error))
+                self._record_failure(endpoint, str(error))
             except Exception as error:
                 log.debug("an exchange with %s failed", endpoint.store.endpoint, exc_info=error)
-                self._failed(endpoint, f"a report can't be used: {error!r}"[:REASON_MAX])
+                self._record_failure(endpoint, f"a report can't be used: {error!r}"[:REASON_MAX])
             else:
-                self._succeeded(endpoint, started)
+                self._record_success(endpoint, started)
             pause_s = self._interval_s if endpoint.up else min(pause_s * 2, BACKOFF_MAX_S)
-            await asyncio.sleep(min(pause_s, HINTS_APART_S))
-            left_s = pause_s - (self._clock() - started)
+            await asyncio.sleep(min(pause_s, ROUND_GAP_MIN_S))
+            remaining_s = pause_s - (self._clock() - started)
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(max(0.0, left_s)):
-                    await endpoint.hinted.wait()
-            endpoint.hinted.clear()
+                async with asyncio.timeout(max(0.0, remaining_s)):
+                    await endpoint.wakeup.wait()
+            endpoint.wakeup.clear()
 
     def hurry(self) -> None:
-        """Publish a changed payload at once. Rounds still stay HINTS_APART_S apart."""
+        """Start the next round early, so that a changed report is published at once.
+
+        It is safe to call this often, because rounds always stay ROUND_GAP_MIN_S apart.
+        """
         for endpoint in self._endpoints:
             if endpoint.up:
-                endpoint.hinted.set()
+                endpoint.wakeup.set()
 
-    async def _listen(self, endpoint: StoreEndpoint) -> None:
-        """Wake `_poll` when a node sends a hint. If one is lost, the next poll is soon enough."""
+    async def _listen_for_hints(self, endpoint: StoreEndpoint) -> None:
+        """Start a round whenever another node announces that its report has changed.
+
+        A lost hint does no harm: the next regular round reads the report anyway.
+        """
         while True:
             with contextlib.suppress(StateError):
                 async for _ in endpoint.store.hints():
-                    endpoint.hinted.set()
-            await asyncio.sleep(LISTEN_AGAIN_S)
+                    endpoint.wakeup.set()
+            await asyncio.sleep(RESUBSCRIBE_DELAY_S)
 
     async def _exchange(self, endpoint: StoreEndpoint) -> None:
-        """Do one round: publish, send a hint if the payload has changed, and read all reports."""
+        """Run one round with an endpoint: publish this node's report, and read all reports.
+
+        If the content of the report has changed, the other nodes also get a hint.
+        """
         store = endpoint.store
-        report, content = self._make_report()
+        report, fingerprint = self._make_report()
         stored_order = await store.publish(report, REPORT_TTL_S)
-        if content != endpoint.published:
-            endpoint.published = content
+        if fingerprint != endpoint.published_fingerprint:
+            endpoint.published_fingerprint = fingerprint
             await store.hint()
-        if stored_order > report.order and stored_order[0] >= self.incarnation:
-            await self._become_newest(store, stored_order[0])
+        stored_incarnation, _ = stored_order
+        if stored_order > report.order and stored_incarnation >= self.incarnation:
+            await self._supersede_stored_report(store, stored_incarnation)
         for kind in KINDS:
-            await self._read(store, kind)
+            await self._read_reports(store, kind)
         if self.replays.hurry:
-            endpoint.hinted.set()
+            endpoint.wakeup.set()
 
     def _make_report(self) -> tuple[Report, str]:
-        """Return this node's report, and a text that changes whenever others should read it."""
+        """Build this node's report, or reuse the last one if it is recent and unchanged.
+
+        Returns:
+            The report, and a fingerprint of its content. The fingerprint changes whenever the other
+            nodes should read the report again.
+        """
         now = self._clock()
-        payload = self._payload()
-        freshness = self.replays.freshness(now, self.wall_clock(), self._now_ms())
-        content = repr((self.incarnation, payload, freshness.challenge, freshness.answers))
-        is_old = now - self._reported_at >= SAME_REPORT * self._interval_s
-        if self._report is None or content != self._content or is_old:
-            self._content = content
+        payload = self._node.build_payload()
+        freshness = self.replays.freshness(now, self.wall_clock(), self._node.now_ms())
+        fingerprint = repr((self.incarnation, payload, freshness.challenge, freshness.answers))
+        is_old = now - self._reported_at >= REPORT_REUSE_RATIO * self._interval_s
+        if self._report is None or fingerprint != self._report_fingerprint or is_old:
+            self._report_fingerprint = fingerprint
             self._reported_at = now
             payload = {**payload, FRESHNESS.name: json_fields(freshness)}
             self._report = Report(
-                self._kind, self._node, self.incarnation, next(self._sequence), payload
+                self._node.report_kind,
+                self._node.name,
+                self.incarnation,
+                next(self._sequence),
+                payload,
             )
-        return self._report, content
+        return self._report, fingerprint
 
-    async def _read(self, store: Store, kind: str) -> None:
-        """Pass on the reports of a kind for up to READ_MAX_S. The next round reads the rest."""
+    async def _read_reports(self, store: Store, kind: str) -> None:
+        """Read the reports of one kind, and pass the new ones to the node's callback.
+
+        Reading stops after READ_MAX_S. The next round then reads the remaining reports.
+        """
         began = self._clock()
-        present: set[str] = set()
+        reporting_nodes: set[str] = set()
         async with contextlib.aclosing(store.read(kind)) as batches:
             async for reports in batches:
                 batch_began = self._clock()
-                present.update(report.node for report in reports)
-                self._on_reports(kind, self._new(reports, store), batch_began)
+                reporting_nodes.update(report.node for report in reports)
+                self._node.on_reports(kind, self._accept_reports(reports, store), batch_began)
                 if self._clock() - began > READ_MAX_S:
                     return
-                # Many large reports may take at most half of control's time.
+                # Pause for as long as the batch took, so that many large reports can't use more
+                # than half of the control process's time.
                 await asyncio.sleep(self._clock() - batch_began)
-        self.lost.compare(kind, present, self._clock())
+        self.lost.compare(kind, reporting_nodes, self._clock())
 
-    def _new(self, reports: Sequence[Report], store: Store) -> tuple[Report, ...]:
-        """Return the reports that are new, with only what their senders are authorized to send."""
+    def _accept_reports(self, reports: Sequence[Report], store: Store) -> tuple[Report, ...]:
+        """Return the reports that should be delivered to the node.
+
+        Duplicates, outdated reports and replays are dropped. From the remaining reports, the fields
+        that their sender isn't authorized to send are removed.
+        """
         now = self._clock()
         senders = self._signer.senders
         accepted = []
         for report in reports:
-            if senders.keys and report.kind == "region" and not self._has_room(report.node, now):
+            if (
+                senders.keys
+                and report.kind == "region"
+                and not self._admit_region_node(report.node, now)
+            ):
                 store.ignored["unlisted"] += 1
                 continue
-            is_new = report.node == self._node or self.replays.accept(report, now)
-            if is_new and report.node != self._node:
+            is_own = report.node == self._node.name
+            is_new = is_own or self.replays.accept(report, now)
+            if is_new and not is_own:
                 self.lost.record(report.kind, report.node, now)
             if is_new is False and self._signer.required:
                 store.ignored["unproven"] += 1
-            elif self._is_newer(report):
+            elif self._record_if_newest(report):
                 payload = senders.authorized(report.kind, report.node, report.payload)
                 accepted.append(replace(report, payload=payload))
         return tuple(accepted)
 
-    def _is_newer(self, report: Report) -> bool:
-        """Whether a report is its node's newest so far. A restart raises the incarnation."""
+    def _record_if_newest(self, report: Report) -> bool:
+        """Record a report if it is the newest one of its sender, and return whether it is.
+
+        Reports are ordered by incarnation first, so a node that has restarted can count its
+        sequence numbers from 1 again.
+        """
         # `signed` is part of the key, so that forged reports can't keep out signed ones.
         key = report.kind, report.node, report.signed
-        last_order = self._orders.get(key)
+        last_order = self._last_orders.get(key)
         if last_order is not None and report.order <= last_order:
             return False
-        self._orders.pop(key, None)  # keeps the nodes in the order of their last reports
-        if len(self._orders) >= SENDERS_MAX:
-            del self._orders[next(iter(self._orders))]
-        self._orders[key] = report.order
+        self._last_orders.pop(key, None)  # keeps the nodes in the order of their last reports
+        if len(self._last_orders) >= SENDERS_MAX:
+            del self._last_orders[next(iter(self._last_orders))]
+        self._last_orders[key] = report.order
         return True
 
-    def _has_room(self, node: str, now: float) -> bool:
-        """Whether a node is among the first NODES_OF_REGION_MAX live nodes of its region."""
-        nodes = self._nodes.setdefault(NodeId.parse(node).name, {})
+    def _admit_region_node(self, node: str, now: float) -> bool:
+        """Record that a region node has reported, and return whether its region has room for it.
+
+        A region has room for NODES_OF_REGION_MAX nodes. A node that has been silent for
+        REPORT_TTL_S gives up its slot.
+        """
+        nodes = self._last_seen_by_region.setdefault(NodeId.parse(node).name, {})
         if node not in nodes and len(nodes) >= NODES_OF_REGION_MAX:
             for other, received_at in list(nodes.items()):
                 if now - received_at > REPORT_TTL_S:
@@ -297,27 +387,33 @@ class StoreSync:
         nodes[node] = now
         return True
 
-    async def _become_newest(self, store: Store, incarnation: int) -> None:
-        """Raise the incarnation above that of a newer report of this node in the store."""
+    async def _supersede_stored_report(self, store: Store, incarnation: int) -> None:
+        """Recover after finding a report in the store that is newer than this node's own.
+
+        The store doesn't accept older reports, so the node continues with an incarnation above
+        `incarnation`, which is that of the stored report. If this happens twice within DUPLICATE_S,
+        another running node has the same name.
+        """
         if incarnation >= NUMBER_MAX:  # there is no greater number, and real nodes never reach it
-            await store.remove(self._kind, self._node)
+            await store.remove(self._node.report_kind, self._node.name)
             return
-        self.incarnation = self._raise_incarnation(incarnation)
+        self.incarnation = self._node.raise_incarnation(incarnation)
         now = self._clock()
-        if now - self._raised_at < DUPLICATE_S:
+        if now - self._incarnation_raised_at < DUPLICATE_S:
             self.duplicate_at = now
-        self._raised_at = now
+        self._incarnation_raised_at = now
         if self.duplicate_at == now:
-            return  # it is reported as a problem instead
+            return  # the duplicate name is reported as a problem instead
         log.warning(
             "%s had a newer report of %s than this process; the incarnation is raised to %d",
             store.endpoint,
-            self._node,
+            self._node.name,
             self.incarnation,
             extra={"reason": "the state directory was lost, or two nodes have this name"},
         )
 
-    def _failed(self, endpoint: StoreEndpoint, reason: str) -> None:
+    def _record_failure(self, endpoint: StoreEndpoint, reason: str) -> None:
+        """Mark an endpoint as down, and log an event unless it was down already."""
         if endpoint.up is not False:
             text = "the shared store can't be used; continuing without it"
             emit(log, "store", endpoint.store.endpoint, "down", text, reason=reason)
@@ -325,7 +421,8 @@ class StoreSync:
         endpoint.reason = reason
         endpoint.failures += 1
 
-    def _succeeded(self, endpoint: StoreEndpoint, started: float) -> None:
+    def _record_success(self, endpoint: StoreEndpoint, started: float) -> None:
+        """Mark an endpoint as up after a round that began at the time `started`."""
         if endpoint.up is False:
             text = f"the shared store {endpoint.store.endpoint} is available again"
             emit(log, "store", endpoint.store.endpoint, "up", text)
@@ -347,29 +444,34 @@ class StoreSync:
     def endpoints(self) -> list[StoreEndpointStatus]:
         """Return the health of each endpoint, for `/status` and the metrics."""
         now = self._clock()
-        return [_describe(endpoint, now) for endpoint in self._endpoints]
+        return [_endpoint_status(endpoint, now) for endpoint in self._endpoints]
 
     async def close(self, *, farewell: bool = True) -> None:
         """Close all connections within a limited time, after `run` was cancelled.
 
         Args:
-            farewell: First publish a last report, which says that this node stops and expires soon.
+            farewell: Whether to publish a last report first. It announces that this node is
+                stopping, and expires after FAREWELL_TTL_S.
         """
 
-        async def leave(endpoint: StoreEndpoint) -> None:
+        async def close_endpoint(endpoint: StoreEndpoint) -> None:
             with contextlib.suppress(StoreUnavailable, TimeoutError):
                 async with asyncio.timeout(FAREWELL_MAX_S):
                     if endpoint.up and farewell:
-                        await endpoint.store.publish(self._make_report()[0], FAREWELL_TTL_S)
+                        report, _ = self._make_report()
+                        await endpoint.store.publish(report, FAREWELL_TTL_S)
                         await endpoint.store.hint()
             await endpoint.store.close()
 
-        await asyncio.gather(*(leave(endpoint) for endpoint in self._endpoints))
+        await asyncio.gather(*(close_endpoint(endpoint) for endpoint in self._endpoints))
 
 
-def _describe(endpoint: StoreEndpoint, now: float) -> StoreEndpointStatus:
+def _endpoint_status(endpoint: StoreEndpoint, now: float) -> StoreEndpointStatus:
     store = endpoint.store
     age_s = None if endpoint.responded_at is None else round(now - endpoint.responded_at, 3)
+    unsigned_nodes = [
+        node for node, received_at in store.unsigned.items() if now - received_at < UNSIGNED_S
+    ]
     return StoreEndpointStatus(
         endpoint=store.endpoint,
         kind=store.kind,
@@ -378,7 +480,7 @@ def _describe(endpoint: StoreEndpoint, now: float) -> StoreEndpointStatus:
         age_s=age_s,
         round_trip_s=round(endpoint.round_trip_s, 6),
         failures=endpoint.failures,
-        full=now - store.full_at < FULL_S,
+        full=now - store.full_at < STORE_FULL_S,
         ignored=dict(store.ignored),
-        unsigned=sorted(node for node, at in store.unsigned.items() if now - at < UNSIGNED_S),
+        unsigned=sorted(unsigned_nodes),
     )

@@ -55,13 +55,15 @@ from gslb.runtime.shared_memory import DNS, STATUS_NUMBER
 from gslb.runtime.sockets import expand_wildcards
 from gslb.store.store import Report
 
-PATIENCE_S = 5.0  # an update is answered within this time after its turn: clients wait longer
-POLL_S = 0.005
+# An update that isn't served everywhere within this time after it was applied gets SERVFAIL.
+# Clients wait longer than that.
+PATIENCE_S = 5.0
+POLL_S = 0.005  # how often an update checks whether the workers serve it
 RECHECK_S = 0.25  # how often an update checks whether the edge that it waits for is still alive
 RESEND_S = 0.25  # between the tries to send an answer to a worker that is behind
 RESENDS_MAX = 40
 KNOWN_MAX = 10_000  # updates that are remembered, so that none is applied twice
-TASKS_MAX = 5000
+TASKS_MAX = 5000  # with this many tasks running, new updates get SERVFAIL
 RETRY_TASKS_MAX = 1000  # no forwarding is retried with more tasks, so new updates have room
 FORWARD_S = 250.0  # how long forwarding is retried; signatures are valid for 300 s
 FORWARD_INTERVAL_S = 5.0
@@ -71,10 +73,13 @@ EDGES_MAX = 64
 log = logging.getLogger("gslb.updates")
 
 
-class _Unread(NamedTuple):
+class _UnmergedReport(NamedTuple):
     """The records in an edge's latest report, which are not merged yet.
 
-    `then_ms` and `now_ms` are the same moment, on that edge's clock and on ours.
+    Attributes:
+        packed: The records, still encoded.
+        then_ms: When the report was sent, on the clock of that edge.
+        now_ms: The same moment on the clock of this node.
     """
 
     packed: PackedRecords
@@ -83,7 +88,15 @@ class _Unread(NamedTuple):
 
 
 class UpdateControl(Component):
-    """This edge's copy of the dynamic records, and of the serials of all zones."""
+    """Maintains this edge's copy of the dynamic DNS records, and the serials of all zones.
+
+    A worker verifies the signature of an UPDATE message, and relays it to this component. The
+    update is queued, applied in a batch and saved. The worker gets its answer once all workers and
+    all other live edges serve the change. Changes made at other edges arrive in their reports.
+
+    The evaluator calls `observe` and `zones` for each new Status, which carries the records to the
+    workers.
+    """
 
     def __init__(
         self,
@@ -115,35 +128,38 @@ class UpdateControl(Component):
         self._started_at = time.monotonic()
         self._records = DynamicRecords(context.node)
         self._serials = ZoneSerials()
-        self._numbered_zones: Mapping[str, Zone] = {}  # their serials are assigned here
+        # The zones whose serials this component assigns.
+        self._numbered_zones: Mapping[str, Zone] = {}
         self._views = SecondaryViews(Plan("", 0, {}, {}, {}))
         self._damper = Damper(TransferInputs())
         self._agreement = Agreement(context.node, int(context.unix_s()))
-        # Edges whose disputed addresses were logged since the last Plan.
-        self._disputed: set[str] = set()
+        # The edges whose disputed addresses have been logged since the last Plan.
+        self._disputing_edges: set[str] = set()
         self._has_logged_unreported = False  # since the last Plan
-        self._looked_up: set[str] = set()  # host names
-        self._zones: dict[str, ZoneUpdates] = {}
-        self._expires_ms = math.inf
+        self._resolved_names: set[str] = set()  # host names that have been looked up
+        self._zones: dict[str, ZoneUpdates] = {}  # what the workers should serve
+        self._zones_expire_ms = math.inf  # when `_zones` must be rebuilt
         self._edges = EdgeReports()
-        self._unread: dict[str, _Unread] = {}  # by edge
+        self._unmerged_reports: dict[str, _UnmergedReport] = {}  # by edge
         self._report = PackedRecords("")  # the records that all workers serve
-        self._unreachable: set[tuple[str, int]] = set()  # edges that didn't answer when forwarding
-        self._changed = asyncio.Event()  # `_report` is older than the records
+        # The edges that didn't answer a forwarded update, as (host, port).
+        self._unreachable_edges: set[tuple[str, int]] = set()
+        self._report_outdated = asyncio.Event()  # `_report` is older than the records
         self._merged = asyncio.Event()  # wakes the updates that wait for other edges
-        self._polling = asyncio.Lock()  # of all updates that wait for the workers, one polls
+        # Of all updates that wait for the workers, only the holder of this lock polls.
+        self._poll_lock = asyncio.Lock()
         self._reader = UpdateReader(Plan("", 0, {}, {}, {}))
         self._keys: Mapping[str, Sequence[UpdateKey]] = {}  # by zone
-        # By MAC, the source and the RCODE of recent updates.
-        self._known: dict[bytes, tuple[str, asyncio.Future[int]]] = {}
+        # Maps the MAC of each recent update to its source address and the future for its RCODE.
+        self._recent_updates: dict[bytes, tuple[str, asyncio.Future[int]]] = {}
         self._tasks: set[asyncio.Task[None]] = set()
         self._queue = UpdateQueue(self._commit)
 
     async def prepare(self) -> None:
         """Restore the records from before a restart, and subscribe to the workers' messages."""
         self._context.directory.restore("dns-updates", self._restore)
-        self._publisher.on(DnsUpdate, self._take)
-        self._publisher.on(LostUpdates, self._lost)
+        self._publisher.on(DnsUpdate, self._receive_update)
+        self._publisher.on(LostUpdates, self._receive_lost_updates)
 
     def _restore(self, document: JsonObject) -> None:
         saved = from_json(SavedZones, document)
@@ -151,8 +167,8 @@ class UpdateControl(Component):
         self._records.restore(saved.records, *self._context.clock.resume(document))
         self._damper = Damper(decode(saved.transfer_inputs))
         self._agreement.offer(self._damper.inputs, is_isolated=False)
-        self._renew()
-        self._changed.set()
+        self._rebuild_zones()
+        self._report_outdated.set()
 
     def configure(self, plan: Plan) -> None:
         self._reader = UpdateReader(plan)
@@ -161,12 +177,12 @@ class UpdateControl(Component):
         self._views = SecondaryViews(plan)
         self._damper.hurry()
         self._agreement.regions = plan.regions
-        self._disputed.clear()
+        self._disputing_edges.clear()
         self._has_logged_unreported = False
         self._numbered_zones = plan.zones if self._plans.config.state.redis else self._views.zones
         edges = sorted({*self._plans.config.edges, self._context.node})
         self._serials.position = edges.index(self._context.node), len(edges)
-        self._expires_ms = 0  # the next Status has the serials of the new zones
+        self._zones_expire_ms = 0  # the next Status has the serials of the new zones
 
     def has_serials(self) -> bool:
         """Whether the serials of all zones are known, from disk or from another edge.
@@ -201,25 +217,31 @@ class UpdateControl(Component):
         is_new = self._agreement.offer(self._damper.inputs, is_isolated=is_isolated)
         self._log_unreported()
         has_lost_edge = self._agreement.expire(now) | self._serials.expire(now)
-        before = self._looked_up
-        self._looked_up = {name for name, resolved in names.items() if resolved.was_looked_up}
-        if is_new or has_lost_edge or self._looked_up != before:
-            self._renew(save=is_new)
+        before = self._resolved_names
+        self._resolved_names = {name for name, resolved in names.items() if resolved.was_looked_up}
+        if is_new or has_lost_edge or self._resolved_names != before:
+            self._rebuild_zones(save=is_new)
             self._report_soon()
 
     def zones(self) -> Mapping[str, ZoneUpdates]:
         """Return what the workers should serve. It is the same object until it changes."""
-        if self._context.now_ms() >= self._expires_ms:
-            self._renew()
+        if self._context.now_ms() >= self._zones_expire_ms:
+            self._rebuild_zones()
         return self._zones
 
-    def _renew(self, *, save: bool = False) -> bool:
-        """Recompute what to serve. Returns False if it had to be saved, and that failed."""
+    def _rebuild_zones(self, *, save: bool = False) -> bool:
+        """Recompute the records and serials that the workers should serve.
+
+        The state is saved if `save` is true, or if a serial has changed.
+
+        Returns:
+            False if the state had to be saved and that failed; otherwise True.
+        """
         now_ms = self._context.now_ms()
         self._records.purge(now_ms)
-        zones, self._expires_ms = self._records.zones(now_ms)
+        zones, self._zones_expire_ms = self._records.zones(now_ms)
         if self._views.zones:
-            zones = self._views.add_to(zones, self._agreement.agreed(), self._looked_up)
+            zones = self._views.add_to(zones, self._agreement.agreed(), self._resolved_names)
         if self._numbered_zones:
             numbered, is_new = self._serials.number(
                 self._numbered_zones, zones, int(self._context.unix_s())
@@ -232,17 +254,20 @@ class UpdateControl(Component):
 
     # Updates
 
-    def _take(self, slot: int, update: DnsUpdate) -> None:
+    def _receive_update(self, slot: int, update: DnsUpdate) -> None:
         """Handle an update that a worker has verified. The worker limits the rate of each key."""
         if len(self._tasks) < TASKS_MAX:
-            self._start(self._answer(slot, update))
+            self._start_task(self._process_update(slot, update))
         else:
             self._send_answer(slot, DnsUpdateAnswer(update.mac, update.is_forwarded, SERVFAIL))
 
     def _send_answer(self, slot: int, answer: DnsUpdateAnswer) -> None:
-        """Send an answer to a worker. One that lacks the latest Status gets it later."""
+        """Send an answer to the worker in `slot`.
+
+        A worker that lacks the latest Status can't get it yet, so it is sent again later.
+        """
         if not self._publisher.send_to(slot, answer) and slot in self._publisher.slots:
-            self._start(self._resend_answer(slot, answer))
+            self._start_task(self._resend_answer(slot, answer))
 
     async def _resend_answer(self, slot: int, answer: DnsUpdateAnswer) -> None:
         for _ in range(RESENDS_MAX):
@@ -250,12 +275,13 @@ class UpdateControl(Component):
             if self._publisher.send_to(slot, answer):
                 return
 
-    def _start(self, work: Coroutine[Any, Any, None]) -> None:
+    def _start_task(self, work: Coroutine[Any, Any, None]) -> None:
         task = run_once("a dynamic update", work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    async def _answer(self, slot: int, update: DnsUpdate) -> None:
+    async def _process_update(self, slot: int, update: DnsUpdate) -> None:
+        """Apply an update, and send the result to the worker that has relayed it."""
         result = SERVFAIL
         reason = ""
         try:
@@ -268,18 +294,21 @@ class UpdateControl(Component):
                 slot, DnsUpdateAnswer(update.mac, update.is_forwarded, result, reason)
             )
 
-    def _lost(self, _: int, lost: LostUpdates) -> None:
-        """Remember to refuse updates that may have crashed the previous control process."""
+    def _receive_lost_updates(self, _: int, lost: LostUpdates) -> None:
+        """Mark updates as failed that may have crashed the previous control process.
+
+        If a client repeats one of them, it gets SERVFAIL, and the update isn't applied again.
+        """
         for mac, source in lost.sources.items():
-            if mac not in self._known:
+            if mac not in self._recent_updates:
                 self._remember(mac, source).set_result(SERVFAIL)
 
     def _remember(self, mac: bytes, source: str) -> asyncio.Future[int]:
         """Record the first source of an update, and return the future for its RCODE."""
-        if len(self._known) >= KNOWN_MAX:
-            del self._known[next(iter(self._known))]
+        if len(self._recent_updates) >= KNOWN_MAX:
+            del self._recent_updates[next(iter(self._recent_updates))]
         result = asyncio.get_running_loop().create_future()
-        self._known[mac] = source, result
+        self._recent_updates[mac] = source, result
         return result
 
     async def _apply_once(self, update: DnsUpdate) -> int:
@@ -288,13 +317,13 @@ class UpdateControl(Component):
         Raises:
             WireError: The update has failed, or is a replay from another source.
         """
-        if update.mac in self._known:
-            first_source, result = self._known[update.mac]
+        if update.mac in self._recent_updates:
+            first_source, result = self._recent_updates[update.mac]
             while update.is_forwarded and update in self._queue:
                 await asyncio.sleep(POLL_S)
             # The update is already applied here, and waits for the edge that has forwarded it.
             if update.is_forwarded and not result.done():
-                await self._until_served()
+                await self._wait_for_workers()
                 return NOERROR
             if update.is_forwarded or update.source == first_source:
                 return await result
@@ -302,7 +331,7 @@ class UpdateControl(Component):
         result = self._remember(update.mac, update.source)
         rcode = SERVFAIL
         try:
-            await self._change(update)
+            await self._apply_and_replicate(update)
             rcode = NOERROR
         except WireError as error:
             rcode = error.rcode
@@ -311,7 +340,7 @@ class UpdateControl(Component):
             result.set_result(rcode)
         return rcode
 
-    async def _change(self, update: DnsUpdate) -> None:
+    async def _apply_and_replicate(self, update: DnsUpdate) -> None:
         """Apply the changes, and wait until they are served. Raises WireError."""
         changed = await self._queue.submit(update)
         if not changed:
@@ -320,10 +349,10 @@ class UpdateControl(Component):
         emit(log, "zone", update.zone, "updated", text, author=update.key, level=logging.INFO)
         try:
             async with asyncio.timeout(PATIENCE_S):
-                await self._until_served()
-                await self._until_shared(changed)
+                await self._wait_for_workers()
+                await self._wait_for_edges(changed)
         except TimeoutError:
-            behind = ", ".join(self._behind(changed)) or "all workers"
+            behind = ", ".join(self._lagging_edges(changed)) or "all workers"
             raise WireError(f"it is not served yet by {behind}", SERVFAIL) from None
         if not update.is_forwarded and not self._all_edges_report():
             await self._forward(update)
@@ -331,7 +360,7 @@ class UpdateControl(Component):
     def _commit(self, updates: Iterable[DnsUpdate]) -> list[Outcome]:
         """Apply a batch of updates, and then save and serve the records once."""
         zones = dict(self.zones())
-        before = dict(self._records.entries)
+        previous_entries = dict(self._records.entries)
         outcomes: list[Outcome] = []
         has_changed = False
         for update in updates:
@@ -346,11 +375,11 @@ class UpdateControl(Component):
                 zones[update.zone] = self._records.peek(update.zone, self._context.now_ms())
         if not has_changed:
             return outcomes
-        if not self._renew(save=True):
-            self._records.roll_back(before)
-            self._renew(save=True)
+        if not self._rebuild_zones(save=True):
+            self._records.roll_back(previous_entries)
+            self._rebuild_zones(save=True)
             return [WireError("the change can't be saved", SERVFAIL) for _ in outcomes]
-        self._serve()
+        self._publish_records()
         return outcomes
 
     def _apply(self, update: DnsUpdate, zones: Mapping[str, ZoneUpdates]) -> list[DynamicRecord]:
@@ -376,6 +405,7 @@ class UpdateControl(Component):
         return changed
 
     def _save(self) -> bool:
+        """Write the records and serials to the state directory. Return whether that succeeded."""
         saved = SavedZones(
             records=[record.row for record in self._records.entries.values()],
             serials=self._serials.own,
@@ -384,35 +414,35 @@ class UpdateControl(Component):
         document = json_fields(saved) | self._context.clock.mark()
         return self._context.directory.save("dns-updates", document)
 
-    def _serve(self) -> None:
+    def _publish_records(self) -> None:
         """Publish the records to the workers, and then to the other edges."""
         self._evaluate()
-        self._changed.set()
+        self._report_outdated.set()
 
-    async def _until_served(self) -> None:
+    async def _wait_for_workers(self) -> None:
         """Wait until all DNS workers have the current Status."""
         publisher = self._publisher
         rows = self._context.scoreboard.rows
         wanted = publisher.number
         slots = [slot for slot in publisher.slots if rows[slot].serves == DNS]
-        async with self._polling:
+        async with self._poll_lock:
             while not all(
                 wanted <= rows[slot].header[STATUS_NUMBER] <= publisher.number for slot in slots
             ):
                 await asyncio.sleep(POLL_S)
 
-    async def _until_shared(self, records: Sequence[DynamicRecord]) -> None:
+    async def _wait_for_edges(self, records: Sequence[DynamicRecord]) -> None:
         """Wait until all other edges serve these records.
 
         After its start, an edge first has to receive the reports of the others.
         """
         discovered_at = self._started_at + FRESH_S if self._plans.config.state.redis else 0.0
-        while time.monotonic() < discovered_at or self._behind(records):
+        while time.monotonic() < discovered_at or self._lagging_edges(records):
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(RECHECK_S):
                     await self._merged.wait()
 
-    def _behind(self, records: Sequence[DynamicRecord]) -> list[str]:
+    def _lagging_edges(self, records: Sequence[DynamicRecord]) -> list[str]:
         """Return the edges that lack these records.
 
         A receipt is for one version of a record, so the latest version is checked.
@@ -420,7 +450,7 @@ class UpdateControl(Component):
         newest = [self._records.entries.get(record.key, record) for record in records]
         return self._edges.behind(newest, time.monotonic())
 
-    # Among edges
+    # Replication between edges
 
     def _all_edges_report(self) -> bool:
         """Whether all edges of the configuration learn of changes through the store."""
@@ -437,41 +467,41 @@ class UpdateControl(Component):
             host for zone in zones for hosts in zone.nameservers.values() for host in hosts
         }
         edges = other_edges(sorted(addresses - secondaries), self._context.dns_listen)
-        self._unreachable.intersection_update(edges)
-        alive = [edge for edge in edges if edge not in self._unreachable]
+        self._unreachable_edges.intersection_update(edges)
+        alive = [edge for edge in edges if edge not in self._unreachable_edges]
         rcodes = await asyncio.gather(*(forward(update.wire, edge) for edge in alive))
         answers = dict(zip(alive, rcodes, strict=True))
         for edge in edges:
             rcode = answers.get(edge)
             if rcode is None:
-                if edge not in self._unreachable:
+                if edge not in self._unreachable_edges:
                     log.warning(
                         "edge %s doesn't respond: forwarding updates to it will be retried",
                         host_port(*edge),
                     )
-                self._unreachable.add(edge)
+                self._unreachable_edges.add(edge)
                 if len(self._tasks) < RETRY_TASKS_MAX:
-                    self._start(self._forward_later(update, edge))
+                    self._start_task(self._retry_forwarding(update, edge))
             elif rcode:
                 raise WireError(
                     f"edge {host_port(*edge)} responded with {RCODES.get(rcode, rcode)}", SERVFAIL
                 )
 
-    async def _forward_later(self, update: DnsUpdate, edge: tuple[str, int]) -> None:
+    async def _retry_forwarding(self, update: DnsUpdate, edge: tuple[str, int]) -> None:
         """Retry forwarding for as long as the signature is valid."""
         while self._context.unix_s() < update.signed_s + FORWARD_S:
             if await forward(update.wire, edge) is not None:
-                self._unreachable.discard(edge)
+                self._unreachable_edges.discard(edge)
                 return
             await asyncio.sleep(FORWARD_INTERVAL_S)
 
     async def run(self) -> None:
         """Report the records whenever all workers serve a new version of them."""
         while True:
-            await self._changed.wait()
-            self._changed.clear()
+            await self._report_outdated.wait()
+            self._report_outdated.clear()
             records = [*self._records.entries.values()]
-            await self._until_served()
+            await self._wait_for_workers()
             with self._queue.counted():
                 self._report = self._edges.report(records, self._context.now_ms(), time.monotonic())
             self._report_soon()
@@ -508,29 +538,29 @@ class UpdateControl(Component):
                 self._log_disputed(report.node)
             packed = PackedRecords(report.get(UPDATES), report.get(UPDATE_RECEIPTS))
             if self._edges.receive(report.node, packed, now):
-                self._unread[report.node] = _Unread(
+                self._unmerged_reports[report.node] = _UnmergedReport(
                     packed, self._context.sent_ms(report), self._context.now_ms()
                 )
-        if self._unread or needs_renewal:
-            self._queue.merge_soon(self._merge)
+        if self._unmerged_reports or needs_renewal:
+            self._queue.merge_soon(self._merge_reports)
 
-    def _merge(self) -> None:
+    def _merge_reports(self) -> None:
         """Merge the latest reports, and serve what has changed. This costs as much as a batch."""
         changed = False
-        while self._unread:
-            edge, (packed, then_ms, now_ms) = self._unread.popitem()
+        while self._unmerged_reports:
+            edge, (packed, then_ms, now_ms) = self._unmerged_reports.popitem()
             records = unpack_records(packed.rows)
             self._edges.serves(edge, records, packed.receipts)
             if self._edges.is_partial:
-                self._changed.set()  # the next report has what this edge lacks now
+                self._report_outdated.set()  # the next report has what this edge lacks now
             accepted = permitted(records, self._keys, then_ms, self._context.unix_s())
             changed = self._records.merge_entries(accepted, now_ms, then_ms) or changed
             self._merged.set()
             self._merged.clear()
         before = self._zones
-        self._renew(save=changed)
+        self._rebuild_zones(save=changed)
         if changed or self._zones is not before:
-            self._serve()
+            self._publish_records()
 
     def _log_unreported(self) -> None:
         """Warn once for each Plan if the edges can't agree on all that secondaries get."""
@@ -551,8 +581,10 @@ class UpdateControl(Component):
         )
 
     def _log_disputed(self, edge: str) -> None:
-        if edge not in self._disputed and (regions := self._agreement.disputed_regions(edge)):
-            self._disputed.add(edge)
+        if edge not in self._disputing_edges and (
+            regions := self._agreement.disputed_regions(edge)
+        ):
+            self._disputing_edges.add(edge)
             log.warning(
                 "%s reports addresses of %s that are not in this node's configuration: "
                 "secondaries don't get them",

@@ -35,7 +35,9 @@ Target = tuple[str, Secondary, tuple[str, int]]  # a zone, a secondary, and one 
 
 
 @dataclass(slots=True)
-class _Notice:
+class _PendingNotify:
+    """The retry state of a NOTIFY message that hasn't been answered yet."""
+
     due: float = 0.0  # when to send it next, on the monotonic clock
     tries: int = 0
 
@@ -47,10 +49,11 @@ class Notifier(Component):
         self._context = context
         self._publisher = publisher
         self._plan = Plan("", 0, {}, {}, {})
-        self._seen: tuple[Plan | None, Mapping[str, ZoneUpdates]] = None, {}
+        # The Plan and the dynamic records that were last checked for new serials.
+        self._last_checked: tuple[Plan | None, Mapping[str, ZoneUpdates]] = None, {}
         self._serials: dict[Target, int] = {}  # the serial of each target's latest notice
-        self._notices: dict[Target, _Notice] = {}
-        self._sending = 0
+        self._pending: dict[Target, _PendingNotify] = {}
+        self._in_flight = 0
 
     def configure(self, plan: Plan) -> None:
         self._plan = plan
@@ -60,25 +63,33 @@ class Notifier(Component):
             await asyncio.sleep(POLL_S)
             plan = self._plan
             updates = self._publisher.status.updates
-            if (plan is not self._seen[0] or updates is not self._seen[1]) and self._is_served():
-                self._seen = plan, updates
+            last_plan, last_updates = self._last_checked
+            has_changed = plan is not last_plan or updates is not last_updates
+            if has_changed and self._is_served():
+                self._last_checked = plan, updates
                 self._queue_notices(plan, updates)
-            for target, pending in tuple(self._notices.items()):
-                if self._sending < CONCURRENT_MAX and pending.due <= time.monotonic():
-                    self._sending += 1
+            for target, pending in tuple(self._pending.items()):
+                if self._in_flight < CONCURRENT_MAX and pending.due <= time.monotonic():
+                    self._in_flight += 1
                     pending.due = time.monotonic() + PAUSE_S * 2**pending.tries
                     pending.tries += 1
                     run_once("a NOTIFY to a secondary", self._send(target, pending))
 
     def _is_served(self) -> bool:
-        """Whether all DNS workers have the current Plan and Status. Secondaries query at once."""
+        """Return whether all DNS workers have the current Plan and Status.
+
+        A secondary queries as soon as it is notified, and must not get the old version then.
+        """
         control, *workers = self._context.scoreboard.rows
         return bool(control.header[READY]) and not any(
             behind(control, worker) for worker in workers if worker.serves == DNS
         )
 
     def _queue_notices(self, plan: Plan, updates: Mapping[str, ZoneUpdates]) -> None:
-        """Queue notices for zones with a new serial and for new secondaries; at first, for all."""
+        """Queue a NOTIFY for each zone with a new serial, and for each new secondary.
+
+        The first call queues one for every secondary.
+        """
         serials: dict[Target, int] = {
             (name, secondary, address): zone.soa_serial(updates.get(name) or ZoneUpdates())
             for name, zone in plan.zones.items()
@@ -86,15 +97,16 @@ class Notifier(Component):
             for address in secondary.notify
         }
         notices = {
-            target: pending for target, pending in self._notices.items() if target in serials
+            target: pending for target, pending in self._pending.items() if target in serials
         }
         for target, serial in serials.items():
             if serial != self._serials.get(target):
-                notices[target] = _Notice()
-        self._notices = notices
+                notices[target] = _PendingNotify()
+        self._pending = notices
         self._serials = serials
 
-    async def _send(self, target: Target, pending: _Notice) -> None:
+    async def _send(self, target: Target, pending: _PendingNotify) -> None:
+        """Send one NOTIFY, and log a warning if it is refused or its last try gets no answer."""
         zone, secondary, address = target
         try:
             message = notice(
@@ -102,27 +114,27 @@ class Notifier(Component):
             )
             rcode = await _exchange(message, address)
         finally:
-            self._sending -= 1
-        if self._notices.get(target) is not pending or (
+            self._in_flight -= 1
+        if self._pending.get(target) is not pending or (
             rcode is None and pending.tries < TRIES_MAX
         ):
             return  # there is a newer version, or it is tried again
-        del self._notices[target]
+        del self._pending[target]
         if rcode != 0:
             if rcode is None:
                 outcome = "doesn't respond"
             else:
                 outcome = f"responds with {RCODES.get(rcode, rcode)}"
             if secondary.key is None:
-                how = "from each edge"
+                sender = "from each edge"
             else:
-                how = f"with the key {secondary.key.name}"
+                sender = f"with the key {secondary.key.name}"
             log.warning(
                 "the secondary %s %s to a NOTIFY for %s",
                 host_port(*address),
                 outcome,
                 zone,
-                extra={"remedy": f"configure it to accept NOTIFY messages {how}"},
+                extra={"remedy": f"configure it to accept NOTIFY messages {sender}"},
             )
 
 

@@ -20,9 +20,10 @@ from gslb.edge.dns.wire import SERVFAIL
 from gslb.errors import WireError
 from gslb.runtime.messages import DnsUpdate
 
+# The share of the control process's time that updates may use.
 SHARE = 1 / 3
-# A batch takes no further update after this CPU time. By the wall clock, a busy host would make
-# smaller batches, and so spend even more on saving and publishing.
+# A batch takes no further update after this much CPU time. With wall clock time, a busy host would
+# make smaller batches, and so spend even more time on saving and publishing.
 TURN_S = 0.05
 PAUSE_MAX_S = 1.0  # a disk that has stalled once must not block the next updates
 WAIT_MAX_S = 4.0  # an update that has not had its turn after this time gets SERVFAIL
@@ -31,27 +32,31 @@ WAIT_MAX_S = 4.0  # an update that has not had its turn after this time gets SER
 Outcome = list[DynamicRecord] | WireError
 
 
-class _Waiting(NamedTuple):
+class _QueuedUpdate(NamedTuple):
     update: DnsUpdate
-    since: float
+    queued_at: float
     outcome: asyncio.Future[Outcome]
 
 
 class UpdateQueue:
-    """The updates that control has not applied yet."""
+    """Queues dynamic updates, and applies them in batches with pauses in between.
+
+    Callers await `submit`. Other work on dynamic records goes through `merge_soon` or `counted`, so
+    that its duration lengthens the next pause as well.
+    """
 
     def __init__(self, commit: Callable[[Iterable[DnsUpdate]], Sequence[Outcome]]) -> None:
         """`commit` applies a batch, and returns the outcome of each update."""
         self._commit = commit
         # By zone and key, in round-robin order.
-        self._queues: dict[tuple[str, str], deque[_Waiting]] = {}
-        self._macs: set[bytes] = set()
+        self._queues: dict[tuple[str, str], deque[_QueuedUpdate]] = {}
+        self._queued_macs: set[bytes] = set()
         self._merge: Callable[[], None] | None = None  # waits for the next turn
         self._timer: asyncio.TimerHandle | None = None
         self._paused_until = 0.0
 
     def __contains__(self, update: DnsUpdate) -> bool:
-        return update.mac in self._macs
+        return update.mac in self._queued_macs
 
     async def submit(self, update: DnsUpdate) -> list[DynamicRecord]:
         """Queue an update, and wait until its batch is applied.
@@ -62,14 +67,16 @@ class UpdateQueue:
         Raises:
             WireError: The update was refused, has failed, or has waited too long.
         """
-        waiting = _Waiting(update, time.monotonic(), asyncio.get_running_loop().create_future())
+        waiting = _QueuedUpdate(
+            update, time.monotonic(), asyncio.get_running_loop().create_future()
+        )
         self._queues.setdefault((update.zone, update.key), deque()).append(waiting)
-        self._macs.add(update.mac)
+        self._queued_macs.add(update.mac)
         self._schedule()
         try:
             outcome = await asyncio.shield(waiting.outcome)
         finally:
-            self._macs.discard(update.mac)
+            self._queued_macs.discard(update.mac)
         if isinstance(outcome, WireError):
             raise outcome
         return outcome
@@ -94,11 +101,12 @@ class UpdateQueue:
             self._paused_until = min(resume_at, now + PAUSE_MAX_S)
 
     def _schedule(self) -> None:
+        """Start the timer for the end of the current pause, if there is work to do."""
         if (self._queues or self._merge) and self._timer is None:
             pause_s = max(0.0, self._paused_until - time.monotonic())
-            self._timer = asyncio.get_running_loop().call_later(pause_s, self._take_turn)
+            self._timer = asyncio.get_running_loop().call_later(pause_s, self._run_pending_work)
 
-    def _take_turn(self) -> None:
+    def _run_pending_work(self) -> None:
         self._run_merge()
         if self._queues:
             self._run_batch()
@@ -113,17 +121,18 @@ class UpdateQueue:
                 merge()
 
     def _run_batch(self) -> None:
-        batch: list[_Waiting] = []
+        """Apply one batch, and pass each outcome to the caller that waits for it."""
+        batch: list[_QueuedUpdate] = []
         outcomes: Sequence[Outcome] = ()
         with Contained("a batch of dynamic updates"), self.counted():
-            outcomes = self._commit(self._take_into(batch))
+            outcomes = self._commit(self._dequeue_batch(batch))
         for index, waiting in enumerate(batch):
             if outcomes:
                 waiting.outcome.set_result(outcomes[index])
             else:
                 waiting.outcome.set_result(WireError("an internal error", SERVFAIL))
 
-    def _take_into(self, batch: list[_Waiting]) -> Iterator[DnsUpdate]:
+    def _dequeue_batch(self, batch: list[_QueuedUpdate]) -> Iterator[DnsUpdate]:
         """Yield the updates of one batch, and append them to `batch`.
 
         It yields at least one, and further ones until the caller has worked for TURN_S.
@@ -135,7 +144,7 @@ class UpdateQueue:
             waiting = queue.popleft()
             if queue:
                 self._queues[key] = queue
-            if time.monotonic() - waiting.since > WAIT_MAX_S:
+            if time.monotonic() - waiting.queued_at > WAIT_MAX_S:
                 reason = f"too many updates: it has waited for more than {WAIT_MAX_S:.0f} s"
                 waiting.outcome.set_result(WireError(reason, SERVFAIL))
             else:

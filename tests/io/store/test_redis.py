@@ -16,7 +16,7 @@ from gslb.balancer.limits.quota import QuotaRequest
 from gslb.control.quotas.redis import RedisQuotas
 from gslb.control.sessions.records import RedisSessions, SessionRecord
 from gslb.control.sessions.store import SessionStore
-from gslb.control.sync.store_sync import EXCHANGE_MAX_S, StoreSync
+from gslb.control.sync.store_sync import EXCHANGE_MAX_S, LocalNode, StoreSync
 from gslb.errors import StateError, StoreUnavailable
 from gslb.model import RateLimit
 from gslb.store.redis import RedisStore
@@ -267,11 +267,13 @@ class Node:
         self.sync = StoreSync(
             stores,
             SIGNER,
-            kind="view",
-            node=name,
-            incarnation=incarnation,
-            payload=lambda: VIEW,
-            on_reports=self.hear,
+            LocalNode(
+                name=name,
+                report_kind="view",
+                incarnation=incarnation,
+                build_payload=lambda: VIEW,
+                on_reports=self.hear,
+            ),
             clock=time.monotonic,
             interval_s=0.05,
         )

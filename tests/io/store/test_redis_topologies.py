@@ -14,7 +14,7 @@ from gslb.control.quotas import redis as quotas
 from gslb.control.quotas.redis import RedisQuotas
 from gslb.control.sessions import records as session_records
 from gslb.control.sessions.records import RedisSessions, SessionRecord
-from gslb.control.sync.store_sync import StoreSync
+from gslb.control.sync.store_sync import LocalNode, StoreSync
 from gslb.errors import StateError, StoreUnavailable
 from gslb.model import RateLimit
 from gslb.store.redis import RedisStore
@@ -248,11 +248,13 @@ async def syncing(store, node, said, heard):
     sync = StoreSync(
         [store],
         SIGNER,
-        kind="view",
-        node=node,
-        incarnation=1,
-        payload=lambda: {"regions": {"eu": said[0]}},
-        on_reports=hear,
+        LocalNode(
+            name=node,
+            report_kind="view",
+            incarnation=1,
+            build_payload=lambda: {"regions": {"eu": said[0]}},
+            on_reports=hear,
+        ),
         clock=time.monotonic,
         interval_s=3.0,
     )

@@ -92,5 +92,5 @@ async def test_a_cancelled_probe_leaves_nothing_behind(remote):
     with suppress(TimeoutError):
         async with asyncio.timeout(0.05):
             await other.got.get()
-    assert remote._waiting == {}
+    assert remote._pending_results == {}
     other.link.close()

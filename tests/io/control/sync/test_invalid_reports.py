@@ -50,7 +50,7 @@ class RunningControl:
             Report(kind, node, 1, next(self._sequence), payload, signed=True)
             for node, payload in payloads.items()
         ]
-        accepted = self.sync.sync._new(reports, MemoryStore(time.monotonic))
+        accepted = self.sync.sync._accept_reports(reports, MemoryStore(time.monotonic))
         self.sync._receive(kind, accepted, time.monotonic())
 
     def evaluate(self):

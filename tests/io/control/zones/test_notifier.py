@@ -52,15 +52,15 @@ async def test_a_notice_comes_again_until_it_is_answered(monkeypatch, caplog, ke
                 sock.sendto(answer.to_wire(), peer)
 
         await asyncio.sleep(0.05)
-        assert not ours._notices, "the workers don't serve it yet"
+        assert not ours._pending, "the workers don't serve it yet"
         scoreboard.rows[0].header[READY] = 1
         for rcode in (None, None, dns.rcode.NOERROR):
             await receive(rcode)
-        while ours._notices:
+        while ours._pending:
             await asyncio.sleep(0.01)
         publisher.status = Status(updates={"example.com": ZoneUpdates(serial=9)})
         await receive(dns.rcode.REFUSED)
-        while ours._notices:
+        while ours._pending:
             await asyncio.sleep(0.01)
         task.cancel()
     [line] = caplog.records

@@ -153,7 +153,7 @@ def test_whatever_is_measured_the_bounds_and_steps_hold(measured, least, most):
             assert -1 <= decision.desired - count <= 2
             assert second - last >= 3.0
             count, last = decision.desired, second
-    assert len(scaler._loads) <= min(SAMPLES_MAX, 12)
+    assert len(scaler._samples) <= min(SAMPLES_MAX, 12)
 
 
 def test_describe():

@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from gslb.balancer.selection.algorithm import ALGORITHMS
-from gslb.control.monitors.agents import AGENT, SHARES_APART_S, AgentMonitor
+from gslb.control.monitors.agents import AGENT, SHARE_CHANGE_INTERVAL_S, AgentMonitor
 from gslb.control.monitors.responses import AgentStatus
 from gslb.model import Agent, Balancer, Pool, Route, Server, State
 
@@ -45,7 +45,7 @@ def test_a_reply_sets_state_and_share():
     agents.record_reply(A, True, "", b"ready 100%\n", 6.0)
     assert agents.states() == {}
     assert agents.shares(6.0) == {("web", "a"): 0.5}, "not so soon after the last change"
-    assert agents.shares(5.0 + SHARES_APART_S) == {}
+    assert agents.shares(5.0 + SHARE_CHANGE_INTERVAL_S) == {}
 
 
 def test_without_a_reply_the_last_one_holds():

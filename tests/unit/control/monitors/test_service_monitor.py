@@ -84,8 +84,8 @@ def test_a_url_with_a_name_of_ours_is_not_resolved(monitor):
     plan = monitor._plans.plan
     place = replace(plan.regions["west"], url="http://www.west.example.com")
     name = "www.west.example.com"
-    monitor._configured["www.example.com", "west"] = replace(
-        monitor._configured["www.example.com", "west"], url="http://www.west.example.com:80"
+    monitor._configured_probes["www.example.com", "west"] = replace(
+        monitor._configured_probes["www.example.com", "west"], url="http://www.west.example.com:80"
     )
     monitor._plans.plan = replace(
         plan, services={**plan.services, name: Service(name, (place,), (), home="west")}
@@ -117,7 +117,7 @@ def test_other_nodes_hear_of_changes_at_once_but_once_for_all(monitor):
     monitor.health.down = frozenset()
     monitor.restore(from_json(SavedServices, kept))
     assert monitor.health.down == {("www.example.com", region) for region in UP}
-    assert monitor._lost.names == {f"www.example.com@{region}" for region in UP}
+    assert monitor._outages.names == {f"www.example.com@{region}" for region in UP}
 
 
 def test_the_views_of_others_come_with_their_reports(monitor):

@@ -11,7 +11,7 @@ from gslb.balancer.proxy.reports.sessions import REPORT_S, UsedSessionSender
 from gslb.cli import render
 from gslb.common.telemetry import SeriesTable
 from gslb.control.overrides import drain_progress as module
-from gslb.control.overrides.drain_progress import ACTIVE_S, DrainProgress
+from gslb.control.overrides.drain_progress import SESSION_IDLE_S, DrainProgress
 from gslb.model import Sticky
 from gslb.runtime.messages import UsedSessions
 from gslb.runtime.old_worker_table import CONNECTIONS
@@ -40,13 +40,13 @@ class Drain:
 
 
 def test_a_session_of_two_workers_counts_once_and_ends(monkeypatch):
-    drain = Drain(Sticky(), for_s=ACTIVE_S)
+    drain = Drain(Sticky(), for_s=SESSION_IDLE_S)
     assert drain["done"]
     drain.report(1, b"ann", b"bob")
     drain.report(2, b"bob")
     assert (drain["sessions_left"], drain["done"]) == (2, False)
     now = time.monotonic()
-    monkeypatch.setattr(module.time, "monotonic", lambda: now + ACTIVE_S + 1)
+    monkeypatch.setattr(module.time, "monotonic", lambda: now + SESSION_IDLE_S + 1)
     assert (drain["sessions_left"], drain["done"]) == (0, True)
 
 

@@ -26,7 +26,7 @@ class Plans:
     recent = SimpleNamespace(sample=dict)
 
     def __init__(self):
-        self.accepted, self.plan, self.reading = (
+        self.accepted, self.plan, self.reload_lock = (
             Accepted(OLD),
             SimpleNamespace(generation=4),
             asyncio.Lock(),

@@ -47,7 +47,7 @@ async def test_a_new_worker_gets_all_sessions_also_after_a_restart(control):
 
 
 async def test_expired_sessions_and_those_beyond_the_bound_are_not_restored(control, monkeypatch):
-    monkeypatch.setattr(module, "KNOWN_MAX", 2)
+    monkeypatch.setattr(module, "HANDOVER_SESSIONS_MAX", 2)
     last = [Sessions("web", ENTRIES[2:])]
     for later_s, records, restored in (
         (70, False, last),

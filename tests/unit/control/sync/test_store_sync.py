@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gslb.control.sync import store_sync as sync
-from gslb.control.sync.store_sync import FAREWELL_TTL_S, REPORT_TTL_S, StoreSync, open_store
+from gslb.control.sync.store_sync import FAREWELL_TTL_S, REPORT_TTL_S, LocalNode, StoreSync, open_store
 from gslb.errors import StateError, StoreUnavailable
 from gslb.store.memory import MemoryStore
 from gslb.store.senders import Senders
@@ -50,25 +50,29 @@ def simulate_time(patch):
     patch.setattr(loop._selector, "select", jump)
 
 
+def local_node(**options):
+    defaults = {
+        "name": "edge-1",
+        "report_kind": "view",
+        "incarnation": 1,
+        "build_payload": lambda: VIEW,
+        "on_reports": None,
+    }
+    return LocalNode(**defaults | options)
+
+
 class Running:
-    def __init__(self, *stores, **options):
+    def __init__(self, *stores, interval_s=0.01, **options):
         self.heard = []
         self.stores = stores
-        self.options = {
-            "kind": "view",
-            "node": "edge-1",
-            "incarnation": 1,
-            "payload": lambda: VIEW,
-            "interval_s": 0.01,
-            "on_reports": lambda *words: self.heard.append(words),
-            **options,
-        }
+        self.interval_s = interval_s
+        self.node = local_node(on_reports=lambda *words: self.heard.append(words), **options)
 
     async def __aenter__(self):
         self.patch = pytest.MonkeyPatch()
         simulate_time(self.patch)
         self.sync = StoreSync(
-            self.stores, Signer("c"), clock=asyncio.get_running_loop().time, **self.options
+            self.stores, Signer("c"), self.node, clock=asyncio.get_running_loop().time, interval_s=self.interval_s
         )
         self.task = asyncio.create_task(self.sync.run())
         return self
@@ -107,7 +111,7 @@ async def test_all_endpoints_get_the_same_report_until_something_changes():
     """So others verify one signature for all of them."""
     stores, regions = [Doubtful(str(number)) for number in range(4)], {}
     async with Running(
-        *stores, interval_s=0.2, payload=lambda: {"regions": dict(regions)}
+        *stores, interval_s=0.2, build_payload=lambda: {"regions": dict(regions)}
     ) as running:
         await running.rounds(stores[0], 3)
         await running.rounds(stores[3], 1)
@@ -125,22 +129,15 @@ async def test_one_region_can_not_crowd_out_the_others(monkeypatch):
     signer.configure(
         [], required=False, senders=Senders(keys={"eu": frozenset(), "us": frozenset()})
     )
-    words = {
-        "kind": "view",
-        "node": "edge-1",
-        "incarnation": 1,
-        "payload": lambda: VIEW,
-        "on_reports": None,
-    }
     now = [0.0]
-    one = StoreSync((store,), signer, clock=lambda: now[0], **words)
+    one = StoreSync((store,), signer, local_node(), clock=lambda: now[0])
 
     def heard(*nodes, sequence=1):
         reports = [
             sync.Report("region", node, 1, sequence, {"region": "x", "state": "up"})
             for node in nodes
         ]
-        return [report.node for report in one._new(reports, store)]
+        return [report.node for report in one._accept_reports(reports, store)]
 
     assert heard(*(f"eu/{number}" for number in range(5)), "us/0") == [
         "eu/0",
@@ -159,48 +156,27 @@ async def test_one_region_can_not_crowd_out_the_others(monkeypatch):
 def test_4_a_report_comes_once_and_never_after_a_newer_one(reports):
     """Several endpoints have it. A node that has restarted counts from 1 again, in a higher incarnation."""
     store, newest = MemoryStore(lambda: 0.0), {}
-    words = {
-        "kind": "view",
-        "node": "edge-1",
-        "incarnation": 1,
-        "payload": lambda: VIEW,
-        "on_reports": None,
-    }
-    one = StoreSync((store,), Signer("c"), clock=lambda: 0.0, **words)
+    one = StoreSync((store,), Signer("c"), local_node(), clock=lambda: 0.0)
     for node, *order in reports:
         is_newer = order > newest.get(node, [-1])
-        assert len(one._new([sync.Report("view", node, *order, VIEW)], store)) == is_newer
+        assert len(one._accept_reports([sync.Report("view", node, *order, VIEW)], store)) == is_newer
         newest[node] = max(order, newest.get(node, order))
 
 
 def test_a_forged_report_does_not_keep_out_those_that_are_signed():
     store, signer = MemoryStore(lambda: 0.0), Signer("c", ["secret"], required=False)
-    words = {
-        "kind": "view",
-        "node": "edge-1",
-        "incarnation": 1,
-        "payload": lambda: VIEW,
-        "on_reports": None,
-    }
-    one = StoreSync((store,), signer, clock=lambda: 0.0, **words)
+    one = StoreSync((store,), signer, local_node(), clock=lambda: 0.0)
     forged = sync.Report("view", "edge-2", sync.NUMBER_MAX, 1, VIEW)
     signed = sync.Report("view", "edge-2", 5, 1, VIEW, signed=True)
-    assert [len(one._new([report], store)) for report in (forged, signed, signed)] == [1, 1, 0]
+    assert [len(one._accept_reports([report], store)) for report in (forged, signed, signed)] == [1, 1, 0]
 
 
 def test_senders_are_bounded(monkeypatch):
     monkeypatch.setattr(sync, "SENDERS_MAX", 3)
     store = MemoryStore(lambda: 0.0)
-    words = {
-        "kind": "view",
-        "node": "edge-1",
-        "incarnation": 1,
-        "payload": lambda: VIEW,
-        "on_reports": None,
-    }
-    one = StoreSync((store,), Signer("c"), clock=lambda: 0.0, **words)
-    one._new([sync.Report("view", node, 1, 1, VIEW) for node in "abcd"], store)
-    assert [node for _, node, _ in one._orders] == ["b", "c", "d"]
+    one = StoreSync((store,), Signer("c"), local_node(), clock=lambda: 0.0)
+    one._accept_reports([sync.Report("view", node, 1, 1, VIEW) for node in "abcd"], store)
+    assert [node for _, node, _ in one._last_orders] == ["b", "c", "d"]
 
 
 async def test_a_store_that_is_away_is_asked_less_often_but_always_again(monkeypatch, caplog):
@@ -232,7 +208,7 @@ async def test_a_store_that_is_away_is_asked_less_often_but_always_again(monkeyp
 async def test_a_changed_payload_is_published_at_once_but_not_in_every_moment():
     store, regions = Doubtful("one"), {}
     async with Running(
-        store, interval_s=60.0, payload=lambda: {"regions": dict(regions)}
+        store, interval_s=60.0, build_payload=lambda: {"regions": dict(regions)}
     ) as running:
         await running.rounds(store, 1)
         for number in range(20):
@@ -247,7 +223,7 @@ async def test_a_changed_payload_is_published_at_once_but_not_in_every_moment():
         times = [at for at, _ in store.asked]
         assert (
             min(later - earlier for earlier, later in itertools.pairwise(times))
-            >= sync.HINTS_APART_S
+            >= sync.ROUND_GAP_MIN_S
         )
 
 
@@ -264,7 +240,7 @@ async def test_a_store_that_hangs_is_given_up_and_the_other_goes_on(monkeypatch)
 async def test_a_payload_that_cannot_be_stored_is_told_and_survived():
     store = Doubtful("one")
     payloads = iter([{"regions": 1}] * 3 + [VIEW] * 1000)
-    async with Running(store, payload=lambda: next(payloads)) as running:
+    async with Running(store, build_payload=lambda: next(payloads)) as running:
         await running.rounds(store, 8)
         assert running.sync.endpoints()[0].up
         assert running.sync.endpoints()[0].failures == 3

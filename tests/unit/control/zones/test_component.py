@@ -153,7 +153,7 @@ async def test_an_edge_that_is_alive_but_does_not_serve_it_makes_it_servfail(tmp
     monkeypatch.setattr(update_control, "PATIENCE_S", 0.05)
     ours, sent = serving(tmp_path)
     for value in ("alone", "with another", "when it is dead"):
-        await ours._answer(1, update(value))
+        await ours._process_update(1, update(value))
         at = time.monotonic() - (FRESH_S + 1 if value == "with another" else 0)
         ours.receive("view", [Report("view", "edge-2", len(sent), 1, {}, signed=True)], at)
     assert sent == [0, 2, 0]
@@ -161,7 +161,7 @@ async def test_an_edge_that_is_alive_but_does_not_serve_it_makes_it_servfail(tmp
 
 async def test_a_refusal_has_a_reason(tmp_path):
     ours, sent = serving(tmp_path)
-    await ours._answer(1, update("a", "other"))
+    await ours._process_update(1, update("a", "other"))
     assert sent == [5]
     assert ours._publisher.reasons[0].startswith("the key k may not set TXT")
 
@@ -185,16 +185,16 @@ def test_a_worker_writes_a_line_for_what_control_refuses(caplog):
 
 async def test_a_key_that_a_reload_has_removed_is_refused(tmp_path):
     ours, sent = serving(tmp_path)
-    await ours._answer(1, update("a", key="old"))
+    await ours._process_update(1, update("a", key="old"))
     assert sent == [5]
 
 
 async def test_an_update_with_which_control_died_is_refused_whichever_worker_sends_it(tmp_path):
     ours, sent = serving(tmp_path)
-    await ours._answer(1, update("good"))
-    ours._lost(1, LostUpdates({b"good": "192.0.2.9", b"deadly": "192.0.2.9"}))
-    await ours._answer(2, update("deadly"))
-    await ours._answer(2, update("good"))
+    await ours._process_update(1, update("good"))
+    ours._receive_lost_updates(1, LostUpdates({b"good": "192.0.2.9", b"deadly": "192.0.2.9"}))
+    await ours._process_update(2, update("deadly"))
+    await ours._process_update(2, update("good"))
     assert sent == [0, 2, 0]
     assert len(ours.zones()["example.com"].names[encode_name("x.example.com.")][16][1]) == 1
 
@@ -202,16 +202,16 @@ async def test_an_update_with_which_control_died_is_refused_whichever_worker_sen
 async def test_at_the_limit_updates_are_refused_at_once(tmp_path, monkeypatch):
     monkeypatch.setattr(update_control, "TASKS_MAX", 0)
     ours, sent = serving(tmp_path)
-    ours._take(1, update("a"))
+    ours._receive_update(1, update("a"))
     assert sent == [2]
 
 
 async def test_an_unexpected_error_is_answered_too(tmp_path, monkeypatch, caplog):
     ours, sent = serving(tmp_path)
     monkeypatch.setattr(ours._records, "change", None)
-    await ours._answer(1, update("a"))
+    await ours._process_update(1, update("a"))
     monkeypatch.undo()
-    await ours._answer(1, update("b"))
+    await ours._process_update(1, update("b"))
     assert sent == [2, 0]
     assert "TypeError" in caplog.text
 
@@ -239,7 +239,7 @@ def slow_disk(ours, monkeypatch, save_s):
 async def test_a_burst_of_updates_is_saved_once(tmp_path, monkeypatch):
     ours, sent = serving(tmp_path)
     saved = slow_disk(ours, monkeypatch, 0.0)
-    await asyncio.gather(*(ours._answer(1, update(str(number))) for number in range(100)))
+    await asyncio.gather(*(ours._process_update(1, update(str(number))) for number in range(100)))
     assert (sent, saved) == ([0] * 100, [100])
 
 
@@ -249,7 +249,7 @@ async def test_a_busy_host_does_not_make_batches_smaller(tmp_path, monkeypatch):
     wall_clock = itertools.count(0.0, 0.02)  # other processes run between any two readings
     clocks = SimpleNamespace(monotonic=lambda: next(wall_clock), thread_time=lambda: 0.0)
     monkeypatch.setattr("gslb.control.zones.update_queue.time", clocks)
-    await asyncio.gather(*(ours._answer(1, update(str(number))) for number in range(20)))
+    await asyncio.gather(*(ours._process_update(1, update(str(number))) for number in range(20)))
     assert (sent, saved) == ([0] * 20, [20])
 
 
@@ -261,7 +261,7 @@ def fill(ours, count):
     assert ours._records.change(
         "example.com", changes, lifetime_ms=3_600_000, signed_s=1, now_ms=ours._context.now_ms()
     )
-    ours._renew()
+    ours._rebuild_zones()
 
 
 def test_the_work_for_an_update_does_not_depend_on_the_other_records(tmp_path):
@@ -289,8 +289,8 @@ def test_the_work_for_an_update_does_not_depend_on_the_other_records(tmp_path):
 async def test_at_the_limit_of_records_the_refusal_names_the_limit_and_the_remedy(tmp_path):
     ours, sent = serving(tmp_path)
     fill(ours, RECORDS_MAX - 1)
-    await ours._answer(1, update("the last one"))
-    await ours._answer(1, update("one too many"))
+    await ours._process_update(1, update("the last one"))
+    await ours._process_update(1, update("one too many"))
     assert sent == [0, REFUSED]
     assert "limit of 2500 dynamic records" in ours._publisher.reasons[1]
     assert "`lifetime`" in ours._publisher.reasons[1]
@@ -304,9 +304,9 @@ async def test_updates_wait_for_the_report_of_another_edge_without_polling(tmp_p
     alive_at = time.monotonic() + 600
     ours.receive("view", [Report("view", "edge-2", 1, 1, {}, signed=True)], alive_at)
     checks = []
-    behind = ours._behind
-    monkeypatch.setattr(ours, "_behind", lambda records: checks.append(1) or behind(records))
-    answers = asyncio.gather(*(ours._answer(1, update(str(number))) for number in range(20)))
+    behind = ours._lagging_edges
+    monkeypatch.setattr(ours, "_lagging_edges", lambda records: checks.append(1) or behind(records))
+    answers = asyncio.gather(*(ours._process_update(1, update(str(number))) for number in range(20)))
     while len(checks) < 20:
         await asyncio.sleep(0)
     for _ in range(10):
@@ -328,7 +328,7 @@ async def test_an_answer_is_sent_again_to_a_worker_that_is_behind(
     ours._publisher.slots = [1]
     ours._publisher.send_to = lambda _, answer: answers.append(answer) or len(answers) > refusals
     monkeypatch.setattr(update_control, "RESEND_S", 0.0)
-    await ours._answer(1, update("a", "other"))
+    await ours._process_update(1, update("a", "other"))
     await asyncio.gather(*ours._tasks)
     assert len(answers) == tries
 
@@ -339,14 +339,14 @@ async def test_an_update_sees_those_before_it_in_its_batch(tmp_path, monkeypatch
     message = dns.update.UpdateMessage("example.com")
     message.absent("x")
     second = dataclasses.replace(update("b"), message=parse_update(message.to_wire()))
-    await asyncio.gather(ours._answer(1, update("a")), ours._answer(1, second))
+    await asyncio.gather(ours._process_update(1, update("a")), ours._process_update(1, second))
     assert sorted(sent) == [0, YXDOMAIN]
 
 
 async def test_a_batch_that_cannot_be_saved_changes_nothing(tmp_path, monkeypatch):
     ours, sent = serving(tmp_path)
     monkeypatch.setattr(ours, "_save", lambda: False)
-    await asyncio.gather(ours._answer(1, update("a")), ours._answer(1, update("b")))
+    await asyncio.gather(ours._process_update(1, update("a")), ours._process_update(1, update("b")))
     assert (sent, ours.zones()) == ([2, 2], {})
 
 
@@ -354,7 +354,7 @@ async def test_a_forwarded_copy_gets_the_result_of_the_update_that_waits(tmp_pat
     ours, sent = serving(tmp_path)
     first = update("a", "other")
     await asyncio.gather(
-        ours._answer(1, first), ours._answer(1, dataclasses.replace(first, is_forwarded=True))
+        ours._process_update(1, first), ours._process_update(1, dataclasses.replace(first, is_forwarded=True))
     )
     assert sent == [REFUSED, REFUSED]
 
@@ -364,7 +364,7 @@ async def test_other_work_has_its_turn_in_a_flood_and_so_has_another_key(tmp_pat
     ours, sent = serving(tmp_path)
     saved = slow_disk(ours, monkeypatch, 0.0)
     updates = [*(update(str(number)) for number in range(10)), update("last", key="another")]
-    flood, seen = asyncio.gather(*(ours._answer(1, one) for one in updates)), set()
+    flood, seen = asyncio.gather(*(ours._process_update(1, one) for one in updates)), set()
     while not flood.done():
         seen.add(len(saved))
         await asyncio.sleep(0)
@@ -384,7 +384,7 @@ async def test_control_pauses_after_a_batch_and_refuses_what_has_waited_too_long
     monkeypatch.setattr(
         loop, "call_later", lambda wait_s, *call: pauses_s.append(wait_s) or call_later(0, *call)
     )
-    await asyncio.gather(*(ours._answer(1, update(str(number))) for number in range(10)))
+    await asyncio.gather(*(ours._process_update(1, update(str(number))) for number in range(10)))
     assert (sent, saved) == ([0] * 3 + [2] * 7, [1, 2, 3])
     assert pauses_s[:2] == [0, pytest.approx(0.02)]
     assert "too many updates" in ours._publisher.reasons[-1], "the worker logs this"
