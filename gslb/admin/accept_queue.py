@@ -20,12 +20,12 @@ from gslb.common.logs import LogThrottle
 from gslb.http.client_address import NOBODY, client_of, parse_address
 from gslb.http.listeners.acceptor import OnSocket
 
-CAPACITY_MAX = 4_096  # one client's last connection then waits for about two seconds
+CAPACITY_MAX = 4_096  # with this many queued, one client's last connection waits about two seconds
 # The queue may use a quarter of the file descriptors. Control needs the rest for Redis, its files,
 # and the connections that it serves.
 DESCRIPTOR_SHARE = 4
 CLIENTS_PER_TURN = 4
-DISCARDED_BYTES = 65_536
+DISCARDED_BYTES = 65_536  # how much of a refused request is read before the socket is closed
 OVERLOADED = (
     b"HTTP/1.1 503 Service Unavailable\r\nContent-Type: application/json\r\n"
     b"Retry-After: 1\r\nConnection: close\r\n\r\n"
@@ -57,7 +57,7 @@ class AcceptQueue:
 
     def __init__(self, start: OnSocket, capacity: int) -> None:
         self._start = start
-        self._free = capacity
+        self._free_slots = capacity
         self._by_client: dict[bytes, deque[tuple[socket.socket, str]]] = {}
         self._next_turn: asyncio.Handle | None = None
         self._throttle = LogThrottle()
@@ -65,12 +65,12 @@ class AcceptQueue:
     def add(self, sock: socket.socket, source: str) -> None:
         """Queue a socket, or refuse it with 503 if its client exceeds its share of the queue."""
         client = client_of(parse_address(source) or NOBODY)
-        if exceeds_share(len(self._by_client.get(client, ())), self._free):
+        if exceeds_share(len(self._by_client.get(client, ())), self._free_slots):
             refuse(sock, OVERLOADED)
             self._log_refusal(source)
             return
         self._by_client.setdefault(client, deque()).append((sock, source))
-        self._free -= 1
+        self._free_slots -= 1
         self._schedule()
 
     def close(self) -> None:
@@ -81,9 +81,9 @@ class AcceptQueue:
 
     def _schedule(self) -> None:
         if self._by_client and self._next_turn is None:
-            self._next_turn = asyncio.get_running_loop().call_soon(self._start_some)
+            self._next_turn = asyncio.get_running_loop().call_soon(self._start_next_batch)
 
-    def _start_some(self) -> None:
+    def _start_next_batch(self) -> None:
         self._next_turn = None
         try:
             for _ in range(min(CLIENTS_PER_TURN, len(self._by_client))):
@@ -98,7 +98,7 @@ class AcceptQueue:
         oldest = waiting.popleft()
         if waiting:
             self._by_client[client] = waiting
-        self._free += 1
+        self._free_slots += 1
         return oldest
 
     def _log_refusal(self, source: str) -> None:

@@ -78,7 +78,7 @@ BODY_MAX_BYTES = 4096
 BODY_MAX_S = 15.0
 OPENAPI = "/openapi.json"
 PATH_MAX_CHARACTERS = 256  # in an error message
-SIGNED_IN_S = 30 * 86_400
+SESSION_COOKIE_MAX_AGE_S = 30 * 86_400
 METRICS_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
 
@@ -140,7 +140,9 @@ class NodeView(Protocol):
 
 
 class AdminApi:
-    """The handlers for one listening socket of a node.
+    """Implements access control and the node-wide endpoints for one listening socket.
+
+    `make_app` installs `guard` as the middleware, so it also protects the endpoints of components.
 
     Args:
         node: The node.
@@ -165,13 +167,17 @@ class AdminApi:
         self._trusted = trusted
         self._wrong_tokens = WrongTokens()
         if socket_path:
-            self._permission = unix_socket.permission(socket_path)
+            self._socket_permission_text = unix_socket.permission(socket_path)
         else:
-            self._permission = "this node has no Unix socket"
-        self._sample: asyncio.Future[AnswersResponse] | None = None
-        self._reloading = 0
-        self._serving = Counter[Identity]()  # all clients without a token share one identity
-        self._expensive: defaultdict[Identity, asyncio.Lock] = defaultdict(asyncio.Lock)
+            self._socket_permission_text = "this node has no Unix socket"
+        self._answers_future: asyncio.Future[AnswersResponse] | None = None
+        self._pending_reloads = 0
+        self._active_requests = Counter[
+            Identity
+        ]()  # all clients without a token share one identity
+        self._expensive_request_locks: defaultdict[Identity, asyncio.Lock] = defaultdict(
+            asyncio.Lock
+        )
 
     # Permissions
 
@@ -179,13 +185,13 @@ class AdminApi:
     async def guard(self, request: web.Request, handler: Handler) -> web.StreamResponse:
         """Check the permission, read the body, and turn errors into JSON."""
         try:
-            refusal = self._refusal(request)
+            refusal = self._check_access(request)
             if refusal is None and request.body_exists:
                 await _read_body(request)
-                refusal = self._refusal(request)  # the token may have been revoked meanwhile
+                refusal = self._check_access(request)  # the token may have been revoked meanwhile
             if refusal is not None:
                 return refusal
-            request[STILL_ALLOWED] = lambda: self._refusal(request) is None
+            request[STILL_ALLOWED] = lambda: self._check_access(request) is None
             return await self._serve(request, handler)
         except web.HTTPException as error:
             if error.status < 400:
@@ -210,20 +216,20 @@ class AdminApi:
         route = _route(request)
         if route in UNLIMITED:
             return await handler(request)
-        if self._serving[identity] >= REQUESTS_MAX:
+        if self._active_requests[identity] >= REQUESTS_MAX:
             message = f"too many concurrent requests: the limit is {REQUESTS_MAX}"
             return _error(503, message, headers={hdrs.RETRY_AFTER: "1"})
-        self._serving[identity] += 1
+        self._active_requests[identity] += 1
         try:
             if route in EXPENSIVE or is_dry_run(request):
                 # Other identities then wait for at most one of these requests.
-                async with self._expensive[identity]:
+                async with self._expensive_request_locks[identity]:
                     return await handler(request)
             return await handler(request)
         finally:
-            self._serving[identity] -= 1
+            self._active_requests[identity] -= 1
 
-    def _refusal(self, request: web.Request) -> web.Response | None:
+    def _check_access(self, request: web.Request) -> web.Response | None:
         """Store the request's identity, and return an error response unless it is allowed."""
         access = self._access()
         token, from_cookie = _token(request)
@@ -243,7 +249,7 @@ class AdminApi:
             identity,
             metrics=access.metrics == "open",
             socket=self._trusted,
-            permission=self._permission,
+            permission=self._socket_permission_text,
         )
         if refused is None:
             return None
@@ -261,8 +267,8 @@ class AdminApi:
         """Return the owner of a token. An invalid token is counted against the client."""
         client = request.remote or ""
         now = time.monotonic()
-        shared = self._token if self._wrong_tokens.may_try(self._token, client, now) else ""
-        identity = identify(token, self._access().operators, shared)
+        shared_token = self._token if self._wrong_tokens.may_try(self._token, client, now) else ""
+        identity = identify(token, self._access().operators, shared_token)
         if identity is None:
             self._wrong_tokens.add(client, now)
         return identity
@@ -279,7 +285,7 @@ class AdminApi:
         if scheme == "http" and not is_loopback(host_name(host)):
             raise ChangeRefused("signing in requires HTTPS: see docs/admin.md", 403)
         user = await self._verify_token(request, body)
-        return Reply(user, headers=_cookie_header(body.token, SIGNED_IN_S))
+        return Reply(user, headers=_cookie_header(body.token, SESSION_COOKIE_MAX_AGE_S))
 
     async def _verify_token(self, request: web.Request, body: SignIn) -> SignedIn:
         """Return the owner of the token in the body. Raises ChangeRefused if it is invalid."""
@@ -358,19 +364,25 @@ class AdminApi:
         return self._node.explain(query.name, query.client, query.without)
 
     async def _answers(self) -> AnswersResponse:
-        """Concurrent requests share one computation, because a reload has to wait for it."""
-        if self._sample is None or self._sample.done():
-            self._sample = asyncio.ensure_future(self._node.answers())
-        return await asyncio.shield(self._sample)
+        """Return the answers for a sample of clients.
+
+        Concurrent requests share one computation, because a reload has to wait for it.
+        """
+        if self._answers_future is None or self._answers_future.done():
+            self._answers_future = asyncio.ensure_future(self._node.answers())
+        return await asyncio.shield(self._answers_future)
 
     async def _reload(self, query: ReloadQuery) -> ReloadResult:
-        """Respond after a reload that read the configuration after this request arrived."""
-        if self._reloading >= RELOADS_MAX:
+        """Reload the configuration, and respond with the result.
+
+        The reload reads the files after this request has arrived.
+        """
+        if self._pending_reloads >= RELOADS_MAX:
             raise web.HTTPServiceUnavailable(
                 reason=f"{RELOADS_MAX} requests are waiting for a reload",
                 headers={hdrs.RETRY_AFTER: "1"},
             )
-        self._reloading += 1
+        self._pending_reloads += 1
         try:
             accept = query.accept == "yes"
             skip_canary = query.skip_canary == "yes"
@@ -378,7 +390,7 @@ class AdminApi:
                 accept=accept, skip_canary=skip_canary, author=query.author[:AUTHOR_MAX]
             )
         finally:
-            self._reloading -= 1
+            self._pending_reloads -= 1
 
     async def _preview_reload(self, query: ReloadQuery) -> ReloadPreview:
         return await self._node.preview_reload(accept=query.accept == "yes")

@@ -83,7 +83,7 @@ def admin_urls(config: Config) -> dict[str, str]:
 
 
 def edge_urls(config: Config) -> dict[str, str]:
-    """Returns the admin URL of every edge, by name."""
+    """Return the admin URL of every edge, by name."""
     names = list(config.edges) or ["edge-1"]
     edges = {name: edge_settings(config, name).admin for name in names}
     return _label_urls("edge", edges, config)
@@ -117,10 +117,10 @@ def admin_url(config: Config, address: str) -> str:
 
 def _label_urls(kind: str, addresses: Mapping[str, str], config: Config) -> dict[str, str]:
     """Return URLs by node name. Nodes that share an address get a single entry."""
-    counts = Counter(addresses.values())
+    nodes_per_address = Counter(addresses.values())
     urls = {}
     for name, address in addresses.items():
-        label = name if counts[address] == 1 else f"the {kind} at {address}"
+        label = name if nodes_per_address[address] == 1 else f"the {kind} at {address}"
         urls[label] = admin_url(config, address)
     return urls
 
@@ -208,13 +208,13 @@ def _request(
             # While a node is down, another account can bind its TCP address. And its certificate
             # may have been issued for another address.
             prefers_unix = method != "GET" or token or secure
-            unix = None
+            unix_connection = None
             if prefers_unix and not address.path.strip("/"):
-                unix = _connect_unix(connection, secure=secure)
-            if unix is not None or secure:
+                unix_connection = _connect_unix(connection, secure=secure)
+            if unix_connection is not None or secure:
                 connection.close()
-            if unix is not None:
-                connection.sock = unix
+            if unix_connection is not None:
+                connection.sock = unix_connection
                 headers["Host"] = "localhost"
             elif token:
                 headers["Authorization"] = f"Bearer {token}"

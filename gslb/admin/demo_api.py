@@ -56,28 +56,28 @@ def is_demo() -> bool:
 def add_routes(api: Operations) -> None:
     """Add the endpoints if this node belongs to a demo."""
     if is_demo():
-        api.get("/demo", "The regions of the demo, and the measured failover times", _state)
+        api.get("/demo", "The regions of the demo, and the measured failover times", _get_state)
         api.change("POST", "/demo/{region}/kill", "Kill all processes of a region", _kill, _preview)
         api.change("POST", "/demo/{region}/start", "Restart a region", _start, _preview)
 
 
-async def _state() -> DemoState:
-    return await _send("show", None)
+async def _get_state() -> DemoState:
+    return await _send_to_demo("show", None)
 
 
 async def _preview(region: str) -> DemoState:
-    return await _send("show", region)
+    return await _send_to_demo("show", region)
 
 
 async def _kill(region: str) -> DemoState:
-    return await _send("kill", region)
+    return await _send_to_demo("kill", region)
 
 
 async def _start(region: str) -> DemoState:
-    return await _send("start", region)
+    return await _send_to_demo("start", region)
 
 
-async def _send(action: str, region: str | None) -> DemoState:
+async def _send_to_demo(action: str, region: str | None) -> DemoState:
     """Send a request to the demo. Raises ChangeRefused if it fails or is rejected."""
     try:
         async with asyncio.timeout(TIMEOUT_S):

@@ -110,7 +110,7 @@ class Call:
 
 
 class Operation:
-    """One method on one path.
+    """One endpoint of the admin API: an HTTP method on a path, with the functions that handle it.
 
     Args:
         method: The HTTP method.
@@ -146,6 +146,7 @@ class Operation:
         self.body: type[StrictModel] | None = self.handler.parameters.get("body")
 
     async def handle(self, request: web.Request) -> web.StreamResponse:
+        """Validate a request, call the handler or its preview, and build the response."""
         call = self.preview if self.preview is not None and is_dry_run(request) else self.handler
         arguments: dict[str, object] = {**request.match_info, "request": request}
         if self.query is not None:
@@ -161,7 +162,11 @@ class Operation:
 
 
 class Operations:
-    """The operations of the admin API. The components of control add their own."""
+    """The registry of the admin API's endpoints.
+
+    Each component adds its endpoints in its `add_routes` method, with `get` or `change`. They are
+    routed at once, and the list `registered` is the source of the OpenAPI document.
+    """
 
     def __init__(self, router: web.UrlDispatcher) -> None:
         self._router = router

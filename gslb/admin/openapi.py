@@ -19,8 +19,10 @@ from gslb.common.json_documents import JsonObject
 DESCRIPTION = """\
 Every node of a cluster serves this API. Every change can be previewed with `dry_run=yes`.
 On a node's own host, reading needs no token, and changes need none over the node's Unix socket."""
-SHARED = "#/components/schemas/{model}"
+SCHEMA_REF_TEMPLATE = "#/components/schemas/{model}"
 
+# Identifies a schema by its operation and its role: "body", "response", "preview", "error", or the
+# name of a section of the response.
 Key = tuple[Operation, str]
 
 
@@ -34,12 +36,12 @@ class _SchemaGenerator(GenerateJsonSchema):
 def document(operations: Iterable[Operation]) -> JsonObject:
     """Return the OpenAPI document for these operations."""
     operations = sorted(operations, key=lambda operation: (operation.path, operation.method))
-    typed = [
+    adapters = [
         (key, mode, TypeAdapter(payload_type))
         for key, mode, payload_type in _typed_payloads(operations)
     ]
-    generated, shared = TypeAdapter.json_schemas(
-        typed, ref_template=SHARED, schema_generator=_SchemaGenerator
+    generated, definitions = TypeAdapter.json_schemas(
+        adapters, ref_template=SCHEMA_REF_TEMPLATE, schema_generator=_SchemaGenerator
     )
     schemas = {key: schema for (key, _), schema in generated.items()}
     paths: dict[str, JsonObject] = {}
@@ -54,7 +56,7 @@ def document(operations: Iterable[Operation]) -> JsonObject:
         "security": [{"token": []}, {}],
         "paths": paths,
         "components": {
-            "schemas": shared.get("$defs", {}),
+            "schemas": definitions.get("$defs", {}),
             "securitySchemes": {"token": {"type": "http", "scheme": "bearer"}},
         },
     }

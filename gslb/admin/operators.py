@@ -37,13 +37,13 @@ DASHBOARD_PREFIX = "/page/"
 OPEN_PATHS = frozenset({"/healthz", "/version"})
 METRICS = "/metrics"
 STREAM = "/stream"  # lasts as long as a dashboard is open
-READING = frozenset({"GET", "HEAD"})
+READING = frozenset({"GET", "HEAD"})  # the methods that change nothing
 
 # A token with fewer characters could be guessed, given enough attempts.
 GUESSABLE_MAX = 20
 WRONG_MAX = 20  # wrong tokens of one client in WRONG_S
 WRONG_S = 60.0
-CLIENTS_MAX = 4096
+CLIENTS_MAX = 4096  # clients whose wrong tokens are counted separately
 
 OTHER_SITE = "requests from other websites are refused"
 
@@ -93,22 +93,22 @@ class WrongTokens:
     """
 
     def __init__(self) -> None:
-        self._since = 0.0
+        self._window_began_at = 0.0
         self._counts = Counter[bytes]()
 
     def add(self, address: str, now: float) -> None:
         """Count an invalid token. `now` is in seconds on the monotonic clock."""
-        if now - self._since >= WRONG_S:
-            self._since = now
+        if now - self._window_began_at >= WRONG_S:
+            self._window_began_at = now
             self._counts.clear()
-        self._counts[self._client(address)] += 1
+        self._counts[self._counter_key(address)] += 1
 
     def may_try(self, shared: str, address: str, now: float) -> bool:
         """Return whether this client's token may be compared with the shared token."""
-        safe = len(shared) >= GUESSABLE_MAX or now - self._since >= WRONG_S
-        return safe or self._counts[self._client(address)] < WRONG_MAX
+        is_exempt = len(shared) >= GUESSABLE_MAX or now - self._window_began_at >= WRONG_S
+        return is_exempt or self._counts[self._counter_key(address)] < WRONG_MAX
 
-    def _client(self, address: str) -> bytes:
+    def _counter_key(self, address: str) -> bytes:
         """Return the key of a client's counter. When the table is full, new clients share one."""
         client = client_of(parse_address(address) or NOBODY)
         return client if client in self._counts or len(self._counts) < CLIENTS_MAX else b""
@@ -138,6 +138,7 @@ class AccessRequest:
 
     @property
     def changes(self) -> bool:
+        """Whether the request changes something, rather than reading or previewing."""
         return self.method not in READING and not self.dry_run
 
     @property
@@ -154,6 +155,7 @@ class AccessRequest:
 
     @property
     def from_browser(self) -> bool:
+        """Whether the headers show that a web page has caused the request."""
         return "Origin" in self.headers or self.headers.get("Sec-Fetch-Site", "none") != "none"
 
     def is_open(self, *, metrics: bool) -> bool:

@@ -48,7 +48,7 @@ LINGER_S = 2.0
 SHUTDOWN_S = 1.0  # how long requests may still run when the server stops
 BACKLOG = 4_096
 ACCEPTS_PER_TURN = 256
-HANDSHAKE = b"\x16"  # the first byte of TLS (RFC 8446 §5.1)
+TLS_HANDSHAKE_BYTE = b"\x16"  # the first byte of TLS (RFC 8446 §5.1)
 HTTPS_ONLY = (
     b"HTTP/1.1 400 Bad Request\r\nContent-Type: application/json\r\nConnection: close\r\n\r\n"
     b'{"error": "this address needs HTTPS: write https:// in the URL"}\n'
@@ -84,7 +84,7 @@ class AdminServer:
         sock: socket.socket,
         tls: Callable[[], ssl.SSLContext | None] = lambda: None,
     ) -> None:
-        app.middlewares.insert(0, self._track)
+        app.middlewares.insert(0, self._track_request)
         app.on_response_prepare.append(self._close_if_costly)
         self._runner = web.AppRunner(
             app,
@@ -98,8 +98,8 @@ class AdminServer:
         self._sock = sock
         self._tls = tls
         self._listener: ListeningSocket | None = None
-        self._accepted = AcceptQueue(self._on_accepted, default_capacity())
-        self._opening = ClientConnections(CONNECTIONS_MAX)
+        self._accept_queue = AcceptQueue(self._on_accepted, default_capacity())
+        self._opening_connections = ClientConnections(CONNECTIONS_MAX)
         self._connections: dict[web.RequestHandler, _Connection] = {}
 
     async def start(self) -> None:
@@ -111,13 +111,13 @@ class AdminServer:
             )
         self._sock.setblocking(False)
         self._sock.listen(BACKLOG)
-        self._listener = ListeningSocket(self._sock, self._accepted.add, ACCEPTS_PER_TURN)
+        self._listener = ListeningSocket(self._sock, self._accept_queue.add, ACCEPTS_PER_TURN)
 
     async def close(self) -> None:
         if self._listener is not None:
             self._listener.close()
-        self._accepted.close()
-        for connection in tuple(self._opening):  # nothing would serve them
+        self._accept_queue.close()
+        for connection in tuple(self._opening_connections):  # they have no handler yet
             connection.abort()
         await self._runner.cleanup()
 
@@ -129,20 +129,22 @@ class AdminServer:
         if context is None:
             self._start_handshake(sock, source, None)
             return
-        waiter = _FirstByte(sock, lambda byte: self._on_first_byte(waiter, source, context, byte))
-        evicted = self._opening.add(
+        waiter = _FirstByteWaiter(
+            sock, lambda byte: self._on_first_byte(waiter, source, context, byte)
+        )
+        evicted = self._opening_connections.add(
             waiter, parse_address(source) or NOBODY, waiter.waits_since, may_overflow=False
         )
         if evicted is not None:
             evicted.abort()
 
     def _on_first_byte(
-        self, waiter: _FirstByte, source: str, context: ssl.SSLContext, byte: bytes
+        self, waiter: _FirstByteWaiter, source: str, context: ssl.SSLContext, byte: bytes
     ) -> None:
         """Choose between TLS and plain HTTP. `byte` is empty if the client sent nothing."""
-        self._opening.remove(waiter)
+        self._opening_connections.remove(waiter)
         sock = waiter.sock
-        if byte == HANDSHAKE:
+        if byte == TLS_HANDSHAKE_BYTE:
             self._start_handshake(sock, source, context)
         elif byte and (is_loopback(source) or sock.getsockname()[0] == source):
             self._start_handshake(sock, source, None)
@@ -156,17 +158,23 @@ class AdminServer:
     ) -> None:
         scheme = b"http" if context is None else b"https"
         Handshakes(
-            self._create_protocol, self._opening, scheme=scheme, context=context, head_s=IDLE_MAX_S
+            self._create_protocol,
+            self._opening_connections,
+            scheme=scheme,
+            context=context,
+            head_s=IDLE_MAX_S,
         ).begin(sock, source)
 
     def _create_protocol(self, _scheme: bytes, source: str) -> asyncio.Protocol:
         """Create the protocol for a new connection."""
         assert self._runner.server is not None
         client = client_of(parse_address(source) or NOBODY)
-        connection = _Connection(self._runner.server(), client, self._add, self._remove)
+        connection = _Connection(
+            self._runner.server(), client, self._add_connection, self._remove_connection
+        )
         return cast("asyncio.Protocol", connection)  # transports take a BufferedProtocol as well
 
-    def _add(self, new: _Connection) -> None:
+    def _add_connection(self, new: _Connection) -> None:
         """Add a connection, and evict excess idle ones. Active requests have their own limits."""
         idle = [
             Evictable(connection, connection.client, connection.idle_since)
@@ -175,15 +183,15 @@ class AdminServer:
         ]
         for candidate in eviction_order(idle)[: max(0, len(idle) + 1 - CONNECTIONS_MAX)]:
             if new.opened_at - candidate.work.opened_at >= GRACE_S:
-                self._remove(candidate.work)
+                self._remove_connection(candidate.work)
                 candidate.work.transport.abort()
         self._connections[new.handler] = new
 
-    def _remove(self, connection: _Connection) -> None:
+    def _remove_connection(self, connection: _Connection) -> None:
         self._connections.pop(connection.handler, None)
 
     @web.middleware
-    async def _track(self, request: web.Request, handler: Handler) -> web.StreamResponse:
+    async def _track_request(self, request: web.Request, handler: Handler) -> web.StreamResponse:
         """Record which connections have a request in progress."""
         connection = self._connections.get(request.protocol)
         if connection is None:  # it was closed in the meantime
@@ -231,6 +239,12 @@ class _Connection(asyncio.BufferedProtocol):
         self._on_made = on_made
         self._on_lost = on_lost
 
+        # These are initialized in `connection_made`.
+        self.transport: asyncio.Transport
+        self.opened_at: float
+        self.idle_since: float
+        self._paced: _PacedTransport
+
     @property
     def is_idle(self) -> bool:
         return self.request is None or not self.request.content.is_eof()
@@ -264,43 +278,48 @@ class _Connection(asyncio.BufferedProtocol):
 
 
 class _PacedTransport:
-    """Wraps a transport so that it reads only if aiohttp has room and it is its turn."""
+    """Wraps a transport, so that both aiohttp and the scheduler can pause reading.
+
+    The transport reads only while aiohttp has room for more data, and the connection isn't waiting
+    for its next turn.
+    """
 
     def __init__(self, transport: asyncio.Transport) -> None:
         self._transport = transport
-        self._is_full = False
-        self._is_queued = False
+        self._is_paused_by_handler = False
+        self._is_waiting_for_turn = False
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._transport, name)
 
     def pause_reading(self) -> None:
-        self._is_full = True
-        self._update()
+        self._is_paused_by_handler = True
+        self._apply_pause_state()
 
     def resume_reading(self) -> None:
-        self._is_full = False
-        self._update()
+        self._is_paused_by_handler = False
+        self._apply_pause_state()
 
     def wait_for_turn(self) -> None:
-        self._is_queued = True
-        self._update()
+        """Stop reading until the scheduler gives this connection its next turn."""
+        self._is_waiting_for_turn = True
+        self._apply_pause_state()
         get_scheduler().transfers.submit(self._take_turn)
 
     def _take_turn(self) -> None:
-        self._is_queued = False
-        self._update()
+        self._is_waiting_for_turn = False
+        self._apply_pause_state()
 
-    def _update(self) -> None:
+    def _apply_pause_state(self) -> None:
         if self._transport.is_closing():
             return
-        if self._is_full or self._is_queued:
+        if self._is_paused_by_handler or self._is_waiting_for_turn:
             self._transport.pause_reading()
         else:
             self._transport.resume_reading()
 
 
-class _FirstByte:
+class _FirstByteWaiter:
     """Waits for the first byte of a connection, without consuming it.
 
     Args:
@@ -314,17 +333,17 @@ class _FirstByte:
         self.waits_since = time.monotonic()
         self._loop = asyncio.get_running_loop()
         self._loop.add_reader(sock, self._peek)
-        self._timer = self._loop.call_later(IDLE_MAX_S, self._end, b"")
+        self._timer = self._loop.call_later(IDLE_MAX_S, self._finish, b"")
 
     def _peek(self) -> None:
         try:
-            self._end(self.sock.recv(1, socket.MSG_PEEK))
+            self._finish(self.sock.recv(1, socket.MSG_PEEK))
         except BlockingIOError:
             return
         except OSError:
-            self._end(b"")
+            self._finish(b"")
 
-    def _end(self, byte: bytes) -> None:
+    def _finish(self, byte: bytes) -> None:
         self._stop()
         self._callback(byte)
 

@@ -15,9 +15,9 @@ DEMO_TAGS = (
     b'<link rel="stylesheet" href="/page/demo.css">\n'
     b'<script type="module" src="/page/demo.js"></script>\n'
 )
-TYPES = {"html": "text/html", "css": "text/css", "js": "text/javascript"}
+CONTENT_TYPES = {"html": "text/html", "css": "text/css", "js": "text/javascript"}
 # Allow only scripts and styles from this origin, so that injected text can't run.
-POLICY = (
+CONTENT_SECURITY_POLICY = (
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src data:; connect-src 'self'; "
     "form-action 'none'; base-uri 'none'; frame-ancestors 'none'"
 )
@@ -25,6 +25,7 @@ POLICY = (
 
 @cache
 def _files() -> dict[str, bytes]:
+    """Return the content of each file by name. In a demo, its own files are added."""
     folder = files("gslb.admin").joinpath("dashboard")
     contents = {entry.name: entry.read_bytes() for entry in folder.iterdir() if entry.is_file()}
     if is_demo():
@@ -39,11 +40,11 @@ def serve(name: str) -> web.Response:
     if content is None:
         raise web.HTTPNotFound
     headers = {
-        "Content-Security-Policy": POLICY,
+        "Content-Security-Policy": CONTENT_SECURITY_POLICY,
         "X-Content-Type-Options": "nosniff",
         "Referrer-Policy": "no-referrer",
     }
-    content_type = TYPES[name.rpartition(".")[2]]
+    content_type = CONTENT_TYPES[name.rpartition(".")[2]]
     response = web.Response(
         body=content, content_type=content_type, charset="utf-8", headers=headers
     )

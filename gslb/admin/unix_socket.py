@@ -30,12 +30,12 @@ class NotTheNode(GslbError):
     """The socket may belong to another account that is impersonating the node."""
 
 
-# The node
+# Used by the node
 
 
 def describe(path: str) -> AdminSocket:
     """Describe the socket for `/version`."""
-    return AdminSocket(path, _mark(path))
+    return AdminSocket(path, _file_mark(path))
 
 
 def permission(path: str) -> str:
@@ -66,12 +66,13 @@ def peer_uid(sock: Any) -> int:
     return int(uid)
 
 
-def _mark(path: str) -> str:
+def _file_mark(path: str) -> str:
+    """Return a text that tells this socket file from one with the same path on another host."""
     status = Path(path).stat()
     return f"{status.st_ino}-{status.st_mtime_ns}"
 
 
-# The client
+# Used by the client
 
 
 def local_path(socket_info: object) -> Path | None:
@@ -83,7 +84,7 @@ def local_path(socket_info: object) -> Path | None:
     try:
         described = from_json(AdminSocket, socket_info)
         path = Path(described.path).resolve()
-        if path.name.startswith(PREFIX) and _mark(str(path)) == described.mark:
+        if path.name.startswith(PREFIX) and _file_mark(str(path)) == described.mark:
             return path
     except (OSError, RuntimeError, ValueError):  # this includes a node that has no socket
         pass
@@ -121,9 +122,8 @@ def connect(socket_info: object, timeout_s: float) -> socket.socket | None:
         return None
     finally:
         os.close(folder)
-    if str(uid) in {"0", str(os.geteuid()), os.environ.get("SUDO_UID")} or _is_in_root_directory(
-        path
-    ):
+    trusted_uids = {"0", str(os.geteuid()), os.environ.get("SUDO_UID")}
+    if str(uid) in trusted_uids or _is_in_root_directory(path):
         return sock
     sock.close()
     owner = user_name(uid)

@@ -20,7 +20,13 @@ log = logging.getLogger("gslb.control")
 
 
 class AdminAddresses:
-    """The listening sockets of the admin API."""
+    """Runs an admin API server on each of the node's admin sockets.
+
+    Args:
+        sockets: The node's listening sockets.
+        reloads: Provides the current configuration and access settings.
+        certificates: Provides the certificates for TLS.
+    """
 
     def __init__(
         self, sockets: Sockets, reloads: Reloads, certificates: CertificateWatcher
@@ -44,7 +50,9 @@ class AdminAddresses:
                 socket_path=self._sockets.admin_path,
                 trusted=trusted,
             )
-            server = AdminServer(app, sock) if trusted else AdminServer(app, sock, self._context)
+            server = (
+                AdminServer(app, sock) if trusted else AdminServer(app, sock, self._tls_context)
+            )
             self._servers.append(server)
             await server.start()
 
@@ -52,7 +60,7 @@ class AdminAddresses:
         for server in self._servers:
             await server.close()
 
-    def _context(self) -> ssl.SSLContext | None:
+    def _tls_context(self) -> ssl.SSLContext | None:
         """Return the current TLS context for a new connection; None for plain HTTP."""
         tls = self._reloads.plans.config.admin.tls
         if tls is None:

@@ -68,13 +68,15 @@ from gslb.runtime.publisher import Publisher
 
 
 class Components:
-    """The components of one node's control process.
+    """Creates the components of one node's control process, and wires them together.
 
-    Each gets its dependencies through its constructor, so they are built in the order of their
-    dependencies. Control and the StatusEvaluator come last, and connect to the signals.
+    Each component gets its dependencies through its constructor, so they are built in the order of
+    their dependencies. The `_build_…` methods are the steps of `__init__`, and set the attributes
+    for their components. Control and the StatusEvaluator are created afterwards, and connect to the
+    signals.
 
     Args:
-        context: The node.
+        context: The identity and the shared resources of the node.
         publisher: The links to its workers.
         restarts: How often control has been replaced.
 
@@ -82,8 +84,8 @@ class Components:
         all: The components, in the order in which they start, get a new Plan and stop.
         plan_changed: Sent after each new Plan.
         evidence_changed: Sent when the Status must be evaluated at once, before the next tick.
-        view_changed: The same, when a region goes down or up for some observer. These come in
-            bursts.
+        view_changed: Sent when a region goes down or up for some observer. This also requires an
+            evaluation, but these signals come in bursts.
     """
 
     def __init__(self, context: NodeContext, publisher: Publisher, restarts: int) -> None:
@@ -94,14 +96,14 @@ class Components:
         self.evidence_changed: Signal[[]] = Signal()
         self.view_changed: Signal[[]] = Signal()
 
-        # What the previous control process has left. Plans clears `published`.
+        # Read what the previous control process has left, before Plans clears `published`.
         last_status = context.published.get(FullStatus.__name__)
         last_totals = context.published.pop(TOTALS, None)
         self._last_servers = unpack(last_status).status.servers if last_status else {}
 
         self.plans = Plans(context, publisher, self.plan_changed.send)
         self.store = ReportSync(context, self.plans, self.all)
-        self._build_node()
+        self._build_node_monitors()
         self._build_monitors(restarts)
         self._build_operations()
         self._build_cluster_views()
@@ -122,8 +124,8 @@ class Components:
             # The configuration
             plans,
             self.reloads,
-            GeoUpdates(context, plans, self._versions),
-            # This node, and what is wrong
+            GeoUpdates(context, plans, self._config_versions),
+            # This node, problems and alerts
             self.workers,
             self._host,
             NodeMonitor(context, plans, self._host, self.store.sync.lost.since),
@@ -131,14 +133,14 @@ class Components:
             self._problems,
             self._alerts,
             StateFiles(context),
-            # The cluster, for operators
+            # The views of the cluster for operators
             *self._history.components,
             self.presence,
             self._cluster,
-            self._clients,
+            self._client_map,
             self._drain_costs,
             DashboardFeed(self._cluster),
-            self._tables,
+            self._server_tables,
             QueryRate(context, plans),
             # Overrides
             self.drain,
@@ -163,10 +165,10 @@ class Components:
             # Servers at a region node, zones at an edge
             ServersApi(self._registry),
             ScalingApi(self._scaler),
-            *self._for_role(),
+            *self._role_specific_components(),
         ]
 
-    def _for_role(self) -> Sequence[Component]:
+    def _role_specific_components(self) -> Sequence[Component]:
         """Return the components that only edges have, or only region nodes."""
         if self._registry is None or self._scaler is None:
             return [
@@ -176,8 +178,8 @@ class Components:
             ]
         return [ServerDiscovery(self._context, self.plans), self._registry, self._scaler]
 
-    def _build_node(self) -> None:
-        """Build what watches the processes and the host of this node."""
+    def _build_node_monitors(self) -> None:
+        """Build the components that watch this node's processes and host, and the prober."""
         context = self._context
         self.workers = WorkerMonitor(context)
         self._publisher.on(FailedTasks, self.workers.take_failures)
@@ -191,7 +193,7 @@ class Components:
             self.prober = Prober()
 
     def _build_monitors(self, restarts: int) -> None:
-        """Build what collects the evidence for the Status."""
+        """Build the components that check health, and so provide the evidence for the Status."""
         context = self._context
         publisher = self._publisher
         plans = self.plans
@@ -216,12 +218,13 @@ class Components:
         return NOTHING if self._registry is None else self._registry.traffic.of(key)
 
     def _on_view_changed(self, is_own: bool) -> None:
+        """Request an evaluation. If this node's own view has changed, also report it at once."""
         self.view_changed.send()
-        if is_own:  # the other nodes get it at once
+        if is_own:
             self.store.sync.hurry()
 
     def _build_operations(self) -> None:
-        """Build what applies changes: overrides, reloads, certificates, zones and servers."""
+        """Build the components for overrides, reloads, certificates, zones and servers."""
         context = self._context
         publisher = self._publisher
         plans = self.plans
@@ -236,10 +239,10 @@ class Components:
             failing_checks=lambda: self.regions.failing() | self.servers.failing(),
         )
         self.drain = DrainProgress(context, plans, publisher)
-        self._versions = ConfigVersions(context, sync.endpoints)
+        self._config_versions = ConfigVersions(context, sync.endpoints)
         self._precheck = ServerPreCheck(context, plans, publisher, self.prober)
         self.reloads = Reloads(
-            context, plans, self._precheck, self.workers, self.regions, self._versions
+            context, plans, self._precheck, self.workers, self.regions, self._config_versions
         )
         self.certificates = CertificateWatcher(
             context.node, plans, (publisher.keys, self.prober.certify), self._probes
@@ -256,7 +259,7 @@ class Components:
             self._scaler = Autoscaler(context, self._registry, views, sync.endpoints)
 
     def _build_cluster_views(self) -> None:
-        """Build what shows the cluster to operators: problems, alerts, status and history."""
+        """Build the components that show problems, alerts, status and history to operators."""
         context = self._context
         publisher = self._publisher
         plans = self.plans
@@ -304,8 +307,8 @@ class Components:
             recent_traffic=self._cluster.recent_traffic,
             alert_ends=self._alerts.end_times,
         )
-        self._clients = ClientMap(context, plans, publisher, self.leaders.known)
-        self._tables = ServerTables(
+        self._client_map = ClientMap(context, plans, publisher, self.leaders.known)
+        self._server_tables = ServerTables(
             context, plans, self.regions, registry, sync, self._cluster.is_reporting
         )
 
@@ -315,7 +318,7 @@ class Components:
             plans,
             publisher,
             self.overrides,
-            OverridePreviews(plans, self._clients, self._cluster, self._drain_costs),
+            OverridePreviews(plans, self._client_map, self._cluster, self._drain_costs),
             leaders=self.leaders.known,
-            remote_servers=self._tables.servers_elsewhere,
+            remote_servers=self._server_tables.servers_elsewhere,
         )

@@ -1,4 +1,6 @@
-"""The control process of a node. It does all that may block, so no query or request waits for it.
+"""The control process of a node.
+
+Control does all the work that may block, so that no query or request has to wait for it.
 
 This module starts and stops it. components.py lists its components, and evaluator.py turns their
 evidence into the Status for the workers.
@@ -36,12 +38,14 @@ GC_THRESHOLDS = (10_000, 1, 500)
 
 
 class Control:
-    """The control plane of one node.
+    """Starts, connects and stops the components of one node's control plane.
 
-    Create and use it in a running event loop, while the node is current: see NodeOptions.activate.
+    Await `start`, and then `stopped`, which returns after `stop` was called and all components have
+    shut down. Create and use the object in a running event loop, while the node is active: see
+    `NodeOptions.activate`.
 
     Args:
-        context: The node.
+        context: The identity and the shared resources of the node.
         restarts: How often control has been replaced.
     """
 
@@ -65,7 +69,8 @@ class Control:
                 await component.prepare()
         self.evaluator.apply_weights()
 
-        # Connected only now: of the Plans that were made so far, components get only the last one.
+        # The signals are connected only now, so that the components get only the last of the Plans
+        # that were built during `prepare`.
         components.plan_changed.connect(self._apply_plan)
         components.evidence_changed.connect(self.evaluator.evaluate)
         components.view_changed.connect(self._evaluate_soon.request)
@@ -107,7 +112,7 @@ class Control:
         self.publisher.close()
 
     def hang_up(self) -> None:
-        """Handle SIGHUP: reloads in the background. The log shows if the reload was refused."""
+        """Handle SIGHUP by starting a reload in the background. A refusal is only logged."""
 
         async def reload() -> None:
             with contextlib.suppress(ConfigError):
@@ -116,7 +121,11 @@ class Control:
         run_once("a reload", reload())
 
     def on_supervisor_packet(self, packet: bytes, sockets: Sequence[socket.socket]) -> None:
-        """Handle a packet from the supervisor: an event, or a slot with a link to its process."""
+        """Handle a packet from the supervisor.
+
+        With a socket attached, the packet is the slot of a worker or the prober, and the socket is
+        a new link to that process. Otherwise the packet is a pickled Event.
+        """
         if sockets:
             self._connect(int(packet), *sockets)
             return
@@ -126,6 +135,7 @@ class Control:
             self.components.presence.leave(event.author)
 
     def _connect(self, slot: int, sock: socket.socket) -> None:
+        """Pass a new link to the prober's client or to the publisher, depending on `slot`."""
         prober = self.components.prober
         if isinstance(prober, RemoteProber) and self.context.scoreboard.rows[slot].serves == PROBER:
             prober.connect(sock)

@@ -74,7 +74,7 @@ def run_node(
     Raises:
         ConfigError, UnknownName, NodeError, StateError: The node can't start.
     """
-    gc.disable()  # a start creates no garbage, and looking for it takes a tenth of the time
+    gc.disable()  # startup creates no garbage, and collections would take a tenth of its time
     # These signals stay blocked until the node can handle them.
     signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGHUP, signal.SIGUSR2})
     inherited = unpack(os.environ)
@@ -99,6 +99,7 @@ def run_node(
 
 
 def _run(options: NodeOptions, inherited: Inherited) -> int:
+    """Choose the configuration, open the sockets, and run the node's processes."""
     start = Starter(options).choose(inherited)
     logs.install(options.log)
     context = open_node(options, start, inherited)
@@ -108,7 +109,7 @@ def _run(options: NodeOptions, inherited: Inherited) -> int:
     _check_geo_files(context)
     if inherited.dry_run:
         _compile(context)
-        return 0  # nothing has failed up to the first fork
+        return 0  # everything before the first fork has succeeded
     inherited.drop()
     _emit_started(context)
     if context.workers == 0:
@@ -125,15 +126,15 @@ def _emit_started(context: NodeContext) -> None:
     }
     details = {kind: ", ".join(listen) for kind, listen in addresses.items() if listen}
     count = len(context.scoreboard.workers)
-    again = " again, in place," if context.old_workers else ""
-    text = f"{context.node} starts{again} with {count} workers, version {__version__}"
+    restart_note = " again, in place," if context.old_workers else ""
+    text = f"{context.node} starts{restart_note} with {count} workers, version {__version__}"
     emit(log, "node", context.node, "started", text, level=logging.INFO, pid=os.getpid(), **details)
 
 
 # Forked processes
 
 
-# Each imports its code after the fork, so that the supervisor stays small.
+# These functions import their code only after the fork, so that the supervisor stays small.
 def _run_control(context: NodeContext, channel: socket.socket, restarts: int) -> int:
     from gslb.node.control import run_control  # noqa: PLC0415 - see above
 
@@ -141,7 +142,7 @@ def _run_control(context: NodeContext, channel: socket.socket, restarts: int) ->
 
 
 def _run_worker(context: NodeContext, index: int, channel: socket.socket) -> int:
-    """Run a worker or the prober, whichever has this index among the rows after control's."""
+    """Run a worker or the prober. `index` counts the scoreboard's rows after that of control."""
     row = context.scoreboard.rows[index + 1]
     if row.serves == PROBER:
         from gslb.control.monitors.prober_process import run_prober  # noqa: PLC0415 - see above
@@ -163,7 +164,8 @@ def _check_geo_files(context: NodeContext) -> None:
     from gslb.control.plans.geo_database_copy import copied  # noqa: PLC0415 - rarely needed
 
     if not copied(context.directory, geo.database, geo.asn_database):
-        load(context.config_directory, environment=context.environment)  # raises it, with the line
+        # Loading the configuration again raises the error, with its file and line.
+        load(context.config_directory, environment=context.environment)
 
 
 def _compile(context: NodeContext) -> None:
@@ -191,6 +193,7 @@ def open_node(options: NodeOptions, start: StartConfig, inherited: Inherited) ->
     if (inherited.dry_run or inherited.old_workers) and not settings.workers:
         raise NodeError("workers: 0 can't take over from workers: stop the node and start it again")
 
+    # `serves` lists what each process other than control serves. A region's workers have "".
     group_size = max(settings.workers, 1)
     if options.role == "region":
         serves = [""] * group_size

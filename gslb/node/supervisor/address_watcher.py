@@ -16,28 +16,31 @@ from gslb.runtime.context import NodeContext
 from gslb.runtime.handover import Inherited
 from gslb.runtime.sockets import expand_wildcards, open_group
 
-LOOK_S = 1.0
+CHECK_INTERVAL_S = 1.0
 ADDRESSES_MAX = 1024
 
 log = logging.getLogger("gslb.parent")
 
 
 class AddressWatcher:
-    """The DNS addresses of one node."""
+    """Opens DNS sockets for new addresses of the machine, and passes them to the workers.
+
+    The supervisor calls `check` in each iteration of its loop.
+    """
 
     def __init__(self, context: NodeContext) -> None:
         self._context = context
         self._addresses = {
             sock.getsockname()[:2] for sock in context.sockets.of_worker("dns_udp", 0)
         }
-        self._problem = ""
+        self._last_error = ""
         self._next_check_at = 0.0
 
     def check(self, now: float, workers: Mapping[int, socket.socket]) -> None:
         """Look for new addresses. `workers` has the channels to the running workers, by index."""
         if now < self._next_check_at or not self._context.dns_listen:
             return
-        self._next_check_at = now + LOOK_S
+        self._next_check_at = now + CHECK_INTERVAL_S
         problem = ""
         try:
             for host, port in expand_wildcards(self._context.dns_listen):
@@ -45,9 +48,9 @@ class AddressWatcher:
                     self._open(host, port, workers)
         except NodeError as error:  # the next check tries again
             problem = str(error)
-        if problem and problem != self._problem:
+        if problem and problem != self._last_error:
             log.error("a new address is not served: %s", problem)
-        self._problem = problem
+        self._last_error = problem
 
     def _open(self, host: str, port: int, workers: Mapping[int, socket.socket]) -> None:
         """Open the sockets of one address, for current and later workers. Raises NodeError."""
@@ -56,11 +59,11 @@ class AddressWatcher:
                 f"{host} is over the limit of {ADDRESSES_MAX} addresses: name those to listen on"
             )
         sockets = self._context.sockets
-        slots = len(self._context.sockets.dns_udp)
-        udp = open_group([(host, port)], socket.SOCK_DGRAM, slots, Inherited())
-        tcp = open_group([(host, port)], socket.SOCK_STREAM, slots, Inherited())
+        worker_count = len(self._context.sockets.dns_udp)
+        udp = open_group([(host, port)], socket.SOCK_DGRAM, worker_count, Inherited())
+        tcp = open_group([(host, port)], socket.SOCK_STREAM, worker_count, Inherited())
         self._addresses.add((host, port))
-        for index in range(slots):
+        for index in range(worker_count):
             sockets.dns_udp[index] += udp[index]
             sockets.dns_tcp[index] += tcp[index]
             if index in workers:

@@ -17,29 +17,42 @@ from collections.abc import Sequence
 from gslb.runtime.old_worker_table import BEATS, ENDS_MS, PID, OldWorkerTable
 from gslb.runtime.stall_timer import StallTimer
 
-OLD_MAX = 4  # old workers for each new one; if there are more, the oldest ones end
+OLD_PER_NEW_MAX = 4  # old workers for each new one; if there are more, the oldest ones end
 SURPLUS_S = 10.0  # surplus old workers end after this time, as when the node stops
-LATE_S = 5.0  # a worker that is this late is killed
+LATE_S = 5.0  # a worker that still runs this long after its deadline is killed
 HANG_S = 65.0  # a worker without a heartbeat for this time is killed
 
 log = logging.getLogger("gslb.parent")
 
 
 class OldWorkers:
-    """The process ids of old workers that have not ended, the oldest first."""
+    """Drains and reaps the workers that were started before a restart in place.
+
+    The supervisor calls `check` in each iteration of its loop.
+
+    Args:
+        pids: The process ids of the old workers, the oldest first.
+        table: The shared memory with each draining worker's deadline and heartbeat.
+        workers: The number of new workers.
+        serve_s: How long old workers may drain once the new ones are ready.
+    """
 
     def __init__(
         self, pids: Sequence[int], table: OldWorkerTable, *, workers: int, serve_s: float
     ) -> None:
-        """`workers` is the number of new workers. Once they are ready, old ones get `serve_s`."""
         self.pids = list(pids)
         self._table = table
-        self._count_max = OLD_MAX * workers
+        self._old_workers_max = OLD_PER_NEW_MAX * workers
         self._serve_s = serve_s
         self._heartbeats: dict[int, StallTimer] = {}
 
     def check(self, now: float, *, relieved: bool) -> None:
-        """Reap exited workers. Once the new ones serve (`relieved`), the others drain."""
+        """Reap the old workers that have exited, and kill those that are overdue.
+
+        Args:
+            now: The time on the monotonic clock.
+            relieved: Whether the new workers are serving. If so, the old ones are told to drain.
+        """
         self._reap()
         if relieved:
             self._start_draining(now)
@@ -53,6 +66,11 @@ class OldWorkers:
             self._signal(signal.SIGKILL, late)
 
     def _start_draining(self, now: float) -> None:
+        """Give the old workers that still serve a deadline, and signal them to drain.
+
+        A worker for which the table has no room is killed. If there are too many old workers, the
+        deadlines of the oldest ones are brought forward.
+        """
         serving = [pid for pid in self.pids if self._table.row(pid) is None]
         if not serving:
             return
@@ -64,11 +82,12 @@ class OldWorkers:
         listed = [pid for pid in serving if self._table.add(pid, now + self._serve_s)]
         self._signal(signal.SIGUSR2, listed)
         self._signal(signal.SIGKILL, [pid for pid in serving if pid not in listed])
-        for pid in self.pids[: -max(self._count_max, len(serving))]:
+        for pid in self.pids[: -max(self._old_workers_max, len(serving))]:
             if (row := self._table.row(pid)) is not None:
                 row[ENDS_MS] = min(row[ENDS_MS], int((now + SURPLUS_S) * 1000))
 
     def _is_late(self, row: memoryview, now: float) -> bool:
+        """Return whether a draining worker has missed its deadline, or hangs."""
         heartbeat = self._heartbeats.setdefault(row[PID], StallTimer(now))
         return (
             row[ENDS_MS] < (now - LATE_S) * 1000
@@ -76,12 +95,12 @@ class OldWorkers:
         )
 
     def stop(self) -> None:
-        """Tell them to drain and stop, as the whole node does."""
+        """Tell all old workers to drain and exit, because the whole node is stopping."""
         self._signal(signal.SIGTERM, self.pids)
         self._signal(signal.SIGCONT, self.pids)
 
     def await_end(self, deadline: float) -> None:
-        """Return when all have ended; kill them at the deadline."""
+        """Wait until all old workers have exited. Those that are left at `deadline` are killed."""
         while self.pids:
             self._reap()
             if self.pids and time.monotonic() > deadline:

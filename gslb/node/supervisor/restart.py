@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import logging
 import os
+import signal
 import subprocess
 import sys
 
@@ -18,13 +19,22 @@ from gslb.runtime import handover
 from gslb.runtime.context import NodeContext
 from gslb.runtime.stall_timer import StallTimer
 
-DRY_RUN_MAX_S = 30.0  # as StallTimer measures it: an overloaded node may need the restart most
+# The timeout of a dry run. It is measured by StallTimer, which doesn't count the time spent waiting
+# for a CPU, because an overloaded node may be the one that needs the restart most.
+DRY_RUN_MAX_S = 30.0
 
 log = logging.getLogger("gslb.parent")
 
 
 class InPlaceRestart:
-    """The restarts of one node. `refused` counts those that failed and changed nothing."""
+    """Carries out the restarts in place of one node.
+
+    The supervisor calls `start` when it gets SIGUSR2, and then polls `ready`. Once that returns
+    True, it stops control and calls `execute`.
+
+    Attributes:
+        refused: The number of restarts that have failed. They have changed nothing.
+    """
 
     def __init__(self, context: NodeContext) -> None:
         self._context = context
@@ -50,7 +60,7 @@ class InPlaceRestart:
         self._stall_timer = StallTimer(now)
 
     def ready(self, now: float) -> bool:
-        """Whether a dry run has just succeeded."""
+        """Poll the dry run, and return True once when it has succeeded."""
         if self._dry_run is None:
             return False
         code = self._dry_run.poll()
@@ -60,7 +70,7 @@ class InPlaceRestart:
         ):
             self._dry_run.kill()
             self._dry_run.wait()
-            code = -9
+            code = -signal.SIGKILL.value
         if code is None:
             return False
         self._dry_run = None
@@ -76,7 +86,7 @@ class InPlaceRestart:
             self._dry_run = None
 
     def execute(self, old_workers: list[int]) -> None:
-        """Become the new program; return only if that fails."""
+        """Replace this process with the new program. This returns only if `exec` fails."""
         for descriptor in handover.descriptors(self._context):
             os.set_inheritable(descriptor, True)
         sys.stdout.flush()

@@ -47,10 +47,10 @@ async def _serve(
         row.enter()
     await control.start()
     for slot, worker in enumerate(workers, 1):
-        ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        control_end, worker_end = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         await worker.start()
-        control.publisher.join(slot, ours)
-        worker.connect(theirs)
+        control.publisher.join(slot, control_end)
+        worker.connect(worker_end)
     if on_ready is not None:
         on_ready(control)
     await stop.wait()

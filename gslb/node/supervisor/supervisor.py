@@ -52,25 +52,28 @@ from gslb.runtime.shared_memory import (
 from gslb.runtime.sockets import receive
 from gslb.runtime.stall_timer import StallTimer
 
+_REGION_PROXY = ""  # the value of `Row.serves` for the workers of a region node
+
 WATCH_INTERVAL_S = 0.25
-# The following times are measured by StallTimer. At an edge, a new Plan with 50,000 records takes a
-# twentieth of the limit.
-WORKER_HANG_S = {DNS: 1.0, HTTP: 2.0, "": 2.0, PROBER: 2.0}
+# How long a process may go without a heartbeat, by what it serves. This and the following times are
+# measured by StallTimer. At an edge, a new Plan with 50,000 records takes a twentieth of the limit.
+WORKER_HANG_S = {DNS: 1.0, HTTP: 2.0, _REGION_PROXY: 2.0, PROBER: 2.0}
 # An HTTP worker that uses CPU time gets five times as long. Thousands of clients can make one turn
 # of its event loop take seconds, and killing it would end the requests of all of them.
-BUSY_WEIGHT = {HTTP: 0.2, "": 0.2}
+BUSY_WEIGHT = {HTTP: 0.2, _REGION_PROXY: 0.2}
 CONTROL_HANG_S = 10.0
 START_GRACE_S = 20.0  # the longest first start
-# a worker that still uses an old state after this time gets a new link, and all messages again
+# A worker that still uses an old Plan or Status after this time gets a new link to control, over
+# which it receives all messages again.
 BEHIND_S = 5.0
 NEW_LINKS_MAX = 2  # after this many new links, a worker that does not answer is replaced
 DOUBLINGS_MAX = 3  # how often these times are doubled, once for each failed start
 RESTART_DELAY_MAX_S = 5.0
-SOON_S = 10.0  # a worker that dies within this time after its start died early
-STOP_GRACE_S = 15.0
-CONTROL_END_S = 5.0
+EARLY_DEATH_S = 10.0  # a worker that dies within this time after its start died early
+STOP_GRACE_S = 15.0  # when the node stops, processes are killed after this time
+CONTROL_END_S = 5.0  # how long a restart in place waits for control and the prober to exit
 _SIGNALS = {signal.SIGCHLD, signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGUSR2}
-_PR_SET_NAME = 15
+_PR_SET_NAME = 15  # the option of prctl(2) that sets the name of a process
 _SI_USER = 0  # another process has sent the signal
 
 log = logging.getLogger("gslb.parent")
@@ -78,27 +81,49 @@ log = logging.getLogger("gslb.parent")
 
 @dataclass(slots=True)
 class Child:
-    """One process: control has slot 0, worker `n` slot n, and the prober the last one."""
+    """The supervisor's record of one child process. It is reused when the process is replaced.
+
+    Attributes:
+        slot: 0 for control, `n` for worker `n`, and the last slot for the prober.
+        row: Its row in the scoreboard, which has its heartbeat and its counters.
+        pid: Its process id; 0 while it isn't running.
+        channel: The supervisor's end of a socket pair to it, over which links are sent.
+        started: When it was forked, on the monotonic clock.
+        heartbeat: Measures the time since its last heartbeat.
+        catching_up: Measures for how long it has been lagging behind control.
+        new_links: The number of new links that it got since it was last up to date.
+        failures: The number of consecutive starts after which it never began to serve.
+        restart_at: When to start its replacement.
+        restarts: How often it has been replaced.
+        hung: Whether the supervisor has killed it, as opposed to it exiting by itself.
+    """
 
     slot: int
     row: Row
     pid: int = 0
-    channel: socket.socket | None = None  # the supervisor's end; link sockets are sent over it
+    channel: socket.socket | None = None
     started: float = 0.0
     heartbeat: StallTimer = field(default_factory=lambda: StallTimer(0.0))
     catching_up: StallTimer = field(default_factory=lambda: StallTimer(0.0))
-    new_links: int = 0  # since it was last up to date
-    failures: int = 0  # starts in a row after which it never served
+    new_links: int = 0
+    failures: int = 0
     restart_at: float = 0.0
     restarts: int = 0
     hung: bool = False
 
 
 class Supervisor:
-    """Runs one node.
+    """Forks the processes of one node, and keeps them running until the node is stopped.
 
-    A child runs `run_control(context, channel, restarts)` or `run_worker(context, index, channel)`,
-    which return its exit code.
+    The supervisor has a channel to each child. It uses these to hand out links, which are socket
+    pairs that connect control directly with a worker or the prober.
+
+    Args:
+        context: The node, with its open sockets and its shared memory.
+        run_control: Called as `run_control(context, channel, restarts)` in the forked control
+            process. It returns the exit code.
+        run_worker: Called as `run_worker(context, index, channel)` in every other forked process.
+            It returns the exit code.
     """
 
     def __init__(
@@ -111,6 +136,7 @@ class Supervisor:
         self.run_control = run_control
         self.run_worker = run_worker
         self.children = [Child(row.slot, row) for row in context.scoreboard.rows]
+        self._control = self.children[0]
         self.restart = InPlaceRestart(context)
         self.addresses = AddressWatcher(context)
         self._events_sent_s = 0.0
@@ -126,24 +152,24 @@ class Supervisor:
         """Run until a signal stops the node. Return 0 if every child exited cleanly."""
         signal.pthread_sigmask(signal.SIG_BLOCK, _SIGNALS)
         for child in self.children:
-            self._start(child)
+            self._start_child(child)
         gc.enable()
         while True:
-            self.children[0].row.header[SUPERVISOR_BEATS] += 1
+            self._control.row.header[SUPERVISOR_BEATS] += 1
             info = signal.sigtimedwait(_SIGNALS, WATCH_INTERVAL_S)
             now = time.monotonic()
             if info is not None and info.si_signo in {signal.SIGTERM, signal.SIGINT}:
                 return self._stop(info)
             if info is not None and info.si_signo == signal.SIGHUP:
-                # a control that starts only now finds it there
-                self.children[0].row.header[HUPS] += 1
-                if self.children[0].pid:
-                    os.kill(self.children[0].pid, signal.SIGHUP)
+                # Count the signal, so that a control process that is only starting now sees it.
+                self._control.row.header[HUPS] += 1
+                if self._control.pid:
+                    os.kill(self._control.pid, signal.SIGHUP)
             if info is not None and info.si_signo == signal.SIGUSR2:
                 self.restart.start(now)
             self._reap(now)
-            self._restart(now)
-            self._watch(now)
+            self._advance_restart(now)
+            self._check_children(now)
             running = {
                 child.slot - 1: child.channel
                 for child in self.children[1:]
@@ -154,7 +180,7 @@ class Supervisor:
 
     def _send_events(self) -> None:
         """Send control the events since its start. It has inherited the older ones."""
-        control = self.children[0]
+        control = self._control
         if not control.pid:
             return
         last_s = max(self._events_sent_s, control.started)
@@ -166,9 +192,9 @@ class Supervisor:
 
     # Starting
 
-    def _start(self, child: Child) -> None:
+    def _start_child(self, child: Child) -> None:
         """Fork one child, and give it and its peers their new links."""
-        ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        supervisor_end, child_end = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         if child.channel is not None:
             child.channel.close()
         gc.freeze()
@@ -177,13 +203,13 @@ class Supervisor:
         parent_pid = os.getpid()
         pid = os.fork()
         if pid == 0:
-            ours.close()
+            supervisor_end.close()
             for other in self.children:
                 if other.channel is not None and other is not child:
                     other.channel.close()
-            os._exit(self._run_child(child, theirs, parent_pid))
-        theirs.close()
-        child.channel = ours
+            os._exit(self._run_child(child, child_end, parent_pid))
+        child_end.close()
+        child.channel = supervisor_end
         child.pid = pid
         child.started = time.monotonic()
         child.heartbeat = StallTimer(child.started)
@@ -201,7 +227,7 @@ class Supervisor:
         ctypes.CDLL(None).prctl(_PR_SET_NAME, child.row.name.encode())
         if os.getppid() != parent_pid:
             return 1
-        # Ctrl-C reaches all processes; the supervisor stops them
+        # Ctrl-C reaches all processes. Children ignore it, because the supervisor stops them.
         signal.signal(signal.SIGINT, signal.SIG_IGN)
         signal.signal(signal.SIGTERM, signal.SIG_DFL)
         signal.signal(signal.SIGHUP, signal.SIG_IGN)
@@ -223,12 +249,12 @@ class Supervisor:
 
     def _connect(self, worker: Child) -> None:
         """Make a new link between control and `worker`, and send each its end."""
-        pair = [child for child in (self.children[0], worker) if child.pid]
+        pair = [child for child in (self._control, worker) if child.pid]
         if len(pair) < 2:
             return
         try:
             ends = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-        except OSError as error:  # `_catch_up` tries again
+        except OSError as error:  # `_check_lag` tries again
             log.error("can't create a link for %s yet: %s", worker.row.title, error)
             return
         for child, end in zip(pair, ends, strict=True):
@@ -247,12 +273,12 @@ class Supervisor:
         for child in self.children:
             if not child.pid:
                 continue
-            pid, status, used = os.wait4(child.pid, os.WNOHANG)
+            pid, status, resource_usage = os.wait4(child.pid, os.WNOHANG)
             if pid:
                 code = os.waitstatus_to_exitcode(status)
                 text = f"{child.row.title} (pid {pid}) ended with {code}; replacing it"
                 emit(log, "process", child.row.title, "ended", text, level=logging.ERROR)
-                if child.slot and now - child.started < SOON_S:
+                if child.slot and now - child.started < EARLY_DEATH_S:
                     self.context.sockets.discard_waiting(child.slot - 1)
                 child.pid = 0
                 child.restart_at = now
@@ -264,13 +290,18 @@ class Supervisor:
                     child.failures += 1
                 child.restarts += 1
                 child.row.header[HUNG if child.hung else EXITED] += 1
-                child.row.header[CPU_MS] += int(1000 * (used.ru_utime + used.ru_stime))
+                child.row.header[CPU_MS] += int(
+                    1000 * (resource_usage.ru_utime + resource_usage.ru_stime)
+                )
                 child.row.header[READY] = 0
                 child.hung = False
 
-    def _take_published(self) -> None:
-        """Take the files that control has published, even if it has just died."""
-        channel = self.children[0].channel
+    def _receive_published_files(self) -> None:
+        """Receive the memory files that control has published, even if it has just died.
+
+        Processes that are forked later inherit these files, and start with their content.
+        """
+        channel = self._control.channel
         while channel is not None:
             try:
                 kind, files = receive(channel, 64, 1, socket.MSG_DONTWAIT)
@@ -280,14 +311,14 @@ class Supervisor:
                 return
             self.context.published[kind.decode()] = SealedMemory(files[0])
 
-    def _watch(self, now: float) -> None:
+    def _check_children(self, now: float) -> None:
         """Kill children that hang, and start those that are due."""
-        self._take_published()
+        self._receive_published_files()
         for child in self.children:
             if not child.pid:
                 if now >= child.restart_at:
                     try:
-                        self._start(child)
+                        self._start_child(child)
                     except OSError as error:  # no descriptor, memory or process is left
                         log.error("%s can't be started yet: %s", child.row.title, error)
                         child.restart_at = now + RESTART_DELAY_MAX_S
@@ -301,7 +332,7 @@ class Supervisor:
             if child.heartbeat.look(child.pid, child.row.header[BEATS], now, cpu_weight) > limit_s:
                 self._kill(child, f"has hung for {limit_s:.1f} s", now)
             elif child.slot:
-                self._catch_up(child, now)
+                self._check_lag(child, now)
 
     def _kill(self, child: Child, reason: str, now: float) -> None:
         text = f"{child.row.title} (pid {child.pid}) {reason}; killing it"
@@ -311,10 +342,10 @@ class Supervisor:
         child.catching_up = StallTimer(now)
         child.hung = True
 
-    def _catch_up(self, worker: Child, now: float) -> None:
+    def _check_lag(self, worker: Child, now: float) -> None:
         """Give a lagging worker a new link, and replace one that never begins to serve."""
-        lag = behind(self.children[0].row, worker.row)
-        # `now` is always new: nothing is awaited
+        lag = behind(self._control.row, worker.row)
+        # Without a lag, `now` is passed as the state. It always changes, so no time is counted.
         spent_s = worker.catching_up.look(worker.pid, lag or now, now)
         if lag is None:
             worker.new_links = 0
@@ -340,7 +371,7 @@ class Supervisor:
 
     # Restarting
 
-    def _restart(self, now: float) -> None:
+    def _advance_restart(self, now: float) -> None:
         """Continue a restart in place, and stop the old workers of a completed one."""
         serving = [
             child.pid and child.row.header[READY]
@@ -349,12 +380,12 @@ class Supervisor:
         ]
         self.old_workers.check(now, relieved=all(serving))
         ready = self.restart.ready(now)
-        control = self.children[0]
+        control = self._control
         if ready:
             for child in self._control_and_prober():
                 if child.pid:
                     os.kill(child.pid, signal.SIGTERM if child.slot else signal.SIGUSR2)
-                    # others wait for the new program
+                    # Wait only for SIGCHLD. Other signals stay pending for the new program.
                     self._await_end(child, now + CONTROL_END_S, {signal.SIGCHLD})
             workers = [child.pid for child in self.children if child.pid]
             self.restart.execute([*self.old_workers.pids, *workers])
@@ -367,17 +398,21 @@ class Supervisor:
     def _stop(self, reason: signal.struct_siginfo) -> int:
         """Stop the workers, which drain, and then control. A second signal kills them."""
         deadline = time.monotonic() + STOP_GRACE_S
-        worst = 0
+        exit_code = 0
         self.restart.abandon()
         self.context.sockets.close()
         self.old_workers.stop()
-        last = self._control_and_prober()
-        for group in ([child for child in self.children if child not in last], last):
+        stopped_last = self._control_and_prober()
+        for group in (
+            [child for child in self.children if child not in stopped_last],
+            stopped_last,
+        ):
             for child in group:
                 if child.pid:
                     os.kill(child.pid, signal.SIGTERM)
                     os.kill(child.pid, signal.SIGCONT)
-            if group is not last:  # only now: a user's name may come from a slow directory
+            # Log only after the workers got the signal: looking up the sender's name can be slow.
+            if group is not stopped_last:
                 text = (
                     f"{self.context.node} is stopping: no new clients; open connections may finish"
                 )
@@ -387,15 +422,15 @@ class Supervisor:
                     self.context.node,
                     STOPPING,
                     text,
-                    author=_sender(reason),
+                    author=_signal_sender(reason),
                     level=logging.INFO,
                 )
                 self._send_events()  # control reports it to the other nodes
             for child in group:
-                worst = max(worst, self._await_end(child, deadline))
+                exit_code = max(exit_code, self._await_end(child, deadline))
         self.old_workers.await_end(deadline)
         log.info("stopped")
-        return worst
+        return exit_code
 
     def _await_end(
         self, child: Child, deadline: float, signals: Collection[signal.Signals] = _SIGNALS
@@ -405,22 +440,25 @@ class Supervisor:
         It is killed at the deadline, or if TERM or INT is among `signals` and arrives again.
         """
         while child.pid:
-            self.children[0].row.header[SUPERVISOR_BEATS] += 1  # it waits, but doesn't hang
+            self._control.row.header[SUPERVISOR_BEATS] += 1  # it waits, but doesn't hang
             pid, status = os.waitpid(child.pid, os.WNOHANG)
             if pid:
                 child.pid = 0
                 code = abs(os.waitstatus_to_exitcode(status))
-                # our TERM came before its handler was set
+                # A child that got our SIGTERM before it had set its handler has not failed.
                 return 0 if code == signal.SIGTERM else code
             info = signal.sigtimedwait(signals, 0.05)
-            again = info is not None and info.si_signo in {signal.SIGTERM, signal.SIGINT}
-            if again or time.monotonic() > deadline:
+            is_signalled_again = info is not None and info.si_signo in {
+                signal.SIGTERM,
+                signal.SIGINT,
+            }
+            if is_signalled_again or time.monotonic() > deadline:
                 os.kill(child.pid, signal.SIGKILL)
                 deadline = time.monotonic() + STOP_GRACE_S
         return 0
 
 
-def _sender(reason: signal.struct_siginfo) -> str:
+def _signal_sender(reason: signal.struct_siginfo) -> str:
     """Return the user or the service manager that sent a signal.
 
     The result is "" if it came from a terminal, or from outside a container.

@@ -16,7 +16,12 @@ Send = Callable[[Message], bool]  # sends to control; returns False without a li
 
 
 class DataPlane:
-    """The data plane of one worker. A subclass overrides the methods that it needs."""
+    """The base class for the part of a worker that serves clients.
+
+    The Worker handles the link to control, and calls these methods. A subclass overrides those that
+    it needs. To shut down, the Worker calls `drain`, waits until `active` is 0 or the time is up,
+    and then calls `close`.
+    """
 
     async def swap(self, world: World, cookie_secret: bytes) -> None:
         """Use `world` from now on. The first call starts reading from the sockets."""

@@ -30,7 +30,7 @@ NETWORKS_INTERVAL_S = 10.0
 
 
 class DnsPlane(DataPlane):
-    """All DNS sockets of one worker, which share one Responder."""
+    """Answers DNS on all sockets of one worker. They share one Responder and its cache."""
 
     def __init__(self, context: NodeContext, index: int, row: Row, send: Send) -> None:
         self._context = context
@@ -44,12 +44,16 @@ class DnsPlane(DataPlane):
         self._relay: UpdateRelay | None = None
         self._transfers = ZoneTransfers(context.unix_s)
         self._limit_log = LimitLog(at_edge=True)
-        self._connections: TcpConnections  # from `_open` on
+        self._connections: TcpConnections  # initialized in `_open`
         self._query_log: RequestLog[QueryLines] | None = None
-        self._reports = keep_running("the report of recent clients", self._report_networks)
+        self._networks_task = keep_running("the report of recent clients", self._report_networks)
 
     async def swap(self, world: World, cookie_secret: bytes) -> None:
-        """A new Plan replaces counters, Locator and answers; a new Status only the answers."""
+        """Use `world` from now on.
+
+        A new Plan replaces the counters, the Locator and the answers. A new Status replaces only
+        the answers.
+        """
         is_new_plan = world.plan is not self._plan
         self._plan = world.plan
         locator = self._geo.locator(world.plan, world.plan.services)
@@ -77,6 +81,7 @@ class DnsPlane(DataPlane):
     def _open(
         self, world: World, locator: Locator, cookie_secret: bytes, counters: Counters
     ) -> None:
+        """Create the Responder for the first World, and start reading from the sockets."""
         responder = self._responder = Responder(
             world,
             locator,
@@ -97,7 +102,7 @@ class DnsPlane(DataPlane):
         for udp, tcp in zip(
             sockets.of_worker("dns_udp", index), sockets.of_worker("dns_tcp", index), strict=True
         ):
-            self._serve(responder, relay, udp, tcp)
+            self._serve_address(responder, relay, udp, tcp)
 
     async def _report_networks(self) -> None:
         """Send control a sample of recent client networks. A new Plan empties their caches."""
@@ -109,7 +114,7 @@ class DnsPlane(DataPlane):
             if networks:
                 self._send(RecentNetworks(networks))
 
-    def _serve(
+    def _serve_address(
         self, responder: Responder, relay: UpdateRelay, udp: socket.socket, tcp: socket.socket
     ) -> None:
         """Answer DNS on one address."""
@@ -142,8 +147,8 @@ class DnsPlane(DataPlane):
 
     def listen(self, udp: socket.socket, tcp: socket.socket) -> None:
         if self._responder is not None and self._relay is not None:
-            self._serve(self._responder, self._relay, udp, tcp)
-        else:  # `_open` will find them
+            self._serve_address(self._responder, self._relay, udp, tcp)
+        else:  # there is no World yet, so leave the sockets for `_open`
             self._context.sockets.dns_udp[self._index].append(udp)
             self._context.sockets.dns_tcp[self._index].append(tcp)
 
@@ -153,6 +158,6 @@ class DnsPlane(DataPlane):
             server.close()
 
     def close(self) -> None:
-        self._reports.cancel()
+        self._networks_task.cancel()
         if self._query_log is not None:
             self._query_log.close(wait=True)

@@ -17,7 +17,10 @@ from gslb.runtime.shared_memory import Row
 
 
 class FrontDoorPlane(DataPlane):
-    """The front door behind all HTTP listeners of one worker."""
+    """Serves the front door on all HTTP listeners of one worker.
+
+    The FrontDoor is created, and the listeners are opened, when the first World arrives.
+    """
 
     def __init__(self, context: NodeContext, index: int, row: Row) -> None:
         self._row = row

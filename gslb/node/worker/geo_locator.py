@@ -15,6 +15,7 @@ from gslb.steering.geo.prefix_image import unpack
 from gslb.steering.geo.prefixes import ClassTable
 
 D = TypeVar("D", Database, AsnDatabase)
+# An open database, and the description of the file from which it was opened.
 _Opened = tuple[GeoSource | None, D | None]
 
 log = logging.getLogger("gslb.worker")
@@ -40,9 +41,11 @@ class GeoLocator:
         self._plan = plan
         self._geo = self._open(Database, plan.geo, self._geo)
         self._asn = self._open(AsnDatabase, plan.asn, self._asn)
-        is_current = (self._geo[0], self._asn[0]) == (plan.geo, plan.asn)
+        geo_source, geo_database = self._geo
+        asn_source, asn_database = self._asn
+        is_current = geo_source == plan.geo and asn_source == plan.asn
         self._stamp = plan.geo_stamp if is_current else "an older file"
-        self._locator = Locator(self._geo[1], services, plan.corrections, self._asn[1])
+        self._locator = Locator(geo_database, services, plan.corrections, asn_database)
         self._use_tables()
         return self._locator
 
@@ -64,6 +67,7 @@ class GeoLocator:
         self._use_tables()
 
     def _use_tables(self) -> None:
+        """Install the received prefix tables if they were built for the databases in use."""
         stamp, tables = self._tables
         if self._stamp == stamp:
             self._locator.install(tables)

@@ -32,7 +32,11 @@ log = logging.getLogger("gslb.worker")
 
 
 class Listeners:
-    """The listeners of one worker; they serve after `open`."""
+    """Accepts the connections on one worker's listeners, and passes them to its data plane.
+
+    It handles what precedes a request: the PROXY header, the TLS handshake and the limits on
+    connections. Nothing is accepted until `open` is called with the first Plan.
+    """
 
     def __init__(self, context: NodeContext, index: int) -> None:
         self._context = context
@@ -44,7 +48,7 @@ class Listeners:
         self.clients = self._limits.clients
         self._acceptors: dict[str, ProxyProtocolAcceptor] = {}
         self._redirects: dict[str, HttpsRedirect] = {}
-        self._closers: list[Callable[[], None]] = []  # they close what accepts connections
+        self._stop_accepting_callbacks: list[Callable[[], None]] = []
 
     async def open(
         self,
@@ -81,24 +85,25 @@ class Listeners:
             enable_keepalive(sock)
             redirect = self._redirects.get(listener.address)
             if listener.pool and forwarder is not None:
-                self._closers.append(forwarder.open(sock, listener, head_s).close)
+                self._stop_accepting_callbacks.append(forwarder.open(sock, listener, head_s).close)
                 continue
-            await self._open(
+            await self._open_listener(
                 listener, sock, serve if redirect is None else redirect.protocol, head_s
             )
 
-    async def _open(
+    async def _open_listener(
         self, listener: Listener, sock: socket.socket, serve: Serve, head_s: float
     ) -> None:
+        """Start accepting HTTP connections on one socket."""
         terminator = self._context.tls.get(listener.address)
-        context = None if terminator is None else terminator.context
+        tls_context = None if terminator is None else terminator.context
         if terminator is None and listener.http2:
             serve = with_h2c(serve)
         handshakes = Handshakes(
             serve,
             self.clients,
             scheme=listener.scheme,
-            context=context,
+            context=tls_context,
             head_s=head_s,
             in_progress=self._limits.handshakes,
             limit_log=self._limits.limit_log,
@@ -108,7 +113,7 @@ class Listeners:
             acceptor = ProxyProtocolAcceptor(sock, handshakes.begin, self.clients, head_s=head_s)
             acceptor.allow(listener.proxy_networks)
             self._acceptors[listener.address] = acceptor
-            self._closers.append(acceptor.close)
+            self._stop_accepting_callbacks.append(acceptor.close)
         else:
             # The kernel's queue must be emptied faster than a flood fills it, since a probe can
             # only be recognized after it was accepted.
@@ -116,22 +121,23 @@ class Listeners:
                 handshakes.protocol, handshakes.take_accepted, self.clients.overflow_max
             )
             await server.start(sock, BACKLOG)
-            self._closers.append(server.close)
+            self._stop_accepting_callbacks.append(server.close)
 
     def certify(self, keys: TlsSecrets) -> None:
         """Use these certificates from the next handshake on."""
         self._keys = keys
         if self._plan is not None:
-            self._update(self._plan)
+            self._configure_listeners(self._plan)
 
     def swap(self, plan: Plan) -> None:
         """Use a Plan from now on. Passing the same Plan again changes nothing."""
         if plan is not self._plan:
             self._plan = plan
             self._limits.configure(plan)
-            self._update(plan)
+            self._configure_listeners(plan)
 
-    def _update(self, plan: Plan) -> None:
+    def _configure_listeners(self, plan: Plan) -> None:
+        """Apply the current certificates, trusted networks and redirect targets of a Plan."""
         hosts = hosts_of(plan) if self._redirects else frozenset()
         for listener in plan.listeners:
             address = listener.address
@@ -165,7 +171,7 @@ class Listeners:
 
     def drain(self) -> None:
         """Stop accepting connections."""
-        for close in self._closers:
+        for close in self._stop_accepting_callbacks:
             close()
         for redirect in self._redirects.values():
             redirect.drain()

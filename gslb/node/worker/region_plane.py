@@ -34,7 +34,11 @@ from gslb.runtime.shared_memory import Row
 
 
 class RegionPlane(DataPlane):
-    """The regional proxy."""
+    """Runs the proxy and the TCP forwarder in one worker of a region node.
+
+    Both are created when the first World arrives. Keys and sessions that control sends earlier are
+    kept until then.
+    """
 
     def __init__(self, context: NodeContext, index: int, row: Row, send: Send) -> None:
         self._context = context
@@ -47,7 +51,7 @@ class RegionPlane(DataPlane):
         self._geo = GeoLocator(row.title)
         self._keys = TlsSecrets()
         # By pool, the sessions that arrived before the first Plan.
-        self._sessions: dict[str, tuple[tuple[bytes, str], ...]] = {}
+        self._early_sessions: dict[str, tuple[tuple[bytes, str], ...]] = {}
 
     async def swap(self, world: World, cookie_secret: bytes) -> None:
         del cookie_secret
@@ -66,14 +70,14 @@ class RegionPlane(DataPlane):
                 clients=self._listeners.clients,
                 control=self._control_channel(),
             )
-            asyncio.get_running_loop().add_reader(self._row.event, self._woken)
+            asyncio.get_running_loop().add_reader(self._row.event, self._on_wakeup)
             proxy.certify(self._keys)
             proxy.swap(world)
             # This must precede the first request: fences don't apply to clients without a location.
-            self._locate(proxy, world.plan)
-            for pool, entries in self._sessions.items():
+            self._update_locator(proxy, world.plan)
+            for pool, entries in self._early_sessions.items():
                 proxy.sessions.take_first(pool, entries)
-            self._sessions.clear()
+            self._early_sessions.clear()
             head_s = proxy.runtime.balancer.timeouts.head_s
             forwarder = self._forwarder = Forwarder(lambda: proxy.pools, self._listeners.clients)
             await self._listeners.open(
@@ -83,12 +87,12 @@ class RegionPlane(DataPlane):
             self._proxy.swap(world)
         if world.plan is not self._plan and self._proxy is not None and self._forwarder is not None:
             self._plan = world.plan
-            self._locate(self._proxy, world.plan)
+            self._update_locator(self._proxy, world.plan)
             self._forwarder.swap(world.plan, Counters(self._row.cells, world.plan.counters))
             self._listeners.swap(world.plan)
             self._listeners.log_to(self._proxy.runtime.access_log)
 
-    def _locate(self, proxy: Proxy, plan: Plan) -> None:
+    def _update_locator(self, proxy: Proxy, plan: Plan) -> None:
         proxy.failover.locate(
             self._geo.locator(plan, proxy.runtime.balancer.region_failover.steered)
         )
@@ -105,8 +109,8 @@ class RegionPlane(DataPlane):
             send_used_sessions=lambda ids: send(UsedSessions(ids)),
         )
 
-    def _woken(self) -> None:
-        """Serve the queued requests, since another worker has left them a server."""
+    def _on_wakeup(self) -> None:
+        """Serve the queued requests, because another worker has signalled that a server is free."""
         os.eventfd_read(self._row.event)
         if self._proxy is not None:
             self._proxy.serve_queues()
@@ -120,7 +124,7 @@ class RegionPlane(DataPlane):
                 proxy.certify(message.keys)
         elif proxy is None:
             if isinstance(message, Sessions):
-                self._sessions[message.pool] = message.entries
+                self._early_sessions[message.pool] = message.entries
         elif isinstance(message, Sessions):
             proxy.sessions.take(message.pool, message.entries)
         elif isinstance(message, FoundSessions):

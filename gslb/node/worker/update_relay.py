@@ -24,17 +24,18 @@ from gslb.model import Plan
 from gslb.runtime.messages import DnsUpdate, DnsUpdateAnswer, LostUpdates
 
 RATE = TokenBucket(50.0, 1000.0)  # updates of one key; the burst is a wave of renewals
-BYTES_PER_TOKEN = 4096  # a long update counts once more for each of these: it costs more to read
+# A long update costs more to read, so it uses one more token for each of this many bytes.
+BYTES_PER_TOKEN = 4096
 # Limits UDP updates of more than BYTES_PER_TOKEN, from anybody: finding a signature may take a
 # millisecond, while queries wait in the same socket. This is as many as RATE allows one key.
 LONG_UDP_RATE = TokenBucket(25.0, 50.0)
-KNOWN_MAX = 5000
+KNOWN_MAX = 5000  # updates that are remembered, to recognize repeated ones
 WAITING_S = 15.0  # after this time, control may get an update again
 # Senders that wait for the same answer. Clients repeat an update until it is answered.
 REPLIES_MAX = 8
-LOG_LINES = TokenBucket(0.1, 20)  # about refused packets
+LOG_LINES = TokenBucket(0.1, 20)  # the rate of log lines about refused packets
 
-_NO_TRANSFER = {
+_TRANSFER_REFUSAL_REASONS = {
     REFUSED: "AXFR over UDP, or too many transfers are pending",
     SERVFAIL: "the first lookup of a host name in the zone has not ended",
 }
@@ -44,8 +45,15 @@ log = logging.getLogger("gslb.updates")
 
 
 @dataclass(slots=True)
-class _Update:
-    """An update that was sent to control. `result` is None until control answers."""
+class _RelayedUpdate:
+    """An update that was sent to control.
+
+    Attributes:
+        source: The address of the client that sent it first.
+        since: When it was sent to control, on the monotonic clock.
+        waiting: The requests that wait for control's answer, each with its reply callback.
+        result: The RCODE of that answer; None until it arrives.
+    """
 
     source: str
     since: float
@@ -54,7 +62,12 @@ class _Update:
 
 
 class UpdateRelay:
-    """The updates and signed queries of one worker."""
+    """Handles the DNS messages that need a signature check, for one worker.
+
+    The DNS servers pass such messages to `forward`. Updates are sent to control, and answered when
+    its result arrives in `answered`. Transfer requests go to `transfer`, and other signed queries
+    are answered at once.
+    """
 
     def __init__(
         self,
@@ -70,12 +83,12 @@ class UpdateRelay:
         self._clock_s = clock_s
         self._transfer = transfer
         # By MAC and whether an edge forwarded the update, the oldest first.
-        self._known: dict[tuple[bytes, bool], _Update] = {}
+        self._known: dict[tuple[bytes, bool], _RelayedUpdate] = {}
         self._buckets: dict[tuple[str, str], float] = {}  # by zone and key
-        self._long_udp = LONG_UDP_RATE.empty_state
+        self._long_udp_bucket = LONG_UDP_RATE.empty_state
         # The state of LOG_LINES, separately for valid and invalid signatures.
-        self._lines = dict.fromkeys((False, True), LOG_LINES.empty_state)
-        self._unlogged = 0
+        self._log_buckets = dict.fromkeys((False, True), LOG_LINES.empty_state)
+        self._suppressed_log_lines = 0
         self.configure(plan)
 
     def configure(self, plan: Plan) -> None:
@@ -89,7 +102,9 @@ class UpdateRelay:
         if is_update(wire):
             counters.forwarded()
             if transport == "udp" and len(wire) > BYTES_PER_TOKEN:
-                self._long_udp, wait_s = LONG_UDP_RATE.take(self._long_udp, time.monotonic())
+                self._long_udp_bucket, wait_s = LONG_UDP_RATE.take(
+                    self._long_udp_bucket, time.monotonic()
+                )
                 if wait_s:
                     rate = LONG_UDP_RATE.rate
                     reason = f"more than {rate:.0f} long updates a second over UDP: use TCP"
@@ -105,7 +120,7 @@ class UpdateRelay:
                 result = self._transfer(request, transport, source, reply)
                 if result:
                     counters.forwarded()
-                    self._refuse(request, result, source, reply, _NO_TRANSFER[result])
+                    self._refuse(request, result, source, reply, _TRANSFER_REFUSAL_REASONS[result])
                 return
             if not request.result:
                 answer = self._responder.respond(
@@ -164,7 +179,7 @@ class UpdateRelay:
             DnsUpdate(request.wire, message, source, *bucket, *update_id, signature.signed_s)
         ):
             self._known.pop(update_id, None)
-            self._known[update_id] = _Update(source, now, [(request, reply)])
+            self._known[update_id] = _RelayedUpdate(source, now, [(request, reply)])
             if len(self._known) > KNOWN_MAX:
                 oldest = next(iter(self._known))
                 self.answered(DnsUpdateAnswer(*oldest, SERVFAIL, "too many updates are pending"))
@@ -212,16 +227,18 @@ class UpdateRelay:
     def _log(self, request: SignedRequest, result: int, source: str, reason: str) -> None:
         """Log a refused request, subject to a rate limit."""
         is_valid = not request.result
-        self._lines[is_valid], wait_s = LOG_LINES.take(self._lines[is_valid], time.monotonic())
+        self._log_buckets[is_valid], wait_s = LOG_LINES.take(
+            self._log_buckets[is_valid], time.monotonic()
+        )
         if wait_s:
-            self._unlogged += 1
+            self._suppressed_log_lines += 1
             return
         details: dict[str, object] = {
             "reason": reason or self._verifier.reason(request, int(self._clock_s()))
         }
-        if self._unlogged:
-            details["refused_without_a_line"] = self._unlogged
-            self._unlogged = 0
+        if self._suppressed_log_lines:
+            details["refused_without_a_line"] = self._suppressed_log_lines
+            self._suppressed_log_lines = 0
         if is_update(request.wire):
             kind = "an update"
         elif request.zone:

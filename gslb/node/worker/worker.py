@@ -54,17 +54,25 @@ from gslb.runtime.shared_memory import (
 BEAT_INTERVAL_S = 0.25
 FAILURES_INTERVAL_S = 1.0
 DRAIN_GRACE_S = 10.0
-# used if a worker gets SIGUSR2 without a row in the OldWorkerTable, which would hold its deadline
+# The time to drain for a worker that gets SIGUSR2, but has no row in the OldWorkerTable, which
+# would hold its deadline.
 HANDOVER_GRACE_S = 60.0
 GC_THRESHOLD = 100_000
-MESSAGES_MAX = 1024
+MESSAGES_MAX = 1024  # messages from control that may wait in the inbox
 
 log = logging.getLogger("gslb.worker")
 
 
 @dataclass(frozen=True, slots=True)
 class WorkerState:
-    """What control has sent so far."""
+    """The latest Plan and Status that control has sent.
+
+    Attributes:
+        plan: The Plan; None until the first one arrives.
+        cookie_secret: The secret for DNS cookies, which arrives with the Plan.
+        status: The Status; None until the first one arrives.
+        number: The sequence number of the Status, which reveals a missed change.
+    """
 
     plan: Plan | None = None
     cookie_secret: bytes = b""
@@ -73,7 +81,12 @@ class WorkerState:
 
 
 class Worker:
-    """One data worker inside a running event loop."""
+    """Connects a data plane to control, and manages its life cycle.
+
+    Create it in a running event loop and await `start`. Call `connect` for each link to control.
+    The data plane begins to serve once both a Plan and a Status have arrived. To shut down, call
+    `stop` and await `stopped`.
+    """
 
     def __init__(
         self,
@@ -90,15 +103,16 @@ class Worker:
         self._link: Link | None = None
         self._inbox: asyncio.Queue[Message] = asyncio.Queue(MESSAGES_MAX)
         self._initial_files: frozenset[int] = frozenset()  # memory files received at the start
-        self._missed = False  # the inbox was full: everything is requested again
-        self._done = asyncio.Event()
+        self._inbox_overflowed = False  # if so, all messages are requested again
+        self._drained = asyncio.Event()
         self._is_draining = False
-        self._swapping = asyncio.Lock()  # no World is half swapped when a drain begins
+        # Keeps a drain from beginning while the World is only half replaced.
+        self._swap_lock = asyncio.Lock()
         self._stop_at = math.inf
         self._old_worker_row: memoryview | None = None  # the row in the table of old workers
         self._tasks: list[asyncio.Task[None]] = []
-        self._reported = 0  # failures of tasks
-        self.plane = _plane(context, index, row, self.send)
+        self._reported_failures = 0  # the number of failed tasks at the last report
+        self.plane = _create_plane(context, index, row, self.send)
 
     async def start(self, published: MutableMapping[str, SealedMemory] | None = None) -> None:
         """Start the heartbeat and the inbox.
@@ -115,8 +129,8 @@ class Worker:
                 self._receive(unpack(file))
         published.clear()
         self._tasks = [
-            keep_running("the heartbeat", self._beat),
-            keep_running("messages from control", self._work),
+            keep_running("the heartbeat", self._send_heartbeats),
+            keep_running("messages from control", self._process_inbox),
         ]
 
     def connect(self, sock: socket.socket) -> None:
@@ -127,11 +141,11 @@ class Worker:
         self._link.send(Hello(self._index, os.getpid(), self._initial_files))
         self._initial_files = frozenset()
         self.plane.linked()
-        self._reported = 0
+        self._reported_failures = 0
 
     async def stopped(self) -> None:
         """Wait until the worker has drained."""
-        await self._done.wait()
+        await self._drained.wait()
         for task in self._tasks:
             task.cancel()
 
@@ -147,7 +161,11 @@ class Worker:
             run_once("the drain", self._drain(handover))
 
     def hand_over(self, row: memoryview | None) -> None:
-        """Drain, since a new program has taken over. `row` is ours in the OldWorkerTable."""
+        """Drain after a restart in place, because the new program has taken over.
+
+        Args:
+            row: This worker's row in the OldWorkerTable, which holds its deadline.
+        """
         self._old_worker_row = row
         self.stop(HANDOVER_GRACE_S if row is None else math.inf, handover=True)
 
@@ -156,8 +174,8 @@ class Worker:
         failures = current_tasks.get().failures
         while True:
             total = failures.total
-            if total != self._reported and self.send(FailedTasks(failures.recent())):
-                self._reported = total
+            if total != self._reported_failures and self.send(FailedTasks(failures.recent())):
+                self._reported_failures = total
             await asyncio.sleep(FAILURES_INTERVAL_S)
 
     # Messages
@@ -176,24 +194,28 @@ class Worker:
         self._request_link()
 
     def _receive(self, message: Message) -> None:
-        """Queue a message. After an overflow, all is requested again once the queue is empty."""
+        """Queue a message from control.
+
+        If the inbox is full, the message is dropped. Control is then asked to send everything
+        again, once the inbox is empty.
+        """
         try:
             self._inbox.put_nowait(message)
         except asyncio.QueueFull:
-            self._missed = True
+            self._inbox_overflowed = True
 
-    async def _work(self) -> None:
+    async def _process_inbox(self) -> None:
         """Handle the messages one at a time, so that a World is replaced whole or not at all."""
         while True:
             message = await self._inbox.get()
             try:
-                async with self._swapping:
+                async with self._swap_lock:
                     await self._take(message)
             except (GslbError, OSError, ValueError) as error:
                 # ValueError: a zone that can't be served
                 log.error("%s can't use a %s: %s", self._row.title, type(message).__name__, error)
-            if self._missed and self._inbox.empty() and self._link is not None:
-                self._missed = not self._link.send(Hello(self._index, os.getpid()))
+            if self._inbox_overflowed and self._inbox.empty() and self._link is not None:
+                self._inbox_overflowed = not self._link.send(Hello(self._index, os.getpid()))
 
     async def _take(self, message: Message) -> None:
         """Handle one message. Once there are a Plan and a Status, pass them to the data plane."""
@@ -201,29 +223,29 @@ class Worker:
         if isinstance(message, NewPlan):
             if state.plan is not None and message.plan.generation <= state.plan.generation:
                 return  # an older Plan never replaces a newer one
-            new = replace(state, plan=message.plan, cookie_secret=message.cookie_secret)
+            new_state = replace(state, plan=message.plan, cookie_secret=message.cookie_secret)
         elif isinstance(message, FullStatus):
-            new = replace(state, status=message.status, number=message.number)
+            new_state = replace(state, status=message.status, number=message.number)
         elif isinstance(message, StatusChange):
             if state.status is None or message.number != state.number + 1:
                 self.send(WantFull(state.number))
                 return
-            new = replace(state, status=apply(state.status, message), number=message.number)
+            new_state = replace(state, status=apply(state.status, message), number=message.number)
         else:
             self.plane.take(message)
             return
-        if new.plan is None or new.status is None:
-            self._state = new
+        if new_state.plan is None or new_state.status is None:
+            self._state = new_state
             return
         # A new Plan is kept only if it can be served, or every later Status would fail, too.
-        if new.plan is state.plan:
-            self._state = new
-        await self.plane.swap(World(new.plan, new.status), new.cookie_secret)
-        self._state = new
+        if new_state.plan is state.plan:
+            self._state = new_state
+        await self.plane.swap(World(new_state.plan, new_state.status), new_state.cookie_secret)
+        self._state = new_state
         header = self._row.header
-        header[PLAN_GENERATION] = new.plan.generation
-        header[STATUS_NUMBER] = new.number
-        header[STATUS_GENERATION] = new.status.generation
+        header[PLAN_GENERATION] = new_state.plan.generation
+        header[STATUS_NUMBER] = new_state.number
+        header[STATUS_GENERATION] = new_state.status.generation
         if not header[READY]:
             gc.collect()
             gc.freeze()
@@ -231,7 +253,7 @@ class Worker:
 
     # Life cycle
 
-    async def _beat(self) -> None:
+    async def _send_heartbeats(self) -> None:
         """Write the heartbeat. If the event loop stalls, the supervisor replaces this process."""
         while True:
             self._row.beat()
@@ -251,17 +273,17 @@ class Worker:
                     self._stop_at = min(self._stop_at, self._old_worker_row[ENDS_MS] / 1000)
                 if self._stop_at < announced_at:
                     announced_at = self._stop_at
-                    async with self._swapping:
+                    async with self._swap_lock:
                         self.plane.drain(announced_at - time.monotonic(), handover=handover)
                 if not self.plane.active or time.monotonic() >= announced_at:
                     break
                 await asyncio.sleep(0.05)
             self.plane.close()
         finally:
-            self._done.set()
+            self._drained.set()
 
 
-def _plane(context: NodeContext, index: int, row: Row, send: Send) -> DataPlane:
+def _create_plane(context: NodeContext, index: int, row: Row, send: Send) -> DataPlane:
     """Create the data plane. A worker starts faster without importing the other planes."""
     if row.serves == DNS:
         from gslb.node.worker.dns_plane import DnsPlane  # noqa: PLC0415 - see above
@@ -284,13 +306,13 @@ async def _main(context: NodeContext, index: int, channel: socket.socket) -> int
     worker = Worker(context, index, context.scoreboard.rows[index + 1], request_link)
     await worker.start(context.published)
 
-    def take(kind: bytes, sockets: list[socket.socket]) -> None:
+    def on_supervisor_packet(kind: bytes, sockets: list[socket.socket]) -> None:
         if kind == b"dns":
             worker.plane.listen(*sockets)
         else:
             worker.connect(*sockets)
 
-    watch_channel(channel, take)
+    watch_channel(channel, on_supervisor_packet)
     keep_running("the report of failures", worker.report_failures)
     keep_running("descriptors", watch_descriptors)
     loop = asyncio.get_running_loop()

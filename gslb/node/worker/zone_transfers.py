@@ -1,8 +1,9 @@
-"""Sends zones to secondaries while a worker answers queries.
+"""Sends zones to secondaries while a worker goes on answering queries.
 
-It sends a little in each turn, as fast as the secondary reads. All transfers together take at most
-SHARE of a busy worker's time, and half of an idle one's. Those of one entry of `secondaries` run
-one after another, so a secondary that requests a thousand transfers a second only waits longer.
+A transfer is sent a few messages at a time, and only as fast as the secondary reads. All transfers
+together take at most SHARE of a busy worker's time, and half of an idle one's. The transfers for
+one entry of `secondaries` run one after another, so a secondary that requests a thousand transfers
+a second only makes itself wait longer.
 """
 
 from __future__ import annotations
@@ -24,8 +25,8 @@ from gslb.edge.dns.updates.tsig import AnswerSigner
 from gslb.edge.dns.wire import AXFR, NOERROR, REFUSED, SERVFAIL, parse_query
 from gslb.model import Plan, Secondary, Service, World
 
-SHARE = 0.1  # 200,000 records need a second of work
-TURN_S = 0.001
+SHARE = 0.1  # of a busy worker's time; 200,000 records need a second of work
+TURN_S = 0.001  # the CPU time after which sending pauses
 BLOCKED_S = 0.02  # the interval for checking whether a blocked secondary has read
 WAITING_MAX = 100  # transfers of one secondary, the running one included
 LOG_LINES = TokenBucket(0.1, 20)
@@ -34,27 +35,30 @@ log = logging.getLogger("gslb.transfers")
 
 
 @dataclass(frozen=True, slots=True)
-class _Running:
+class _QueuedTransfer:
+    """A transfer that is queued or in progress, with the messages that remain to be sent."""
+
     messages: Iterator[bytes]
     signer: AnswerSigner | None
     reply: SendAnswer
 
 
 class ZoneTransfers:
-    """The zone transfers of one worker."""
+    """Queues the AXFR and IXFR requests of one worker, and sends the zones in the background."""
 
     def __init__(self, clock_s: Callable[[], float]) -> None:
         """`clock_s` returns Unix time, as clients have it."""
-        self._newest: World | None = None
+        self._latest_world: World | None = None
         # By zone, the latest World in which the zone's serial matches its content.
         self._worlds: dict[str, World] = {}
         self._caches: dict[str, StaticRecords] = {}  # by zone
         self._clock_s = clock_s
-        # In round-robin order.
-        self._queues: dict[Secondary, deque[_Running]] = {}
-        self._work: asyncio.Task[None] | None = None
-        self._lines = LOG_LINES.empty_state
-        self._steered: tuple[Plan | None, dict[str, list[str]]] = None, {}
+        # The transfers of each secondary. The order of the keys is the round-robin order.
+        self._queues: dict[Secondary, deque[_QueuedTransfer]] = {}
+        self._send_task: asyncio.Task[None] | None = None
+        self._log_bucket = LOG_LINES.empty_state
+        # The names of the services in each zone, and the Plan for which they were computed.
+        self._services_by_zone: tuple[Plan | None, dict[str, list[str]]] = None, {}
 
     def swap(self, world: World) -> None:
         """Use the worker's new World.
@@ -62,12 +66,12 @@ class ZoneTransfers:
         A new Plan and the Status with its serials arrive one after the other. In between,
         secondaries get the previous version.
         """
-        before = self._newest
-        self._newest = world
+        previous_world = self._latest_world
+        self._latest_world = world
         if (
-            before is not None
-            and world.plan is before.plan
-            and world.status.updates is before.status.updates
+            previous_world is not None
+            and world.plan is previous_world.plan
+            and world.status.updates is previous_world.status.updates
         ):
             return
         self._worlds = {
@@ -105,10 +109,10 @@ class ZoneTransfers:
         cache = self._caches.setdefault(request.zone, StaticRecords())
         messages = transfer.messages(self._services(world.plan, request.zone), cache)
         signer = AnswerSigner(signature, key) if signature is not None and key is not None else None
-        queue.append(_Running(messages, signer, reply))
-        if self._work is None or self._work.done():
-            self._work = keep_running("zone transfers", self._send)
-        self._lines, wait_s = LOG_LINES.take(self._lines, time.monotonic())
+        queue.append(_QueuedTransfer(messages, signer, reply))
+        if self._send_task is None or self._send_task.done():
+            self._send_task = keep_running("zone transfers", self._send)
+        self._log_bucket, wait_s = LOG_LINES.take(self._log_bucket, time.monotonic())
         if not wait_s:
             authorized_by = key.name if key is not None else "its address"
             log.info(
@@ -122,9 +126,11 @@ class ZoneTransfers:
 
     def _services(self, plan: Plan, origin: str) -> list[Service]:
         """Return the services whose names are in a zone."""
-        if self._steered[0] is not plan:
-            self._steered = plan, by_zone(plan.services, plan.zones)
-        return [plan.services[name] for name in self._steered[1][origin]]
+        cached_plan, names_by_zone = self._services_by_zone
+        if cached_plan is not plan:
+            names_by_zone = by_zone(plan.services, plan.zones)
+            self._services_by_zone = plan, names_by_zone
+        return [plan.services[name] for name in names_by_zone[origin]]
 
     async def _send(self) -> None:
         """Serve the secondaries round-robin, for TURN_S between pauses, until all are done."""
@@ -147,31 +153,35 @@ class ZoneTransfers:
 
 
 async def _pause(work_s: float) -> None:
-    """Pause for as long as a turn took; if other work fills half of that, for longer, by SHARE."""
+    """Pause after a turn that took `work_s` of CPU time.
+
+    An idle worker pauses for as long as the turn took. If other work fills half of that pause, the
+    worker is busy, and the pause is extended so that transfers stay within SHARE.
+    """
     began = time.thread_time()
     await asyncio.sleep(work_s)
     if time.thread_time() - began > work_s / 2:
         await asyncio.sleep(work_s * (1 / SHARE - 2))
 
 
-def _send_next(running: _Running, now_s: int) -> bool | None:
+def _send_next(transfer: _QueuedTransfer, now_s: int) -> bool | None:
     """Send the next message of a transfer.
 
     Returns:
         True if it continues, False if the secondary has to read first, and None if it is complete
             or the secondary has disconnected.
     """
-    can_send = running.reply(b"", more=True)
+    can_send = transfer.reply(b"", more=True)
     if not can_send:
         return can_send
     message = None
     with Contained("a zone transfer"):  # the secondary notices that the end is missing
-        message = next(running.messages, None)
+        message = next(transfer.messages, None)
     if message is None:
-        running.reply(b"")
+        transfer.reply(b"")
         return None
     if message:
-        if running.signer is not None:
-            message = running.signer.sign(message, now_s)
-        running.reply(message, more=True)
+        if transfer.signer is not None:
+            message = transfer.signer.sign(message, now_s)
+        transfer.reply(message, more=True)
     return True

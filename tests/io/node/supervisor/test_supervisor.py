@@ -220,7 +220,7 @@ def worker(*_):
 """
 
 
-@pytest.mark.parametrize(("soon", "deaths"), [("supervisor.SOON_S = 0.0", 4), ("", 1)])
+@pytest.mark.parametrize(("soon", "deaths"), [("supervisor.EARLY_DEATH_S = 0.0", 4), ("", 1)])
 def test_what_waits_is_served_but_not_after_a_worker_that_died_soon(soon, deaths):
     """Its queue may be full of what ends workers. One that has served is replaced without a delay."""
     with supervisor(DEADLY + soon, "control", "worker") as process:

@@ -443,7 +443,7 @@ def test_a_flood_of_long_updates_over_udp_is_refused_unread(caplog):
     for _ in range(60):
         worker.forward(forged)
     assert worker.results() == {"BADSIG": 50, "REFUSED": 10}
-    worker.relay._lines[False] = update_relay.LOG_LINES.empty_state
+    worker.relay._log_buckets[False] = update_relay.LOG_LINES.empty_state
     worker.forward(forged)
     assert "use TCP" in caplog.records[-1].reason
     worker.forward(signed())
