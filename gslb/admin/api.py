@@ -145,7 +145,7 @@ class AdminApi:
     `make_app` installs `guard` as the middleware, so it also protects the endpoints of components.
 
     Args:
-        node: The node.
+        node: Provides the node's state, and carries out its commands.
         token: `secrets.admin_token`, or "".
         access: Returns the current access settings.
         socket_path: The path of the node's Unix socket; "" if it has none.
@@ -348,7 +348,7 @@ class AdminApi:
 
     async def _index(self, api: Operations, request: web.Request) -> web.Response:
         """Serve the dashboard to browsers, and the list of routes to other clients."""
-        if static_files.is_wanted(request):
+        if static_files.accepts_html(request):
             return static_files.serve(static_files.INDEX)
         routes = sorted(f"{operation.method} {operation.path}" for operation in api.registered)
         return respond(ApiIndex(V1 + OPENAPI, routes))
@@ -478,7 +478,7 @@ def make_app(
     """Create the application for one listening socket of a node.
 
     Args:
-        node: The node.
+        node: Provides the node's state, and carries out its commands.
         token: `secrets.admin_token`.
         routes: Functions that add the endpoints of components.
         access: Returns the current access settings.

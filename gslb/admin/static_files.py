@@ -61,6 +61,6 @@ def add_routes(router: web.UrlDispatcher) -> None:
     router.add_get(DASHBOARD_PREFIX + "{name}", show)
 
 
-def is_wanted(request: web.Request) -> bool:
+def accepts_html(request: web.Request) -> bool:
     """Return whether the client accepts HTML, as a browser does."""
     return "text/html" in request.headers.get(hdrs.ACCEPT, "")

@@ -85,8 +85,8 @@ class Control:
             self._tasks.append(keep_running(type(component).__name__, component.run))
         routes = [component.add_routes for component in components.all]
         await self._admin.start(components.view, routes)
-        if components.reloads.missed():
-            self.hang_up()
+        if components.reloads.has_missed_reload():
+            self.on_sighup()
 
     def stop(self, *, handover: bool = False) -> None:
         """Begin to stop control, after the workers have stopped.
@@ -111,7 +111,7 @@ class Control:
                 await component.stop()
         self.publisher.close()
 
-    def hang_up(self) -> None:
+    def on_sighup(self) -> None:
         """Handle SIGHUP by starting a reload in the background. A refusal is only logged."""
 
         async def reload() -> None:
@@ -163,7 +163,7 @@ async def _main(context: NodeContext, channel: socket.socket, restarts: int) -> 
     watch(loop)
     loop.add_signal_handler(signal.SIGTERM, control.stop)
     loop.add_signal_handler(signal.SIGUSR2, lambda: control.stop(handover=True))
-    loop.add_signal_handler(signal.SIGHUP, control.hang_up)
+    loop.add_signal_handler(signal.SIGHUP, control.on_sighup)
     await control.start()
     gc.enable()
     await control.stopped()

@@ -161,9 +161,9 @@ def _check_geo_files(context: NodeContext) -> None:
     geo = context.config.geo
     if all(path is None or os.access(path, os.R_OK) for path in (geo.database, geo.asn_database)):
         return
-    from gslb.control.plans.geo_database_copy import copied  # noqa: PLC0415 - rarely needed
+    from gslb.control.plans.geo_database_copy import has_copies  # noqa: PLC0415 - rarely needed
 
-    if not copied(context.directory, geo.database, geo.asn_database):
+    if not has_copies(context.directory, geo.database, geo.asn_database):
         # Loading the configuration again raises the error, with its file and line.
         load(context.config_directory, environment=context.environment)
 

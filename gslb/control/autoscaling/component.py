@@ -287,7 +287,7 @@ class Autoscaler(Component):
             self._save()
         results = [await self._register(pool, machine) for machine in machines]
         if action.request is not None or machines:
-            outcome = "; ".join(shortened([*results, *problems]))
+            outcome = "; ".join(limit_texts([*results, *problems]))
             self._record_event(
                 event, "done", outcome or "requested; the servers will register themselves"
             )
@@ -441,7 +441,7 @@ def _parse_server(pool: str, fields: object) -> OfferedServer:
     )
 
 
-def shortened(texts: list[str]) -> Iterator[str]:
+def limit_texts(texts: list[str]) -> Iterator[str]:
     """Yield the first PROBLEMS_MAX texts, followed by the number of those omitted."""
     yield from texts[:PROBLEMS_MAX]
     if len(texts) > PROBLEMS_MAX:

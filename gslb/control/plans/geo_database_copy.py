@@ -169,7 +169,7 @@ class GeoDatabaseCopies:
         return self.sources != before
 
 
-def copied(directory: StateDirectory, database: str | None, asn_database: str | None) -> bool:
+def has_copies(directory: StateDirectory, database: str | None, asn_database: str | None) -> bool:
     """Return whether this state directory has copies of all of these files."""
     files = (database, FILES[Database]), (asn_database, FILES[AsnDatabase])
     return all(path is None or (directory.path / copy).is_file() for path, copy in files)

@@ -164,7 +164,7 @@ class Reloads(Component):
             self._next = asyncio.create_task(self._reload_next())
         return await asyncio.shield(self._next)
 
-    def missed(self) -> bool:
+    def has_missed_reload(self) -> bool:
         """Return whether a new control process must make up for a reload that was missed.
 
         That is the case if a configuration is pending, or if no control process has handled the

@@ -75,7 +75,7 @@ def run_embedded(context: NodeContext) -> int:
 
         def ready(control: Control) -> None:
             gc.enable()
-            loop.add_signal_handler(signal.SIGHUP, control.hang_up)
+            loop.add_signal_handler(signal.SIGHUP, control.on_sighup)
             signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGHUP, signal.SIGUSR2})
 
         await serve(context, stop, ready)

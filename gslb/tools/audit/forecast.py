@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from gslb.model import Record
 
 REQUEST_TIMEOUT_S = 5
-# From the expiry of the old answer to a new request, for the last of several clients
+# The time from the expiry of the old answer to a new request, for the last of several clients.
 RETRY_S = 4
 FAMILIES = {"A": "IPv4", "AAAA": "IPv6"}
 

@@ -36,10 +36,10 @@ from gslb.tools.delegation.queries import (
     resolver_failure,
 )
 
-ZONES_MAX = 6  # on the path to the addresses
-CNAMES_MAX = 8  # in one answer
+ZONES_MAX = 6  # zones on the path from a name to its addresses
+CNAMES_MAX = 8  # CNAMEs that are followed in one answer
 HOSTS_MAX = 13  # name servers of a zone
-SERVERS_MAX = 26  # their addresses
+SERVERS_MAX = 26  # addresses of a zone's name servers that are queried
 PARENTS_MAX = 3  # servers of the parent zone that are queried, until one answers
 LABELS_MAX = 10  # names that are tried as the zone of a name
 RESOLVE_S = 5.0
@@ -63,7 +63,7 @@ async def look_up(text: str) -> list[QueriedZone]:
     name = _host_name(text)
     zones: list[QueriedZone] = []
     while len(zones) < ZONES_MAX:
-        zone = await _query_all(name, *await _find_zone(name))
+        zone = await _query_name_servers(name, *await _find_zone(name))
         zones.append(zone)
         if not any(reply.answered or reply.records for reply in zone.replies):
             reasons = "; ".join(
@@ -90,6 +90,7 @@ async def look_up(text: str) -> list[QueriedZone]:
 
 
 def _host_name(text: str) -> str:
+    """Return the host name in a name or a URL. Raise GslbError if it has none."""
     try:
         host = urlsplit(text if "//" in text else f"//{text}").hostname or ""
         name = name_text(dns.name.from_text(host))
@@ -143,7 +144,7 @@ async def _with_addresses(glue: Servers) -> Servers:
     }
 
 
-async def _referral(zone: str) -> Answers | None:
+async def _fetch_parent_referral(zone: str) -> Answers | None:
     """Fetch the parent's referral; None if no parent answers, or it also serves this zone."""
     _, servers = await parent_servers(zone, {})
     for server in sorted(servers, key=lambda server: ":" in server.address)[:PARENTS_MAX]:
@@ -157,7 +158,7 @@ async def _referral(zone: str) -> Answers | None:
 # Querying the servers
 
 
-class _Referred(Exception):
+class _Referral(Exception):
     """The server refers to a child zone with these name servers."""
 
     def __init__(self, zone: str, glue: Servers) -> None:
@@ -165,7 +166,7 @@ class _Referred(Exception):
         self.glue = glue
 
 
-async def _query_all(
+async def _query_name_servers(
     name: str, zone: str, servers: Servers, *, may_descend: bool = True
 ) -> QueriedZone:
     """Query each address of a zone's name servers, and follow one referral if none answers.
@@ -175,23 +176,23 @@ async def _query_all(
     targets = [
         ServerAddress(host, address) for host, addresses in servers.items() for address in addresses
     ]
-    referrals: list[_Referred] = []
+    referrals: list[_Referral] = []
 
     async def query(server: ServerAddress) -> ServerAnswer:
         try:
             return await _query(name, zone, server)
         except NoRoute:
             return ServerAnswer(server.host, server.address, queried=False)
-        except _Referred as referral:
+        except _Referral as referral:
             referrals.append(referral)
             return ServerAnswer(server.host, server.address, error=f"it refers to {referral.zone}")
 
     replies = await asyncio.gather(*map(query, targets[:SERVERS_MAX]))
     if referrals and may_descend and not any(reply.answered for reply in replies):
-        return await _query_all(
+        return await _query_name_servers(
             name, referrals[0].zone, await _with_addresses(referrals[0].glue), may_descend=False
         )
-    return QueriedZone(zone, servers, replies, await _referral(zone))
+    return QueriedZone(zone, servers, replies, await _fetch_parent_referral(zone))
 
 
 async def _query(name: str, zone: str, server: ServerAddress) -> ServerAnswer:
@@ -199,7 +200,7 @@ async def _query(name: str, zone: str, server: ServerAddress) -> ServerAnswer:
 
     Raises:
         NoRoute: If this machine has no route to the server.
-        _Referred: If the server answers with a referral.
+        _Referral: If the server answers with a referral.
     """
     reply = ServerAnswer(server.host, server.address)
     records: list[Record] = []
@@ -208,7 +209,7 @@ async def _query(name: str, zone: str, server: ServerAddress) -> ServerAnswer:
             message = await query_server(name, kind, server)
             if message.flags & dns.flags.TC:
                 message = await query_server(name, kind, server, tcp=True)
-            error = _refusal(message, name, zone)
+            error = _non_answer_reason(message, name, zone)
         except QUERY_ERRORS as failure:
             error = query_failure(failure)
         if error:
@@ -217,7 +218,7 @@ async def _query(name: str, zone: str, server: ServerAddress) -> ServerAnswer:
             if records:
                 return replace(reply, records=tuple(records), error=f"for AAAA, {error}")
             return replace(reply, error=error)
-        new_records = list(_records(message, name, zone, kind))
+        new_records = list(_answer_records(message, name, zone, kind))
         # The second answer repeats the CNAMEs. If they differ, as with a server that rotates them,
         # only the first answer counts.
         cnames = [record.data for record in records if record.type == "CNAME"]
@@ -230,11 +231,11 @@ async def _query(name: str, zone: str, server: ServerAddress) -> ServerAnswer:
     )
 
 
-def _refusal(message: dns.message.Message, name: str, zone: str) -> str:
+def _non_answer_reason(message: dns.message.Message, name: str, zone: str) -> str:
     """Describe why a reply isn't an authoritative answer; "" if it is one.
 
     Raises:
-        _Referred: If the reply is a referral.
+        _Referral: If the reply is a referral.
     """
     if message.rcode() not in {dns.rcode.NOERROR, dns.rcode.NXDOMAIN}:
         return f"it answers {dns.rcode.to_text(message.rcode())}"
@@ -246,14 +247,16 @@ def _refusal(message: dns.message.Message, name: str, zone: str) -> str:
         if ns_records := record_set(message, child, "NS"):
             hosts = [name_text(record.target) for record in ns_records]
             glue = glue_of(message)
-            raise _Referred(
+            raise _Referral(
                 name_text(child), {host: tuple(sorted(glue.get(host, ()))) for host in hosts}
             )
         child = child.parent()
     return "it isn't authoritative"
 
 
-def _records(message: dns.message.Message, name: str, zone: str, kind: str) -> Iterator[Record]:
+def _answer_records(
+    message: dns.message.Message, name: str, zone: str, kind: str
+) -> Iterator[Record]:
     """Iterate over a name's CNAME chain and then its addresses, ignoring data of other zones."""
     owner = dns.name.from_text(name)
     origin = dns.name.from_text(zone)

@@ -51,7 +51,7 @@ def build_audit(zones: Sequence[QueriedZone], locate: Locate) -> Audit:
 
 def format_audit(audit: Audit, *, show_all: bool = False) -> list[str]:
     """Format an audit as lines. Unless `show_all` is true, omit risks that exceed LINES_MAX."""
-    lines = [*_wrapped(_heading(audit)), *_table(audit.forecasts), ""]
+    lines = [*_wrapped(_format_heading(audit)), *_format_forecast_table(audit.forecasts), ""]
     risks = [
         [*_wrapped(f"risk: {finding.message}"), *_wrapped(f"  remedy: {finding.remedy}")]
         for finding in audit.risks
@@ -67,7 +67,8 @@ def _wrapped(text: str) -> list[str]:
     return textwrap.wrap(text, WIDTH, subsequent_indent="    ", break_on_hyphens=False)
 
 
-def _heading(audit: Audit) -> str:
+def _format_heading(audit: Audit) -> str:
+    """Return a sentence on the name's addresses, and on how many name servers answer."""
     parts = []
     for kind, family in (("A", "IPv4"), ("AAAA", "IPv6")):
         records = [record for record in audit.records if record.type == kind]
@@ -85,7 +86,7 @@ def _heading(audit: Audit) -> str:
     )
 
 
-def _table(all_forecasts: Sequence[Forecast]) -> list[str]:
+def _format_forecast_table(all_forecasts: Sequence[Forecast]) -> list[str]:
     """Format a row for each client: its time for each family, and the reason for the longest."""
     families = list(dict.fromkeys(forecast.family for forecast in all_forecasts))
     lines = ["If an address failed now, and you changed DNS at once, users would wait up to:"]

@@ -77,6 +77,7 @@ def _common_network(addresses: Iterable[str]) -> str:
 
 
 def _ttl_risks(records: Sequence[Record]) -> Iterator[Finding]:
+    """Yield a risk for each TTL that would delay a change of addresses or of a CNAME."""
     ttl_s = max(record.ttl_s for record in records if record.type != "CNAME")
     if ttl_s > ADDRESS_TTL_MAX_S:
         message = f"the TTL of the addresses delays a change by {rough_duration(ttl_s)}"
@@ -97,6 +98,7 @@ def _ttl_risks(records: Sequence[Record]) -> Iterator[Finding]:
 
 
 def _address_risks(records: Sequence[Record], locate: Locate) -> Iterator[Finding]:
+    """Yield a risk if all addresses share one network, or if IPv6 is far away from IPv4."""
     ipv4 = [record.data for record in records if record.type == "A"]
     ipv6 = [record.data for record in records if record.type == "AAAA"]
     if len(ipv4 or ipv6) > 1 and (network := _common_network(ipv4 or ipv6)):
@@ -133,6 +135,7 @@ def _locations(addresses: Sequence[str], locate: Locate) -> dict[str, Location]:
 
 
 def _server_risks(zone: QueriedZone) -> Iterator[Finding]:
+    """Yield the risks of name servers that fail, have no address, or share one network."""
     failed: dict[tuple[str, str], list[str]] = {}
     for reply in zone.replies:
         if reply.error:
@@ -168,6 +171,7 @@ def _server_risks(zone: QueriedZone) -> Iterator[Finding]:
 
 
 def _delegation_risks(zone: QueriedZone) -> Iterator[Finding]:
+    """Yield the differences between a zone and its parent's NS and glue records."""
     parent = zone.referral
     if parent is None:
         return
@@ -198,6 +202,7 @@ def _delegation_risks(zone: QueriedZone) -> Iterator[Finding]:
 
 
 def _consistency_risks(zone: QueriedZone) -> Iterator[Finding]:
+    """Yield a risk if the name servers of a zone give different answers."""
     answers: dict[frozenset[str], str] = {}  # each distinct answer, and one server that gave it
     for reply in zone.replies:
         if reply.answered:

@@ -160,6 +160,7 @@ def find_problems(
 def _address_problems(
     missing: Iterable[str], zone: str, parents: Sequence[NameServer], ours: Sequence[NameServer]
 ) -> Iterator[Finding]:
+    """Report the name servers without an address, and zones with no reachable server."""
     for host in sorted(missing):
         remedy = "add its A or AAAA record to the zone that it is in"
         yield Finding("no_address", f"the name server {host} has no address", remedy)
@@ -175,6 +176,7 @@ def _address_problems(
 
 
 def _parent_problems(expected: Delegation, answers: Answers) -> Iterator[Finding]:
+    """Compare one parent server's referral with the configured delegation."""
     zone = expected.zone
     if (
         answers.error
@@ -221,6 +223,7 @@ def _parent_problems(expected: Delegation, answers: Answers) -> Iterator[Finding
 
 
 def _glue_problems(expected: Delegation, answers: Answers) -> Iterator[Finding]:
+    """Report the glue records that are missing from a referral, or aren't configured."""
     for host, addresses in expected.nameservers.items():
         if host not in answers.nameservers:
             continue
@@ -246,6 +249,7 @@ def _glue_problems(expected: Delegation, answers: Answers) -> Iterator[Finding]:
 
 
 def _own_server_problems(expected: Delegation, udp: Answers, tcp: Answers) -> Iterator[Finding]:
+    """Check that one of our name servers serves the configured zone over UDP and TCP."""
     zone = expected.zone
     if udp.error and tcp.error:
         remedy = (
@@ -292,11 +296,11 @@ def _own_server_problems(expected: Delegation, udp: Answers, tcp: Answers) -> It
         yield _too_large(f"the answer with the NS records of {zone}")
 
 
-def _ttl_problems(expected: Delegation, answers: Answers, where: str) -> Iterator[Finding]:
+def _ttl_problems(expected: Delegation, answers: Answers, location_text: str) -> Iterator[Finding]:
     if answers.ttl_s > NS_TTL_MAX_S:
         duration = format_duration(answers.ttl_s)
         message = (
-            f"the NS records {where} have a TTL of {duration}: "
+            f"the NS records {location_text} have a TTL of {duration}: "
             "a change of name servers takes as long"
         )
         if expected.ttl_s <= NS_TTL_MAX_S:
@@ -319,6 +323,7 @@ def _too_large(subject: str) -> Finding:
 def _consistency_problems(
     expected: Delegation, parents: Iterable[NameServer], ours: Iterable[NameServer]
 ) -> Iterator[Finding]:
+    """Report differences between our name servers, and a DS record for an unsigned zone."""
     replies = [
         (str(server), server.tcp if server.udp.error else server.udp)
         for server in ours

@@ -29,13 +29,13 @@ from gslb.tools.delegation.findings import Answers, Delegation, NameServer
 
 SERVERS_MAX = 128  # addresses that are queried for one zone
 PARALLEL_MAX = 32
-TRY_S = 2.0
-TRIES = 2  # over UDP
-RESOLVE_S = 10.0
-PAYLOAD_BYTES = 1232
+TRY_S = 2.0  # the timeout of one query
+TRIES = 2  # how often a query is sent over UDP
+RESOLVE_S = 10.0  # the timeout of a lookup with this machine's resolver
+PAYLOAD_BYTES = 1232  # the UDP payload size that queries advertise with EDNS
 SERVICES_MAX = 10  # services whose answers are compared
 CNAMES_MAX = 50  # CNAMEs that are looked for in the parent zone
-# networks in Berlin, New York and Mumbai
+# The client subnets for which answers are compared. They are in Berlin, New York and Mumbai.
 CLIENTS = ("141.20.0.0/24", "128.122.0.0/24", "103.21.124.0/24")
 NO_ROUTE = frozenset({errno.ENETUNREACH, errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT})
 QUERY_ERRORS = (dns.exception.DNSException, OSError, EOFError)
@@ -83,13 +83,13 @@ async def observe(expected: Delegation, parent: tuple[str, int] | None) -> Obser
         parents = [ServerAddress("", *parent)]
     else:
         parent_name, parents = await parent_servers(expected.zone, unresolved)
-    slots = asyncio.Semaphore(PARALLEL_MAX)
+    semaphore = asyncio.Semaphore(PARALLEL_MAX)
 
     async def query(server: ServerAddress, *, ours: bool) -> NameServer:
-        async with slots:
+        async with semaphore:
             try:
                 if ours:
-                    return await _query_ours(expected, server)
+                    return await _query_own_server(expected, server)
                 return await _query_parent(expected, server)
             except NoRoute:
                 return NameServer(server.host, server.address, None)
@@ -166,6 +166,7 @@ def resolver_failure(error: Exception) -> str:
 
 
 async def _query_parent(expected: Delegation, server: ServerAddress) -> NameServer:
+    """Query a server of the parent zone for the referral, the DS record and unlisted CNAMEs."""
     kinds = ("NS", "DS")
     answers = await query_zone(expected.zone, server, kinds, tcp=False)
     if answers.truncated:
@@ -188,7 +189,8 @@ async def _has_cname(record: Record, server: ServerAddress) -> bool:
     return False
 
 
-async def _query_ours(expected: Delegation, server: ServerAddress) -> NameServer:
+async def _query_own_server(expected: Delegation, server: ServerAddress) -> NameServer:
+    """Query one of our servers for the zone over UDP and TCP, and for its steered answers."""
     kinds = ("NS", "SOA", "DNSKEY")
     udp, tcp = await asyncio.gather(
         *(query_zone(expected.zone, server, kinds, tcp=tcp) for tcp in (False, True))
@@ -218,19 +220,19 @@ async def query_zone(
             `Answers.error`.
     """
     try:
-        first, *others = [await query_server(zone, kind, server, tcp=tcp) for kind in kinds]
+        ns_reply, *others = [await query_server(zone, kind, server, tcp=tcp) for kind in kinds]
     except QUERY_ERRORS as error:
         return Answers(error=query_failure(error))
     origin = dns.name.from_text(zone)
-    ns_records = record_set(first, origin, "NS")
+    ns_records = record_set(ns_reply, origin, "NS")
     soa = next(filter(None, (record_set(reply, origin, "SOA") for reply in others)), None)
     return Answers(
-        rcode=dns.rcode.to_text(first.rcode()),
-        authoritative=bool(first.flags & dns.flags.AA),
-        truncated=bool(first.flags & dns.flags.TC),
+        rcode=dns.rcode.to_text(ns_reply.rcode()),
+        authoritative=bool(ns_reply.flags & dns.flags.AA),
+        truncated=bool(ns_reply.flags & dns.flags.TC),
         nameservers=frozenset(name_text(record.target) for record in ns_records or ()),
         ttl_s=ns_records.ttl if ns_records else 0,
-        glue=glue_of(first),
+        glue=glue_of(ns_reply),
         serial=soa[0].serial if soa else 0,
         signed=any(
             record_set(reply, origin, kind) for reply in others for kind in ("DS", "DNSKEY")

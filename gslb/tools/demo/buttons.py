@@ -35,10 +35,17 @@ REQUEST_MAX_S = 5.0
 
 @dataclass(slots=True)
 class _Click:
-    """The last click for a region, and the measurements since then.
+    """The last click for a region, and the measurement of its effect on DNS.
 
-    After a kill, `waiting` lists the sample clients that still get the region, each with the edge
-    that it queries.
+    Attributes:
+        action: The button that was clicked.
+        at: The time of the click, on the monotonic clock.
+        waiting: After a kill, the sample clients that still get the region, each with the edge that
+            it queries.
+        measuring: Whether the measurement is still in progress.
+        polled_at: When the edges were last asked whether the region is back.
+        took_s: How long DNS took to change; None until it has.
+        moved_to: The regions to which the clients have failed over.
     """
 
     action: ButtonAction
@@ -51,7 +58,9 @@ class _Click:
 
 
 class RegionButtons:
-    """Handles the buttons of all regions.
+    """Kills and restarts the regions of the demo, and measures how long DNS takes to follow.
+
+    The demo calls `serve` in a loop. Each call handles at most one click.
 
     Args:
         cluster: The processes of the demo.
@@ -62,10 +71,10 @@ class RegionButtons:
     def __init__(self, cluster: Cluster, service: str, regions: Mapping[str, Region]) -> None:
         self._cluster = cluster
         self._service = service
-        self._by_address = {
+        self._region_by_address = {
             address: name for name, region in regions.items() for address in region.ipv4
         }
-        self._dns = {
+        self._dns_addresses = {
             edge: split(edge_settings(cluster.config, edge).dns_listen[0]) for edge in cluster.edges
         }
         self._clicks: dict[str, _Click] = {}
@@ -113,6 +122,7 @@ class RegionButtons:
         )
 
     def _running(self, region: str) -> list[bool]:
+        """Return whether the region's node is running, and whether its servers are."""
         return [self._cluster.members[name].running for name in (region, f"{region}-backends")]
 
     # The buttons (idempotent)
@@ -121,7 +131,7 @@ class RegionButtons:
         if any(self._running(region)):
             clients = [
                 (edge, client)
-                for edge in self._edges()
+                for edge in self._running_edges()
                 for client in self._clients_of(region, edge)
             ]
             self._clicks[region] = _Click(
@@ -134,13 +144,14 @@ class RegionButtons:
             self._clicks[region] = _Click("start", time.monotonic())
             self._cluster.start_region(region)
 
-    # What clients see
+    # Measuring what clients see
 
     def _measure(self, region: str, click: _Click) -> None:
+        """Poll the edges once, and end the measurement if DNS has changed or time is up."""
         if click.action == "kill":
             done = self._has_left(region, click)
         else:
-            done = self._is_back(region, click)
+            done = self._has_returned(region, click)
         elapsed_s = time.monotonic() - click.at
         if done:
             click.took_s = elapsed_s
@@ -150,7 +161,7 @@ class RegionButtons:
         """Return whether every edge now sends all former clients of the region elsewhere."""
         while click.waiting:
             edge, client = click.waiting[-1]
-            if edge in self._edges():
+            if edge in self._running_edges():
                 try:
                     regions = self._regions_of(edge, client)
                 except NoAnswer:
@@ -161,7 +172,7 @@ class RegionButtons:
             click.waiting.pop()
         return True
 
-    def _is_back(self, region: str, click: _Click) -> bool:
+    def _has_returned(self, region: str, click: _Click) -> bool:
         """Return whether every edge sends some client to the region, and the region can serve.
 
         DNS alone isn't enough: it returns a dead region until the failover, and indefinitely if
@@ -170,7 +181,7 @@ class RegionButtons:
         if time.monotonic() - click.polled_at < RETURN_POLL_S:
             return False
         click.polled_at = time.monotonic()
-        is_in_dns = all(any(self._clients_of(region, edge)) for edge in self._edges())
+        is_in_dns = all(any(self._clients_of(region, edge)) for edge in self._running_edges())
         return is_in_dns and self._can_serve(region)
 
     def _can_serve(self, region: str) -> bool:
@@ -189,8 +200,8 @@ class RegionButtons:
         except NoAnswer:
             return False
 
-    def _edges(self) -> list[str]:
-        return [edge for edge in self._dns if self._cluster.members[edge].running]
+    def _running_edges(self) -> list[str]:
+        return [edge for edge in self._dns_addresses if self._cluster.members[edge].running]
 
     def _clients_of(self, region: str, edge: str) -> Iterator[ClientLocation]:
         """Iterate over the sample clients that `edge` currently sends to the region."""
@@ -199,5 +210,5 @@ class RegionButtons:
 
     def _regions_of(self, edge: str, client: ClientLocation) -> set[str]:
         """Return the regions in an edge's answer for a client. Raise NoAnswer if there is none."""
-        addresses, _, _ = query_dns(self._dns[edge], self._service, "A", client.subnet)
-        return {self._by_address.get(address, address) for address in addresses}
+        addresses, _, _ = query_dns(self._dns_addresses[edge], self._service, "A", client.subnet)
+        return {self._region_by_address.get(address, address) for address in addresses}

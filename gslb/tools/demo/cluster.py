@@ -32,8 +32,8 @@ from gslb.runtime.context import CLUSTER_KEY, OPERATOR
 from gslb.runtime.sockets import open_socket, split
 from gslb.tools.demo import child_process, scaler
 
-STOP_S = 20.0
-SERVERS_START_S = 10.0  # a click on the dashboard waits for it
+STOP_S = 20.0  # how long to wait for processes to exit
+SERVERS_START_S = 10.0  # how long a restart of a region waits for its servers to listen
 POLL_S = 0.01
 
 
@@ -72,7 +72,7 @@ def _living_groups() -> Iterator[int]:
                 yield group
 
 
-def _accepts(address: str) -> bool:
+def _accepts_connections(address: str) -> bool:
     try:
         socket.create_connection(split_host_port(address), 1.0).close()
     except OSError:
@@ -136,7 +136,7 @@ class Cluster:
         for url in self.redis:
             common += ["--redis", url]
         for name, region in self.config.regions.items():
-            servers = self._servers(region)
+            servers = self._server_addresses(region)
             self._add_member(
                 f"{name}-backends", [python, "-m", "gslb.tools.demo.backends", name, *servers]
             )
@@ -160,7 +160,7 @@ class Cluster:
             [sys.executable, "-m", "gslb.tools.demo.visitors", str(self.config_directory)],
         )
 
-    def _servers(self, region: RegionFile) -> list[str]:
+    def _server_addresses(self, region: RegionFile) -> list[str]:
         """Return the addresses of a region's sample servers.
 
         A third-party balancer is replaced by one sample server at the region's URL.
@@ -196,7 +196,7 @@ class Cluster:
         for balancer in self.config.balancers.values():
             addresses += [*(listener.address for listener in balancer.listen), balancer.admin]
         for region in self.config.regions.values():
-            addresses += self._servers(region)
+            addresses += self._server_addresses(region)
         for address in dict.fromkeys(addresses):
             if not address.startswith(UNIX):
                 open_socket(*split(address), socket.SOCK_STREAM, share=False).close()
@@ -231,8 +231,12 @@ class Cluster:
         servers = self.members[f"{region}-backends"]
         self.start(servers.name)
         deadline = time.monotonic() + SERVERS_START_S
-        for address in self._servers(self.config.regions[region]):
-            while servers.running and time.monotonic() < deadline and not _accepts(address):
+        for address in self._server_addresses(self.config.regions[region]):
+            while (
+                servers.running
+                and time.monotonic() < deadline
+                and not _accepts_connections(address)
+            ):
                 time.sleep(POLL_S)
         self.start(region)
 

@@ -29,6 +29,7 @@ class FakeRedisProtocol(asyncio.Protocol):
         # The protocol is RESP2 until the client sends HELLO.
         self._connection: Any = fakeredis.FakeRedisConnection(server=data, protocol=2)
         self._socket: Any = self._connection.get_socket()
+        self._transport: asyncio.Transport  # initialized in `connection_made`
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast("asyncio.Transport", transport)

@@ -47,7 +47,14 @@ class RehearsalReport:
 
 
 class Rehearsal:
-    """Runs the steps on a running cluster. `on_step` is called with the result of each step."""
+    """Checks a running demo cluster end to end, by failing one region and restoring it.
+
+    Args:
+        cluster: The running cluster.
+        regions: The regions of the service, by name.
+        service: The name that the sample clients resolve and request.
+        on_step: Called with the result of each step.
+    """
 
     def __init__(
         self,
@@ -61,15 +68,15 @@ class Rehearsal:
         self._regions = regions
         self._service = service
         self._on_step = on_step
-        self._dns = split(edge.dns_listen[0])
-        self._front = f"http://{edge.listen[0]}"
-        self._admin = f"http://{edge.admin}"
+        self._dns_address = split(edge.dns_listen[0])
+        self._front_door_url = f"http://{edge.listen[0]}"
+        self._admin_url = f"http://{edge.admin}"
         self._failing_region: Region | None = None
         self._nearby_client: ClientLocation = LOCATIONS[0]
 
     def run(self) -> RehearsalReport:
         """Run the steps in order, until one fails."""
-        plan = (
+        actions = (
             ("DNS and front door answer", self._wait_until_ready),
             (
                 f"clients of {len(LOCATIONS)} countries get the nearest region from DNS",
@@ -81,7 +88,7 @@ class Rehearsal:
             ("the backends are restarted: DNS and front door fail back", self._restart_backends),
         )
         steps: list[Step] = []
-        for name, action in plan:
+        for name, action in actions:
             started = time.monotonic()
             ok = True
             measurements: dict[str, float] = {}
@@ -101,15 +108,16 @@ class Rehearsal:
     # What clients see
 
     def _dns_region(self, client: ClientLocation) -> str:
-        addresses, _, _ = query_dns(self._dns, self._service, "A", client.subnet)
+        """Return the region that DNS gives a client. Raise NoAnswer if it gives none."""
+        addresses, _, _ = query_dns(self._dns_address, self._service, "A", client.subnet)
         for region in self._regions.values():
             if addresses and addresses[0] in region.ipv4:
                 return region.name
         raise NoAnswer(f"DNS gives {addresses or 'no address'}, which no region publishes")
 
-    def _front_region(self) -> tuple[str, str]:
+    def _front_door_redirect(self) -> tuple[str, str]:
         """Return the region and the URL to which the front door redirects."""
-        reply = get(f"{self._front}/hello?from=rehearsal", host=self._service)
+        reply = get(f"{self._front_door_url}/hello?from=rehearsal", host=self._service)
         location = reply.headers.get("location", "")
         if reply.status != 302 or not location:
             raise NoAnswer(f"the front door answers {reply.status} without a Location")
@@ -127,7 +135,7 @@ class Rehearsal:
             expected = self._nearest(client, regions).name
             actual = self._dns_region(client)
             if expected != actual:
-                health = get(f"{self._admin}/v1/status").parse(RegionHealthSection)
+                health = get(f"{self._admin_url}/v1/status").parse(RegionHealthSection)
                 status = health.regions[expected]
                 views = [
                     f"{source}: {evidence.message}, {evidence.age_s} s ago"
@@ -167,12 +175,13 @@ class Rehearsal:
 
     # The steps
 
-    # Each step fills `measurements`, and returns a description of what it observed.
+    # Each step fills `measurements`, and returns a description of what it observed. It raises
+    # NoAnswer if it fails.
     def _wait_until_ready(self, measurements: dict[str, float]) -> str:
         def all_up() -> bool:
             self._nearest_answers(self._regions.values())
-            name, location = self._front_region()
-            statuses = get(f"{self._admin}/v1/status").parse(RegionHealthSection).regions
+            name, location = self._front_door_redirect()
+            statuses = get(f"{self._admin_url}/v1/status").parse(RegionHealthSection).regions
             # Before all regions are up, answers are right only by chance.
             up = all(
                 region in statuses and statuses[region].state == "up" for region in self._regions
@@ -189,7 +198,7 @@ class Rehearsal:
         return ", ".join(f"{country} → {name}" for country, name in by_country.items())
 
     def _follow_redirect(self, _: dict[str, float]) -> str:
-        name, location = self._front_region()
+        name, location = self._front_door_redirect()
         parts = urlsplit(location)
         region = self._regions.get(name)
         if (
@@ -222,7 +231,10 @@ class Rehearsal:
     def _measure_move(
         self, measurements: dict[str, float], timeout_s: float, region: str, *, back: bool
     ) -> str:
-        """Time DNS and the front door separately, in one loop so neither waits for the other."""
+        """Measure how long DNS and the front door take to leave `region`, or with `back` to return.
+
+        Both are polled in the same loop, so that neither measurement waits for the other.
+        """
         started = time.monotonic()
 
         def both_have_moved() -> bool:
@@ -231,7 +243,10 @@ class Rehearsal:
                 and (self._dns_region(self._nearby_client) == region) is back
             ):
                 measurements["dns_s"] = round(time.monotonic() - started, 3)
-            if "front_door_s" not in measurements and (self._front_region()[0] == region) is back:
+            if (
+                "front_door_s" not in measurements
+                and (self._front_door_redirect()[0] == region) is back
+            ):
                 measurements["front_door_s"] = round(time.monotonic() - started, 3)
             return len(measurements) == 2
 
@@ -250,7 +265,7 @@ class Rehearsal:
         measurements["settled_s"] = self._wait_until(
             FAILOVER_MAX_S, description, lambda: bool(self._nearest_answers(remaining))
         )
-        name, location = self._front_region()
+        name, location = self._front_door_redirect()
         reply = get(location)
         if reply.status != 200 or reply.parse(EchoResponse).region != name:
             raise NoAnswer(f"{location} answers {reply.status}")

@@ -15,12 +15,12 @@ import signal
 import subprocess
 import sys
 from pathlib import Path
-from typing import Literal, TypedDict
+from typing import Literal, NamedTuple, TypedDict
 
 from gslb.tools.demo.ports import accepts, free_port
 
-FOLDER = "GSLB_DEMO_FOLDER"
-LIFE = "GSLB_DEMO_PID"
+FOLDER = "GSLB_DEMO_FOLDER"  # the environment variable with the folder for the driver's files
+LIFE = "GSLB_DEMO_PID"  # the one with the ID of the process whose exit stops all servers
 START_MAX_S = 10.0
 
 
@@ -43,6 +43,14 @@ class DriverEvent(TypedDict):
     server: DemoServer | None
 
 
+class _PidFile(NamedTuple):
+    """The content of a server's file: its process, its region, and the event that started it."""
+
+    pid: str
+    region: str
+    event_id: str
+
+
 def pid_files(folder: Path) -> Path:
     """Return the folder that has a file for each started server.
 
@@ -52,18 +60,17 @@ def pid_files(folder: Path) -> Path:
     return folder / "scaled"
 
 
-def _read(file: Path) -> tuple[str, str, str]:
-    """Return a server's process ID, its region, and the ID of the event that started it."""
+def _read_pid_file(file: Path) -> _PidFile:
     first_line, _, event_id = file.read_text().partition("\n")
     pid, _, region = first_line.partition(" ")
-    return pid, region, event_id
+    return _PidFile(pid, region, event_id)
 
 
 def servers(folder: Path, event_id: str = "") -> list[DemoServer]:
     """List the started servers: all of them, or those that one event started."""
     started = []
     for file in sorted(pid_files(folder).glob("*")):
-        _, _, started_by = _read(file)
+        started_by = _read_pid_file(file).event_id
         if event_id in ("", started_by):
             started.append(_server(int(file.name), started_by))
     return started
@@ -80,10 +87,12 @@ def start_servers(region: str, count: int, event_id: str, folder: Path) -> list[
     """
     pid_files(folder).mkdir(exist_ok=True)
     existing = servers(folder, event_id)
-    return existing + [_start(region, event_id, folder) for _ in range(count - len(existing))]
+    return existing + [
+        _start_server(region, event_id, folder) for _ in range(count - len(existing))
+    ]
 
 
-def _start(region: str, event_id: str, folder: Path) -> DemoServer:
+def _start_server(region: str, event_id: str, folder: Path) -> DemoServer:
     port = free_port()
     command = [sys.executable, "-m", "gslb.tools.demo.backends", region, f"127.0.0.1:{port}"]
     with (folder / "scaled.log").open("ab") as log:
@@ -104,7 +113,7 @@ def terminate(port: int, folder: Path, number: signal.Signals = signal.SIGTERM) 
     """Stop one server. It isn't an error if the server has already exited."""
     file = pid_files(folder) / str(port)
     with contextlib.suppress(FileNotFoundError, ProcessLookupError, ValueError):
-        os.kill(int(_read(file)[0]), number)
+        os.kill(int(_read_pid_file(file).pid), number)
     file.unlink(missing_ok=True)
 
 
@@ -112,7 +121,7 @@ def kill_all(folder: Path, region: str = "") -> None:
     """Kill all servers, or those of one region."""
     for file in pid_files(folder).glob("*"):
         with contextlib.suppress(FileNotFoundError):  # the driver has just stopped it
-            if region in ("", _read(file)[1]):
+            if region in ("", _read_pid_file(file).region):
                 terminate(int(file.name), folder, signal.SIGKILL)
 
 

@@ -51,6 +51,7 @@ class Visitor:
         self._expires_at = 0.0
 
     def visit(self) -> None:
+        """Send one request, after resolving the name again if its TTL has expired."""
         with contextlib.suppress(NoAnswer):
             if time.monotonic() >= self._expires_at:
                 addresses, ttl_s, _ = query_dns(self._edge, self._service, "A", self._subnet)

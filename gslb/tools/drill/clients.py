@@ -29,7 +29,18 @@ SAMPLES_MAX = 1_000_000
 
 @dataclass(slots=True)
 class ClientSimulator:
-    """Runs all clients of a drill, and records what they observe. Times are taken from `clock`."""
+    """Runs all clients of a drill in threads, and records what they observe.
+
+    Call `start` before the fault and `stop` after the recovery. The records can be read at any
+    time.
+
+    Attributes:
+        environment: Where the clients send their queries and requests.
+        clock: Returns the time for the records.
+        answers: The answers that the watchers have received.
+        requests: The requests that the clients have sent.
+        states: The changes of the failing region's state on an edge, as (time, state).
+    """
 
     environment: ClientEnvironment
     clock: Callable[[], float] = time.monotonic
@@ -43,19 +54,19 @@ class ClientSimulator:
         """Start the clients. `state` returns the state of the failing region on an edge."""
         first_location = self.environment.locations[0]
         loops = [
-            self._watcher("dns", lambda: self.environment.region_for(first_location)[0]),
+            self._answer_watcher("dns", lambda: self.environment.region_for(first_location)[0]),
             self._state_watcher(state),
         ]
         if self.environment.front_door_url:
-            loops.append(self._watcher("front door", self._front_door_region))
-            loops += [self._through_front_door] * 2
+            loops.append(self._answer_watcher("front door", self._front_door_region))
+            loops += [self._visit_front_door] * 2
         for location in self.environment.locations:
             loops += [
                 self._dns_client("TTL-respecting", location, None),
                 self._dns_client("TTL-ignoring", location, IGNORED_TTL_S),
             ]
         for loop in loops:
-            thread = threading.Thread(target=self._until_stopped, args=(loop,), daemon=True)
+            thread = threading.Thread(target=self._repeat_until_stopped, args=(loop,), daemon=True)
             thread.start()
             self._threads.append(thread)
 
@@ -67,6 +78,7 @@ class ClientSimulator:
 
     @property
     def kinds(self) -> tuple[str, ...]:
+        """The kinds of clients that take part. Without a front door, there are only DNS clients."""
         return CLIENTS if self.environment.front_door_url else CLIENTS[:2]
 
     def success(self, last_s: float) -> float:
@@ -85,7 +97,7 @@ class ClientSimulator:
                 return f"{share:.0%} of the requests of {client} clients are served: {reasons}"
         return ""
 
-    def _until_stopped(self, step: Callable[[], None]) -> None:
+    def _repeat_until_stopped(self, step: Callable[[], None]) -> None:
         while (
             not self._stop.is_set()
             and len(self.requests) < SAMPLES_MAX
@@ -95,7 +107,9 @@ class ClientSimulator:
 
     # Watchers
 
-    def _watcher(self, source: str, query_region: Callable[[], str]) -> Callable[[], None]:
+    def _answer_watcher(self, source: str, query_region: Callable[[], str]) -> Callable[[], None]:
+        """Create a step that records which region `source` currently answers with."""
+
         def step() -> None:
             at = self.clock()
             try:
@@ -108,6 +122,8 @@ class ClientSimulator:
         return step
 
     def _state_watcher(self, state: Callable[[], str]) -> Callable[[], None]:
+        """Create a step that records the failing region's state whenever it changes."""
+
         def step() -> None:
             at = self.clock()
             current = state()
@@ -142,7 +158,9 @@ class ClientSimulator:
 
         return lambda: self._visit(client, visit)
 
-    def _through_front_door(self) -> None:
+    def _visit_front_door(self) -> None:
+        """Send one request as a client that follows the front door's redirect."""
+
         def follow() -> tuple[str, HttpReply]:
             redirect = self.environment.get(self.environment.front_door_url, self.environment.host)
             region = redirect.headers.get("x-gslb-region", "")

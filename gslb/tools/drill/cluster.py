@@ -15,6 +15,7 @@ import subprocess
 import tempfile
 from collections.abc import Iterator, Mapping
 from pathlib import Path
+from typing import NamedTuple
 from urllib.parse import urlsplit
 
 from ruamel.yaml import YAML
@@ -34,6 +35,13 @@ from gslb.tools.drill.report import DrillSpec
 # The start of the stand-ins' address range. Each needs its own address in DNS answers.
 STAND_INS = ipaddress.ip_address("127.0.1.0")
 FLAP_S = 2.0  # shorter than `rise` successes take, so the region does not come up in between
+
+
+class _RegionHops(NamedTuple):
+    """The two hops in front of a region: one for the nodes' probes, and one for the clients."""
+
+    probes: FaultyHop
+    clients: FaultyHop
 
 
 def copy_configuration(directory: Path, folder: Path) -> dict[str, int]:
@@ -138,15 +146,14 @@ class DemoTarget:
         self._hops = hops
         self._redis = redis
         self.plan = compile_plan(config, generation=1, region=None, geo=None)
-        # By region: the hop for probes, and the hop for clients.
-        self._region_hops: dict[str, tuple[FaultyHop, FaultyHop]] = {}
+        self._region_hops: dict[str, _RegionHops] = {}
         region_urls = {}
         for name, region in config.regions.items():
             parts = urlsplit(region.url)
             target = ("127.0.0.1", ports[name])
             client_hop = hops.add(("127.0.0.1", free_port()), target)
             probe_hop = hops.add((parts.hostname or "127.0.0.1", parts.port or 80), target)
-            self._region_hops[name] = (probe_hop, client_hop)
+            self._region_hops[name] = _RegionHops(probe_hop, client_hop)
             region_urls[name] = f"{parts.scheme}://127.0.0.1:{client_hop.listen[1]}"
         self.environment = make_environment(config, self.plan, spec, region_urls)
         self.edge = DrilledEdge(f"http://{edge_settings(config, cluster.edges[0]).admin}")
@@ -175,7 +182,7 @@ class DemoTarget:
             self._hops.set("delay", *region_hops)
             return "the network delays all data to and from the region by 3 s"
         if kind == "partition":
-            self._hops.set("refuse", region_hops[0])
+            self._hops.set("refuse", region_hops.probes)
             return "no probe reaches the region; clients do, and its reports arrive"
         if kind == "redis-loss":
             assert self._redis is not None
@@ -192,7 +199,7 @@ class DemoTarget:
         if self._spec.kind == "flap":
             mode: Mode = "refuse" if int(since_s / FLAP_S) % 2 == 0 else "pass"
             region_hops = self._region_hops[self._spec.region]
-            if region_hops[0].mode != mode:
+            if region_hops.probes.mode != mode:
                 self._hops.set(mode, *region_hops)
 
     def heal(self) -> None:

@@ -22,7 +22,7 @@ from gslb.tools.demo.clients import LOCATIONS, ClientLocation, HttpReply, NoAnsw
 from gslb.tools.drill.admin import DrilledEdge
 from gslb.tools.drill.report import DrillSpec
 
-NEAR_MAX = 3  # clients that get the failing region; one more client gets another region
+NEAR_MAX = 3  # sample clients that get the failing region; one more gets another region
 HERE = ClientLocation("this host", "", 0.0, 0.0)  # a resolver that sends no client subnet
 
 
@@ -183,7 +183,7 @@ def make_environment(
     regions = plan.services[name].regions
     if len(regions) < 2:
         raise NodeError(f"{name} has no other region than {region}: no failover is possible")
-    edge = _edge(config, node)
+    edge = _find_edge(config, node)
     host = urlsplit(node).hostname or "127.0.0.1"
     tls = ssl.create_default_context()
     if config.probe.ca:
@@ -243,15 +243,15 @@ def _checked_host(service: ServiceSection) -> str:
     return getattr(rule.check, "host", "") or urlsplit(rule.url or "").hostname or ""
 
 
-def _edge(config: Config, node: str) -> NodeSettings:
+def _find_edge(config: Config, node: str) -> NodeSettings:
     """Return the settings of the edge that best matches an admin URL, or else of the first edge."""
     edges = [edge_settings(config, name) for name in config.edges or ["edge-1"]]
     host = urlsplit(node).hostname or ""
     port = urlsplit(node).port
     same_port = [edge for edge in edges if split(edge.admin)[1] == port]
-    return next(
-        (edge for edge in same_port if split(edge.admin)[0] == host), (*same_port, *edges)[0]
-    )
+    same_address = (edge for edge in same_port if split(edge.admin)[0] == host)
+    fallback = same_port[0] if same_port else edges[0]
+    return next(same_address, fallback)
 
 
 def _reachable_address(listen: str, host: str) -> tuple[str, int]:

@@ -63,6 +63,7 @@ class FaultyHop:
             await self.open()
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        """Forward one connection in both directions, or swallow its data in the mode "discard"."""
         if len(self.writers) >= CONNECTIONS_MAX:
             writer.transport.abort()
             return
@@ -108,7 +109,10 @@ async def _cancel_tasks() -> None:
 
 
 class FaultyHops:
-    """Runs all hops of a drill in one thread."""
+    """Runs all hops of a drill in an event loop on a background thread.
+
+    Use `add` and `set` inside the context of `running`. They block until the change is done.
+    """
 
     def __init__(self) -> None:
         self._loop = asyncio.new_event_loop()

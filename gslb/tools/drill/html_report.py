@@ -31,7 +31,7 @@ from gslb.tools.drill.report import (
 
 # The Content Security Policy: nothing is fetched, and injected markup can't run.
 _POLICY = "default-src 'none'; script-src 'nonce-{0}'; style-src 'nonce-{0}'; img-src data:"
-_FRAME = """<!doctype html>
+_PAGE_TEMPLATE = """<!doctype html>
 <html lang="en">
 <meta charset="utf-8">
 <meta http-equiv="Content-Security-Policy" content="{policy}">
@@ -63,7 +63,7 @@ class _DrillEvent(EventResponse):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _Content:
+class _ReportContent:
     """The data for frame.js. `rows` are the formatted measurements."""
 
     report: DrillReport
@@ -85,7 +85,7 @@ def html_report(report: DrillReport, drill: Drill) -> str:
     # Names may contain markup.
     data = dumps(_content(report, drill)).replace("<", "\\u003c")
     nonce = blake2b(data.encode(), digest_size=16).hexdigest()
-    return _FRAME.format(
+    return _PAGE_TEMPLATE.format(
         nonce=nonce,
         policy=_POLICY.format(nonce),
         style=dashboard["style.css"],
@@ -104,13 +104,13 @@ def _data_url(module: str) -> str:
     return f"data:text/javascript;base64,{b64encode(_with_bare_imports(module).encode()).decode()}"
 
 
-def _content(report: DrillReport, drill: Drill) -> _Content:
+def _content(report: DrillReport, drill: Drill) -> _ReportContent:
     times = [answer.at for answer in drill.answers] + [request.at for request in drill.requests]
     begin = ceil(min(times, default=0.0))
     end = ceil(max(times, default=drill.duration_s))
     points = list(_moments(drill, begin, end))
     events = [*drill.events, *_drill_events(report, drill)]
-    return _Content(
+    return _ReportContent(
         report=report,
         rows=measurement_rows(report),
         timeline=time_series(points, drill.started_unix_s + begin, drill.started_unix_s + end),
@@ -166,7 +166,7 @@ def _drill_events(report: DrillReport, drill: Drill) -> Iterator[_DrillEvent]:
 
     end_s = report.duration_s
     yield event(0.0, "down", f"the fault begins: {report.description}", label="fault", until=end_s)
-    last_s = _last_wrong(report, drill)
+    last_s = _last_wrong_answer_s(report, drill)
     if last_s:
         yield event(
             last_s, "left", "the last wrong answer", kind="clients", label="last wrong answer"
@@ -177,7 +177,7 @@ def _drill_events(report: DrillReport, drill: Drill) -> Iterator[_DrillEvent]:
         yield event(end_s + recovered_s, "up", f"answers include {report.region} again")
 
 
-def _last_wrong(report: DrillReport, drill: Drill) -> float | None:
+def _last_wrong_answer_s(report: DrillReport, drill: Drill) -> float | None:
     """Return when DNS or the front door last returned the region; None if one never stopped."""
     if report.kind not in FAILOVER_KINDS:
         return None

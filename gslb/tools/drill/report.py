@@ -112,7 +112,7 @@ class Drill:
 class DrillMeasurements:
     """The measurements of a drill. A time is None if its event didn't happen."""
 
-    detect_s: float | None = None  # when an edge detected that the region isn't up
+    detect_s: float | None = None  # when an edge noticed that the region isn't up
     decide_s: float | None = None  # the first answer with another region
     # the last answer with the failed region; 0 if there was none
     last_wrong_dns_s: float | None = None
@@ -191,19 +191,19 @@ def measure(drill: Drill) -> DrillMeasurements:
     measurements = DrillMeasurements()
 
     # Failover. An answer that arrived after the fault had ended may rightly have the region again.
-    during = [
+    answers_during_fault = [
         answer
         for answer in drill.answers
         if 0 <= answer.at < drill.duration_s
         and (answer.region != drill.region or answer.at + answer.latency_s < drill.duration_s)
     ]
-    dns = [answer for answer in during if answer.source == "dns"]
-    front_door = [answer for answer in during if answer.source != "dns"]
-    measurements.failed_answers = sum(not answer.region for answer in during)
-    measurements.detect_s = _first(
+    dns = [answer for answer in answers_during_fault if answer.source == "dns"]
+    front_door = [answer for answer in answers_during_fault if answer.source != "dns"]
+    measurements.failed_answers = sum(not answer.region for answer in answers_during_fault)
+    measurements.detect_s = _earliest(
         at for at, state in drill.states if 0 <= at < drill.duration_s and state != "up"
     )
-    measurements.decide_s = _first(
+    measurements.decide_s = _earliest(
         answer.at for answer in dns if answer.region not in {"", drill.region}
     )
     measurements.last_wrong_dns_s = _last_wrong(dns, drill.region)
@@ -213,15 +213,16 @@ def measure(drill: Drill) -> DrillMeasurements:
 
     # Recovery
     sources = sources_returning(drill.region, (answer for answer in drill.answers if answer.at < 0))
-    after = [
+    answers_after_fault = [
         answer
         for answer in drill.answers
         if answer.at >= drill.duration_s and answer.source in sources
     ]
     last_miss = max(
-        (answer.at for answer in after if answer.region != drill.region), default=-math.inf
+        (answer.at for answer in answers_after_fault if answer.region != drill.region),
+        default=-math.inf,
     )
-    recovered_at = _first(answer.at for answer in after if answer.at > last_miss)
+    recovered_at = _earliest(answer.at for answer in answers_after_fault if answer.at > last_miss)
     if recovered_at is not None:
         measurements.recovered_s = recovered_at - drill.duration_s
 
@@ -254,7 +255,7 @@ def failures(requests: Iterable[DrillRequest]) -> list[str]:
     ]
 
 
-def _first(times: Iterable[float]) -> float | None:
+def _earliest(times: Iterable[float]) -> float | None:
     return min(times, default=None)
 
 

@@ -33,12 +33,12 @@ from gslb.tools.drill.report import (
     sources_returning,
 )
 
-READY_S = 30.0
+READY_S = 30.0  # how long to wait until a demo cluster is ready
 BEFORE_S = 2.0  # how long clients run before the fault
 BEFORE_MAX_S = 5.0  # how much longer they may need until most requests succeed
 RECOVER_MAX_S = 45.0  # how long to wait for the region after the fault
-STEP_S = 0.1
-SUCCESS_OVER_S = 3.0
+POLL_INTERVAL_S = 0.1
+SUCCESS_WINDOW_S = 3.0  # the success rate over this time decides whether a drill is aborted
 
 Progress = Callable[[str], None]
 
@@ -48,7 +48,11 @@ class PreCheckFailed(GslbError):
 
 
 class LiveTarget:
-    """A real cluster. The fault is an override, which expires if the drill is killed."""
+    """A real cluster on which a drill runs. It has the same methods as DemoTarget.
+
+    No real fault is injected. The drill sets an override instead, which expires by itself if the
+    drill is killed.
+    """
 
     live = True
 
@@ -239,8 +243,8 @@ def run_drill(
             while (since_s := time.monotonic() - started) < spec.duration_s:
                 target.keep_injecting(since_s)
                 success = 1.0
-                if target.live and since_s > SUCCESS_OVER_S:
-                    success = clients.success(SUCCESS_OVER_S)
+                if target.live and since_s > SUCCESS_WINDOW_S:
+                    success = clients.success(SUCCESS_WINDOW_S)
                 if success < spec.abort_below:
                     reasons = "; ".join(failures(clients.requests[-1000:]))
                     aborted = (
@@ -249,7 +253,7 @@ def run_drill(
                     )
                     progress(aborted)
                     break
-                time.sleep(STEP_S)
+                time.sleep(POLL_INTERVAL_S)
         finally:
             ended = time.monotonic()
             target.heal()
@@ -295,7 +299,7 @@ def _wait_until_served(clients: ClientSimulator, spec: DrillSpec) -> None:
     while problem := clients.unserved(spec.abort_below):
         if time.monotonic() >= deadline:
             raise PreCheckFailed(f"clients are not served: {problem}")
-        time.sleep(STEP_S)
+        time.sleep(POLL_INTERVAL_S)
 
 
 def _wait_for_recovery(clients: ClientSimulator, region: str, started: float, ended: float) -> None:
@@ -312,7 +316,7 @@ def _wait_for_recovery(clients: ClientSimulator, region: str, started: float, en
         ][-10:]
         if len(recent) >= 6 and all(name == region for name in recent):
             return
-        time.sleep(STEP_S)
+        time.sleep(POLL_INTERVAL_S)
 
 
 def _collect_records(

@@ -20,7 +20,9 @@ from gslb.steering.geo.centroids import continent
 from gslb.tools.geoip.mmdb import Value
 from gslb.tools.geoip.sources import GazetteerPlace
 
-WEIGHT_DEPTH = {4: 32, 6: 64}  # longer prefixes are merged: a /64 is one network of one owner
+# The longest prefix that is told apart, by IP version. Longer prefixes are merged, because a /64 is
+# one network of one owner.
+WEIGHT_DEPTH = {4: 32, 6: 64}
 # By the number of addresses alone, a few idle /8s would outweigh whole countries, and for IPv6 the
 # number is meaningless (a /32 has 2**96). The weight of a network is therefore a power of its
 # number of addresses, or of /64s. In measurements, 0.8 instead of 1.0 gains more accuracy per
@@ -74,7 +76,10 @@ def _to_point(latitude: float, longitude: float) -> Point:
 
 @dataclass
 class Gazetteer:
-    """The places that a database may contain, and their points. A label indexes both lists."""
+    """The places that a database may contain, and their positions in space.
+
+    The index of a place in both lists is called its label. The leaves of the tree store labels.
+    """
 
     places: list[GazetteerPlace] = field(default_factory=list)
     points: list[Point] = field(default_factory=list)
@@ -94,26 +99,28 @@ def gather(
     """
     gazetteer = Gazetteer()
     labels = {}
-    buckets: dict[tuple[str, str, int, int, int], list[int]] = {}
+    labels_by_cell: dict[tuple[str, str, int, int, int], list[int]] = {}
     for place in sorted(weights, key=lambda place: (-weights[place], place)):
         point = _to_point(place.latitude, place.longitude)
         x, y, z = (math.floor(part / radius_km) for part in point)
-        best = -1
-        best_km = radius_km
+        nearest_label = -1
+        nearest_km = radius_km
         for dx, dy, dz in product((-1, 0, 1), repeat=3):
-            for label in buckets.get(
+            for label in labels_by_cell.get(
                 (place.country, place.subdivision_name, x + dx, y + dy, z + dz), ()
             ):
                 distance_km = math.dist(point, gazetteer.points[label])
-                if distance_km < best_km:
-                    best = label
-                    best_km = distance_km
-        if best < 0:
-            best = len(gazetteer.places)
+                if distance_km < nearest_km:
+                    nearest_label = label
+                    nearest_km = distance_km
+        if nearest_label < 0:
+            nearest_label = len(gazetteer.places)
             gazetteer.places.append(place)
             gazetteer.points.append(point)
-            buckets.setdefault((place.country, place.subdivision_name, x, y, z), []).append(best)
-        labels[place] = best
+            labels_by_cell.setdefault((place.country, place.subdivision_name, x, y, z), []).append(
+                nearest_label
+            )
+        labels[place] = nearest_label
     return gazetteer, labels
 
 

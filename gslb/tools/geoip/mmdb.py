@@ -24,6 +24,7 @@ ABSENT = -1
 Value = str | float | int | Mapping[str, "Value"] | Sequence["Value"]
 
 _METADATA_START = b"\xab\xcd\xefMaxMind.com"
+# The format requires 16 zero bytes between the search tree and the data section.
 _SEPARATOR = bytes(16)
 
 # The data types of the format
@@ -72,16 +73,17 @@ class DataSection:
         if key not in self._offsets:
             self._offsets[key] = len(self.content)
             if isinstance(value, Mapping):
-                self.content += _control(_MAP, len(value))
+                self.content += _control_bytes(_MAP, len(value))
                 self._add_parts(chain.from_iterable(value.items()))
             elif isinstance(value, str | float | int):
                 self.content += _scalar(value)
             else:
-                self.content += _control(_ARRAY, len(value))
+                self.content += _control_bytes(_ARRAY, len(value))
                 self._add_parts(value)
         return self._offsets[key]
 
     def _add_parts(self, parts: Iterable[Value]) -> None:
+        """Append the parts of a map or an array, with pointers to those that are already stored."""
         for part in parts:
             offset = self._offsets.get(repr(part))
             if offset is None:
@@ -95,14 +97,14 @@ class DataSection:
                 self.content += pointer
 
 
-def _number(tree: Tree, numbers: dict[tuple[int, int], int]) -> int:
+def _number_branches(tree: Tree, numbers: dict[tuple[int, int], int]) -> int:
     """Number the branches of a tree in `numbers`, and return the number of its root.
 
     Equal branches get the same number. A leaf's number is `-2 - record`, or -1 for ABSENT.
     """
     if isinstance(tree, int):
         return -1 if tree == ABSENT else -2 - tree
-    pair = (_number(tree[0], numbers), _number(tree[1], numbers))
+    pair = (_number_branches(tree[0], numbers), _number_branches(tree[1], numbers))
     return numbers.setdefault(pair, len(numbers))
 
 
@@ -122,7 +124,7 @@ def serialize(
         GeoError: If the data exceeds what the format can hold.
     """
     numbers: dict[tuple[int, int], int] = {}
-    root = _number(tree if isinstance(tree, tuple) else (tree, tree), numbers)
+    root = _number_branches(tree if isinstance(tree, tuple) else (tree, tree), numbers)
     data = DataSection()
     used = sorted({-2 - value for pair in numbers for value in pair if value < -1})
     node_count = len(numbers)
@@ -163,18 +165,18 @@ def graft(tree4: Tree, tree6: Tree) -> Tree:
 def _scalar(value: str | float) -> bytes:
     if isinstance(value, str):
         text = value.encode()
-        return _control(_STRING, len(text)) + text
+        return _control_bytes(_STRING, len(text)) + text
     if isinstance(value, int):
         return _unsigned(_UINT32, value)
-    return _control(_DOUBLE, 8) + struct.pack(">d", value)
+    return _control_bytes(_DOUBLE, 8) + struct.pack(">d", value)
 
 
 def _unsigned(kind: int, value: int) -> bytes:
     content = value.to_bytes((value.bit_length() + 7) // 8)
-    return _control(kind, len(content)) + content
+    return _control_bytes(kind, len(content)) + content
 
 
-def _control(kind: int, size: int) -> bytes:
+def _control_bytes(kind: int, size: int) -> bytes:
     """Encode the control byte of a field, with its extended type and size bytes."""
     if size < 29:
         size_bits = size
@@ -194,6 +196,7 @@ def _control(kind: int, size: int) -> bytes:
 
 
 def _pointer(offset: int) -> bytes:
+    """Encode a pointer into the data section, in the shortest of the format's four sizes."""
     if offset < 2048:
         return (_POINTER << 13 | offset).to_bytes(2)
     if offset < 526336:
@@ -210,12 +213,12 @@ def _metadata(header: MmdbHeader, node_count: int, record_bits: int, ip_version:
         "binary_format_minor_version": _unsigned(_UINT16, 0),
         "build_epoch": _unsigned(_UINT64, header.build_epoch),
         "database_type": _scalar(header.database_type),
-        "description": _control(_MAP, 1) + _scalar("en") + _scalar(header.description),
+        "description": _control_bytes(_MAP, 1) + _scalar("en") + _scalar(header.description),
         "ip_version": _unsigned(_UINT16, ip_version),
-        "languages": _control(_ARRAY, 1) + _scalar("en"),
+        "languages": _control_bytes(_ARRAY, 1) + _scalar("en"),
         "node_count": _unsigned(_UINT32, node_count),
         "record_size": _unsigned(_UINT16, record_bits),
     }
-    return _control(_MAP, len(parts)) + b"".join(
+    return _control_bytes(_MAP, len(parts)) + b"".join(
         _scalar(name) + part for name, part in parts.items()
     )

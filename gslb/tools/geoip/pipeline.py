@@ -26,9 +26,9 @@ DESCRIPTION = (
     "IP Geolocation by DB-IP (https://db-ip.com), CC BY 4.0; "
     "coarsened by gslb to steer between regions"
 )
-RADIUS_KM = 25.0
-FAMILY_SHARE = {4: 0.75, 6: 0.25}  # the weight of each family's errors
-COORDINATE_STEP = 0.05
+RADIUS_KM = 25.0  # places within this distance are merged
+FAMILY_SHARE = {4: 0.75, 6: 0.25}  # by IP version, the weight of its errors
+COORDINATE_STEP = 0.05  # coordinates are rounded to this many degrees
 LAST_RESORT_BORDER_KM = 1000.0  # the cost of a wrong country if not all borders fit
 # The 2026 DB-IP database fills 8 MiB at a price of about 2e-5. Starting a little below that saves
 # passes over larger trees.
@@ -36,8 +36,8 @@ FIRST_PRICE = 6e-6
 SIZE_OF_FIRST_PRICE_BYTES = 8 * 1024 * 1024
 # If the file is still too large at this multiple of the first price, borders may be merged.
 BORDERS_UP_TO = 1000
-DOUBLINGS = 50
-REFINEMENTS = 7
+DOUBLINGS = 50  # the limit for how often the price is doubled
+REFINEMENTS = 7  # the limit for the attempts that then fill the file
 CLOSE_ENOUGH = 0.995  # the share of the size limit at which refining stops
 
 Progress = Callable[[str, float], None]
@@ -118,7 +118,7 @@ class Search:
         price = first_price
         for _ in range(DOUBLINGS):
             self.progress(f"merge networks (price {price:.1e})", 0.4)
-            best = self._try(price)
+            best = self._build_at_price(price)
             if best.size_bytes <= self.size_bytes:
                 break
             too_low = best
@@ -129,7 +129,7 @@ class Search:
         else:
             raise GeoError(f"{self.size_bytes} bytes are too few for any database; increase --size")
         if too_low is None:  # a small source may fit without any merging
-            too_low = self._try(0.0)
+            too_low = self._build_at_price(0.0)
             if too_low.size_bytes <= self.size_bytes:
                 return too_low
         for step in range(REFINEMENTS):
@@ -138,14 +138,14 @@ class Search:
             self.progress(
                 f"fill the file ({best.size_bytes:,} bytes so far)", 0.7 + 0.3 * step / REFINEMENTS
             )
-            candidate = self._try(self._between(too_low, best))
+            candidate = self._build_at_price(self._interpolate_price(too_low, best))
             if candidate.size_bytes <= self.size_bytes:
                 best = candidate
             else:
                 too_low = candidate
         return best
 
-    def _between(self, too_low: Fit, enough: Fit) -> float:
+    def _interpolate_price(self, too_low: Fit, enough: Fit) -> float:
         """Interpolate the next price. The size is nearly linear in the logarithm of the price."""
         target = self.size_bytes * (1 + CLOSE_ENOUGH) / 2
         fraction = (too_low.size_bytes - target) / (too_low.size_bytes - enough.size_bytes)
@@ -153,7 +153,7 @@ class Search:
         low = max(too_low.price, enough.price / 1e6)
         return math.exp(math.log(low) * (1 - fraction) + math.log(enough.price) * fraction)
 
-    def _try(self, price: float) -> Fit:
+    def _build_at_price(self, price: float) -> Fit:
         """Build the file for a price. If it is too large, later attempts start from its trees."""
         pruned = {
             family: prune.prune(
@@ -193,7 +193,7 @@ def build(
         GeoError: If a source can't be used, the limit is too low, or the file can't be written.
     """
     started = time.monotonic()
-    search, source_places = _prepare(sources, size_bytes, progress)
+    search, source_places = _read_sources(sources, size_bytes, progress)
     best = search.run()
     _write_atomically(destination, best.file.content)
     progress("done", 1.0)
@@ -211,7 +211,9 @@ def build(
     )
 
 
-def _prepare(sources: Sequence[Path], size_bytes: int, progress: Progress) -> tuple[Search, int]:
+def _read_sources(
+    sources: Sequence[Path], size_bytes: int, progress: Progress
+) -> tuple[Search, int]:
     """Read the sources, and return the search together with the number of source places."""
     progress("open the sources", 0.0)
     families = open_families(sources)

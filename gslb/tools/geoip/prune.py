@@ -34,6 +34,7 @@ class Merged:
         self.histogram = histogram
 
 
+# A tree during pruning: a label, a merged leaf, or a branch with the subtrees for the bits 0 and 1.
 Shape = int | Merged | tuple["Shape", "Shape"]
 
 
@@ -79,7 +80,7 @@ def prune(
         border_km: The additional cost of a wrong country.
     """
     leaf_weights = [scale * network_weight(family, length) for length in range(129)]
-    choose = _chooser(gazetteer, border_km)
+    choose = _make_label_chooser(gazetteer, border_km)
 
     def visit(subtree: Shape, depth: int) -> tuple[Shape, float, Histogram | None]:
         """Return the pruned subtree, its cost, and its histogram.
@@ -96,7 +97,7 @@ def prune(
                 return subtree, cost, None
             if type(first) is int and first == second:
                 return first, 0.0, {first: leaf_weights[depth]}
-            labels = _joined(first_labels, second_labels)
+            labels = _merge_histograms(first_labels, second_labels)
             label, leaf_cost = choose(labels)
             if leaf_cost <= cost:
                 return Merged(label, leaf_cost, labels), leaf_cost, labels
@@ -126,7 +127,7 @@ def leaves(tree: Tree) -> int:
     return 0 if tree == ABSENT else 1
 
 
-def _joined(first: Histogram, second: Histogram) -> Histogram:
+def _merge_histograms(first: Histogram, second: Histogram) -> Histogram:
     if len(first) < len(second):
         first, second = second, first
     labels = dict(first)
@@ -135,7 +136,9 @@ def _joined(first: Histogram, second: Histogram) -> Histogram:
     return labels
 
 
-def _chooser(gazetteer: Gazetteer, border_km: float) -> Callable[[Histogram], tuple[int, float]]:
+def _make_label_chooser(
+    gazetteer: Gazetteer, border_km: float
+) -> Callable[[Histogram], tuple[int, float]]:
     """Create a function that returns the cheapest label for a histogram, and its cost.
 
     The function trims the histogram. It never returns ABSENT if any location is known, because a
@@ -146,7 +149,7 @@ def _chooser(gazetteer: Gazetteer, border_km: float) -> Callable[[Histogram], tu
     countries = [*(place.country for place in gazetteer.places), ""]
     distance = math.dist
 
-    def between(first: int, other: int) -> float:
+    def error_km(first: int, other: int) -> float:
         penalty_km = border_km if countries[first] != countries[other] else 0.0
         return distance(points[first], points[other]) + penalty_km
 
@@ -154,17 +157,17 @@ def _chooser(gazetteer: Gazetteer, border_km: float) -> Callable[[Histogram], tu
         if len(labels) == 2:
             (first, weight), (other, other_weight) = labels.items()
             if first == ABSENT or (other != ABSENT and (other_weight, first) > (weight, other)):
-                return other, weight * between(other, first)
-            return first, other_weight * between(first, other)
+                return other, weight * error_km(other, first)
+            return first, other_weight * error_km(first, other)
         if len(labels) > HISTOGRAM_SIZE:
-            _trim(labels, between)
+            _trim(labels, error_km)
         best = ABSENT
         best_cost = math.inf
         for label in sorted(label for label in labels if label != ABSENT):
             cost = 0.0
             for other, weight in labels.items():
                 if other != label:
-                    cost += weight * between(label, other)
+                    cost += weight * error_km(label, other)
             if cost < best_cost or best_cost == math.inf:
                 best = label
                 best_cost = cost
@@ -173,9 +176,9 @@ def _chooser(gazetteer: Gazetteer, border_km: float) -> Callable[[Histogram], tu
     return choose
 
 
-def _trim(labels: Histogram, between: Callable[[int, int], float]) -> None:
+def _trim(labels: Histogram, error_km: Callable[[int, int], float]) -> None:
     """Merge the lightest labels into their nearest heavier ones, until HISTOGRAM_SIZE remain."""
     ranked = sorted(labels, key=lambda label: (-labels[label], label))
     for label in ranked[HISTOGRAM_SIZE:]:
-        nearest = min(ranked[:HISTOGRAM_SIZE], key=lambda kept: (between(label, kept), kept))
+        nearest = min(ranked[:HISTOGRAM_SIZE], key=lambda kept: (error_km(label, kept), kept))
         labels[nearest] += labels.pop(label)

@@ -30,6 +30,7 @@ PROVIDER_TYPES = frozenset(
 PROVIDER_ADDRESSES = frozenset({"Parked", "WebsiteBuilder"})
 # Types whose last field is a domain name
 TYPES_WITH_TARGET = frozenset({"CNAME", "ALIAS", "ANAME", "DNAME", "MX", "NS", "PTR", "SRV"})
+# Matches one byte in a quoted string: a decimal escape, an escaped character, or a plain one.
 _BYTE = re.compile(r"\\\d{3}|\\.|.", re.ASCII | re.DOTALL)
 
 
@@ -66,7 +67,7 @@ def zone_name(text: str) -> str:
         GslbError: If the export doesn't contain the name.
     """
     origin = ""
-    for line in _lines(text):
+    for line in _parse_lines(text):
         if line.type == "$ORIGIN" and line.data:
             origin = line.data[0]
         elif line.type == "SOA":
@@ -78,6 +79,7 @@ def zone_name(text: str) -> str:
 
 
 def _soa_owner(soa: _Line, origin: str) -> str:
+    """Return the zone's name according to its SOA record; "" if the record doesn't reveal it."""
     if soa.owner in {"", "@"}:
         # Cloudflare's exports until 2018
         return soa.data[0] if origin == "." and soa.data else origin
@@ -93,7 +95,7 @@ def standard_text(text: str, zone: str, notes: ImportNotes) -> str:
 
     In both the argument and the result, one character stands for one byte.
     """
-    lines = list(_lines(text))
+    lines = list(_parse_lines(text))
     original_texts = [line.text() for line in lines]
     _complete_names(lines, zone)
     records = [line for line in lines if not line.type.startswith("$")]
@@ -118,7 +120,7 @@ def standard_text(text: str, zone: str, notes: ImportNotes) -> str:
 # Reading
 
 
-def _lines(text: str) -> Iterator[_Line]:
+def _parse_lines(text: str) -> Iterator[_Line]:
     """Iterate over the lines on which records and directives begin."""
     depth = 0
     for index, line in enumerate(text.split("\n")):

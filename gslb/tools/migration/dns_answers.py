@@ -38,8 +38,10 @@ COUNTRIES_MAX = 40  # the countries with the most addresses are used
 CNAMES_MAX = 16
 # An address that we return to this many clients should appear in the other server's answers, too.
 SEEN_MIN = 10
-USUAL = ("A", "AAAA", "MX", "TXT", "CAA", "HTTPS")  # types that are queried at each of our names
-USUAL_BELOW_UNDERSCORE = ("TXT", "SRV", "TLSA", "CNAME")
+# If the other server doesn't allow a zone transfer, these types are queried at each name. The
+# second list applies to names that begin with an underscore.
+COMMON_TYPES = ("A", "AAAA", "MX", "TXT", "CAA", "HTTPS")
+COMMON_UNDERSCORE_TYPES = ("TXT", "SRV", "TLSA", "CNAME")
 # Names that are queried if the other server doesn't allow a zone transfer
 USUAL_NAMES = (
     "www mail smtp imap pop webmail mx ftp vpn remote api app blog shop cdn static dev test "
@@ -48,8 +50,8 @@ USUAL_NAMES = (
     "_autodiscover._tcp default._domainkey google._domainkey k1._domainkey "
     "selector1._domainkey selector2._domainkey s1._domainkey s2._domainkey"
 )
-ALIAS = "TYPE65401"
-UNCOMPARED = {
+ALIAS = "TYPE65401"  # the type of ALIAS records, as dnspython prints it
+UNCOMPARED_TYPES = {
     "SOA",
     "RRSIG",
     "NSEC",
@@ -202,7 +204,10 @@ class OwnAnswers:
         return read_answer(dns.message.from_wire(reply or b""), zone)
 
     def is_shared(self, question: Question, network: ClientNetwork) -> bool:
-        """Return whether the next client may get another answer: it is hashed, or isn't exact."""
+        """Return whether another client in the same network may get a different answer.
+
+        That is the case if the answer is chosen by a hash or rotates, or if it isn't exact.
+        """
         service = self._plan.services.get(question.name)
         if question.type not in {"A", "AAAA"} or service is None:
             return question.name in self._aliases
@@ -283,10 +288,10 @@ def questions(
     ):
         kinds = {*ours.get(name, ()), *(theirs or {}).get(name, ())}
         if theirs is None:
-            kinds |= {*(USUAL_BELOW_UNDERSCORE if name.startswith("_") else USUAL)}
+            kinds |= {*(COMMON_UNDERSCORE_TYPES if name.startswith("_") else COMMON_TYPES)}
         if ALIAS in kinds:
             kinds |= {"A", "AAAA"}
-        kinds -= UNCOMPARED
+        kinds -= UNCOMPARED_TYPES
         if name == zone:
             kinds -= {"NS"}
         if name in hosts:

@@ -21,7 +21,7 @@ from gslb.tools.migration.services import Chain, ImportedService
 CLUSTER_MAX = 63  # characters of a cluster's name
 TTL_MIN_S = 5
 HTTP_PORT = 80
-NOWHERE = Location(0.0, 0.0)
+NOWHERE = Location(0.0, 0.0)  # written for a region whose location is unknown
 # Strings that YAML allows without quotes, and those of them that it would read as another type
 _is_plain = re.compile(r"(?:https?://)?[A-Za-z0-9_/][A-Za-z0-9_./-]*").fullmatch
 _NUMBER = r"0[ox][0-9a-f]*|[0-9]++(?:\.[0-9]*+)?(?:e-?[0-9]++)?"
@@ -158,6 +158,7 @@ def _comment_lines(text: str) -> list[str]:
 
 
 def _service_lines(name: str, service: ImportedService) -> Iterator[str]:
+    """Yield the YAML lines of one entry of `services`."""
     yield f"{flow(name)}:"
     yield f"  regions: {flow(service.regions)}"
     for key in ("addresses", "check", "families"):
@@ -185,6 +186,7 @@ def _chain_lines(key: str, chain: Chain) -> list[str]:
 def _location_keys(
     name: str, region: ImportedRegion, locate: Callable[[str], Location | None], notes: ImportNotes
 ) -> dict[str, object]:
+    """Return a region's `location` section. If it has none, its targets are looked up in GeoIP."""
     location = region.location or next(filter(None, map(locate, region.targets)), None)
     if location is None:
         notes.add("its location is unknown: set `location` in its file", name)

@@ -99,23 +99,24 @@ class Regions:
             aws_region = region_in(endpoint.targets[0])
         location = endpoint.location or AWS_REGIONS.get(aws_region)
         region = ImportedRegion(endpoint.targets, check, endpoint.is_cname, location)
-        name = self._add(endpoint.label or aws_region or endpoint.targets[0], region)
+        name = self._add_region(endpoint.label or aws_region or endpoint.targets[0], region)
         same_targets[name] = region
         return name
 
     def _in_aws_regions(self, endpoints: Sequence[Endpoint]) -> Placement:
+        """Place the endpoints of a service in the regions that it shares with other services."""
         for endpoint in endpoints:
             if endpoint.label not in self._shared_aws_names:
                 region = ImportedRegion(
                     endpoint.targets, ALWAYS_UP, location=AWS_REGIONS[endpoint.label]
                 )
-                self._shared_aws_names[endpoint.label] = self._add(endpoint.label, region)
+                self._shared_aws_names[endpoint.label] = self._add_region(endpoint.label, region)
         regions = {endpoint: self._shared_aws_names[endpoint.label] for endpoint in endpoints}
         addresses = {region: endpoint.targets for endpoint, region in regions.items()}
         check = _check_options(endpoints[0]) if endpoints[0].conditions else None
         return Placement(regions, addresses, check)
 
-    def _add(self, label: str, region: ImportedRegion) -> str:
+    def _add_region(self, label: str, region: ImportedRegion) -> str:
         """Add a region under an unused name that is derived from `label`, and return the name."""
         if len(self.new) >= REGIONS_MAX:
             raise GslbError(

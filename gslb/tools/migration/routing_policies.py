@@ -120,7 +120,7 @@ class TierList:
         tiers = []
         for tier in self.tiers:
             weights = ((change(endpoint), weight) for endpoint, weight in tier.weights.items())
-            tiers.append(_tier(weights, tier.policy))
+            tiers.append(_make_tier(weights, tier.policy))
         return replace(self, tiers=tuple(tiers))
 
 
@@ -141,12 +141,14 @@ class RoutingPolicies:
     """
 
     def __init__(self, sets: Iterable[RecordSet], checks: HealthChecks, notes: ImportNotes) -> None:
-        self._sets: dict[str, dict[str, list[RecordSet]]] = {}  # by name and type
+        self._record_sets: dict[str, dict[str, list[RecordSet]]] = {}  # by name and type
         self._by_location: dict[tuple[str, str, GeoScope], RecordSet] = {}
         steered: dict[str, None] = {}
         for record in sets:
             if record.type in ADDRESS_TYPES:
-                self._sets.setdefault(record.name, {}).setdefault(record.type, []).append(record)
+                self._record_sets.setdefault(record.name, {}).setdefault(record.type, []).append(
+                    record
+                )
                 if record.policy:
                     steered[record.name] = None
                 if record.geolocation is not None:
@@ -166,12 +168,12 @@ class RoutingPolicies:
         seen = {name}
         pending = [name]
         while pending:
-            for record in chain.from_iterable(self._sets[pending.pop()].values()):
+            for record in chain.from_iterable(self._record_sets[pending.pop()].values()):
                 self._count_visit(name)
                 if record.geolocation is not None:
                     scopes[_location_of(record.geolocation)] = None
                 target = _target_name(record)
-                if target in self._sets and target not in seen:
+                if target in self._record_sets and target not in seen:
                     seen.add(target)
                     pending.append(target)
         return list(scopes)
@@ -195,9 +197,13 @@ class RoutingPolicies:
     # One record
 
     def _record_route(self, record: RecordSet, query: _Query) -> TierList:
+        """Return the route below one record, with that record's health checks added.
+
+        If the record points to another name in the zone, the route of that name is followed.
+        """
         target = _target_name(record)
-        conditions = [self._checks.of_record(record, self._server_of)]
-        if target in self._sets:
+        conditions = [self._checks.of_record(record, self._resolve_in_zone)]
+        if target in self._record_sets:
             self._notes.add(
                 "its records were copied to the names that point to it: keep the copies in sync",
                 target,
@@ -230,10 +236,10 @@ class RoutingPolicies:
 
         return route.map(below_record)
 
-    def _server_of(self, host: str) -> str | None:
+    def _resolve_in_zone(self, host: str) -> str | None:
         """Resolve a host name to an address or an external name; None if a policy is involved."""
         for _ in range(DEPTH_MAX):
-            by_type = self._sets.get(host, {})
+            by_type = self._record_sets.get(host, {})
             group = by_type.get("A") or by_type.get("CNAME")  # Route 53 checks host names by IPv4
             if not group:
                 return host
@@ -247,6 +253,7 @@ class RoutingPolicies:
     # The records of one name and type
 
     def _group_route(self, name: str, query: _Query) -> TierList:
+        """Return the route for all records of a name, according to their routing policy."""
         if name in query.path or len(query.path) >= DEPTH_MAX:
             self._add_difference(
                 query,
@@ -255,12 +262,12 @@ class RoutingPolicies:
             )
             return TierList(())
         query = query._replace(path=(*query.path, name))
-        group = self._sets[name].get(query.type) or self._sets[name].get("CNAME")
+        group = self._record_sets[name].get(query.type) or self._record_sets[name].get("CNAME")
         if not group:
             return TierList.to(Endpoint(()))
         policy = group[0].policy
         if policy == "GeoLocation":
-            return self._in_order(self._for_location(group, query), query)
+            return self._failover_route(self._for_location(group, query), query)
         if any(record.policy != policy for record in group):
             raise GslbError(f"{name}: its {group[0].type} records have different routing policies")
         if policy == "Weight":
@@ -279,7 +286,7 @@ class RoutingPolicies:
             self._add_difference(
                 query, problem, "all clients get the default record until you add the policy `cidr`"
             )
-        return self._in_order(sorted(group, key=lambda record: not record.is_default), query)
+        return self._failover_route(sorted(group, key=lambda record: not record.is_default), query)
 
     def _for_location(self, group: Sequence[RecordSet], query: _Query) -> Sequence[RecordSet]:
         """Return the geolocation records that apply to the client, the most specific first."""
@@ -293,7 +300,8 @@ class RoutingPolicies:
             self._add_difference(query, problem, "they get the first record that is healthy")
         return records or group
 
-    def _in_order(self, records: Sequence[RecordSet], query: _Query) -> TierList:
+    def _failover_route(self, records: Sequence[RecordSet], query: _Query) -> TierList:
+        """Return a route that prefers these records in the given order."""
         return self._first_healthy((self._record_route(record, query) for record in records), query)
 
     def _first_healthy(self, routes: Iterator[TierList], query: _Query) -> TierList:
@@ -341,7 +349,7 @@ class RoutingPolicies:
                 if tier is not None
                 for endpoint, share in _shares(tier)
             ]
-            tiers.append(_tier(weights, "weighted"))
+            tiers.append(_make_tier(weights, "weighted"))
         return TierList(tuple(tiers))
 
     def _by_distance(self, group: Sequence[RecordSet], query: _Query) -> TierList:
@@ -358,7 +366,7 @@ class RoutingPolicies:
             )
         weights: list[tuple[Endpoint, Fraction]] = []
         for record in group:
-            route = self._located(self._record_route(record, query), record, query)
+            route = self._with_location(self._record_route(record, query), record, query)
             if not route.tiers:
                 continue
             standbys = [
@@ -369,9 +377,9 @@ class RoutingPolicies:
                 *_shares(route.tiers[0]),
                 *((endpoint, Fraction(0)) for endpoint in standbys),
             ]
-        return TierList((_tier(weights, "nearest"),) if weights else ())
+        return TierList((_make_tier(weights, "nearest"),) if weights else ())
 
-    def _located(self, route: TierList, record: RecordSet, query: _Query) -> TierList:
+    def _with_location(self, route: TierList, record: RecordSet, query: _Query) -> TierList:
         """Give all endpoints of a route the location and the bias of `record`."""
         if record.coordinates is None:
             location = AWS_REGIONS.get(record.aws_region)
@@ -410,7 +418,7 @@ class RoutingPolicies:
             )
 
 
-def _tier(weights: Iterable[tuple[Endpoint, Fraction]], policy: TierPolicy) -> Tier:
+def _make_tier(weights: Iterable[tuple[Endpoint, Fraction]], policy: TierPolicy) -> Tier:
     """Build a tier. An endpoint that occurs more than once gets the sum of its weights."""
     total: dict[Endpoint, Fraction] = {}
     for endpoint, weight in weights:
@@ -419,6 +427,7 @@ def _tier(weights: Iterable[tuple[Endpoint, Fraction]], policy: TierPolicy) -> T
 
 
 def _shares(tier: Tier) -> list[tuple[Endpoint, Fraction]]:
+    """Return the endpoints of a tier, with weights that are normalized to a sum of 1."""
     total = sum(tier.weights.values()) or 1
     return [(endpoint, weight / total) for endpoint, weight in tier.weights.items()]
 

@@ -70,7 +70,7 @@ def imported_services(
     )
     return {
         name: replace(
-            _service(name, routes[name], placements[name], notes), families=families[name]
+            _convert_service(name, routes[name], placements[name], notes), families=families[name]
         )
         for name in routes
     }
@@ -231,11 +231,12 @@ class _Steering:
         return [region for group in self.groups for region in group]
 
 
-def _service(
+def _convert_service(
     name: str, routes: Routes, placement: Placement, notes: ImportNotes
 ) -> ImportedService:
+    """Build a service from its routes, with the simplest steering that expresses them."""
     by_location = {
-        scope: _steering(name, local_routes, placement, notes)
+        scope: _steering_for_routes(name, local_routes, placement, notes)
         for scope, local_routes in routes.items()
     }
     regions = tuple(
@@ -245,13 +246,13 @@ def _service(
     scopes = {scope: steering for scope, steering in by_location.items() if scope != EVERYWHERE}
     chains: dict[str, dict[str, Chain]] = {}
     if all(steering == everywhere for steering in scopes.values()):
-        chain = _chain(everywhere, regions)
+        chain = _policy_chain(everywhere, regions)
     elif all(steering.policy is None for steering in by_location.values()):
         chain = [{"geo": {**_regions_by_location(by_location), "default": everywhere.regions}}]
     else:
-        chain = _chain(everywhere, regions)
+        chain = _policy_chain(everywhere, regions)
         for scope, steering in scopes.items():
-            chains.setdefault(scope.kind, {})[scope.code] = _chain(steering, regions)
+            chains.setdefault(scope.kind, {})[scope.code] = _policy_chain(steering, regions)
     if any(
         _needs_fence(routes[scope], steering, regions) for scope, steering in by_location.items()
     ):
@@ -260,7 +261,7 @@ def _service(
             "their continent and the default"
         )
         notes.add(f"it has a `fence`: {effect}. They fail over among these, as at Route 53", name)
-        chain = [{"fence": _fence(by_location)}, *chain]
+        chain = [{"fence": _fence_options(by_location)}, *chain]
     ttl_s = min(endpoint.ttl_s for endpoint in _endpoints(routes))
     return ImportedService(regions, ttl_s, chain, chains, placement.addresses, placement.check)
 
@@ -270,7 +271,7 @@ def _needs_fence(routes: Sequence[TierList], steering: _Steering, regions: Seque
     return len(steering.regions) < len(regions) and any(route.can_fail for route in routes)
 
 
-def _fence(by_location: Mapping[GeoScope, _Steering]) -> dict[str, object]:
+def _fence_options(by_location: Mapping[GeoScope, _Steering]) -> dict[str, object]:
     """Build the options of a `fence`. A fence has no default, so it lists all continents."""
     rules = _regions_by_location(by_location)
     default = by_location[EVERYWHERE].regions
@@ -289,7 +290,7 @@ def _regions_by_location(
     return rules
 
 
-def _steering(
+def _steering_for_routes(
     name: str, routes: Sequence[TierList], placement: Placement, notes: ImportNotes
 ) -> _Steering:
     """Join the routes of both families. A region is a candidate only for the family that it has."""
@@ -322,7 +323,7 @@ def _steering(
     return steering
 
 
-def _chain(steering: _Steering, regions: Sequence[str]) -> Chain:
+def _policy_chain(steering: _Steering, regions: Sequence[str]) -> Chain:
     """Build the policy chain for one location. `regions` lists the service's regions in order."""
     if steering.policy is None:
         is_in_order = steering.regions == list(regions[: len(steering.regions)])

@@ -9,7 +9,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gslb.control.sync import store_sync as sync
-from gslb.control.sync.store_sync import FAREWELL_TTL_S, REPORT_TTL_S, LocalNode, StoreSync, open_store
+from gslb.control.sync.store_sync import (
+    FAREWELL_TTL_S,
+    REPORT_TTL_S,
+    LocalNode,
+    StoreSync,
+    open_store,
+)
 from gslb.errors import StateError, StoreUnavailable
 from gslb.store.memory import MemoryStore
 from gslb.store.senders import Senders
@@ -72,7 +78,11 @@ class Running:
         self.patch = pytest.MonkeyPatch()
         simulate_time(self.patch)
         self.sync = StoreSync(
-            self.stores, Signer("c"), self.node, clock=asyncio.get_running_loop().time, interval_s=self.interval_s
+            self.stores,
+            Signer("c"),
+            self.node,
+            clock=asyncio.get_running_loop().time,
+            interval_s=self.interval_s,
         )
         self.task = asyncio.create_task(self.sync.run())
         return self
@@ -159,7 +169,9 @@ def test_4_a_report_comes_once_and_never_after_a_newer_one(reports):
     one = StoreSync((store,), Signer("c"), local_node(), clock=lambda: 0.0)
     for node, *order in reports:
         is_newer = order > newest.get(node, [-1])
-        assert len(one._accept_reports([sync.Report("view", node, *order, VIEW)], store)) == is_newer
+        assert (
+            len(one._accept_reports([sync.Report("view", node, *order, VIEW)], store)) == is_newer
+        )
         newest[node] = max(order, newest.get(node, order))
 
 
@@ -168,7 +180,11 @@ def test_a_forged_report_does_not_keep_out_those_that_are_signed():
     one = StoreSync((store,), signer, local_node(), clock=lambda: 0.0)
     forged = sync.Report("view", "edge-2", sync.NUMBER_MAX, 1, VIEW)
     signed = sync.Report("view", "edge-2", 5, 1, VIEW, signed=True)
-    assert [len(one._accept_reports([report], store)) for report in (forged, signed, signed)] == [1, 1, 0]
+    assert [len(one._accept_reports([report], store)) for report in (forged, signed, signed)] == [
+        1,
+        1,
+        0,
+    ]
 
 
 def test_senders_are_bounded(monkeypatch):

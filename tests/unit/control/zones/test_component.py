@@ -306,7 +306,9 @@ async def test_updates_wait_for_the_report_of_another_edge_without_polling(tmp_p
     checks = []
     behind = ours._lagging_edges
     monkeypatch.setattr(ours, "_lagging_edges", lambda records: checks.append(1) or behind(records))
-    answers = asyncio.gather(*(ours._process_update(1, update(str(number))) for number in range(20)))
+    answers = asyncio.gather(
+        *(ours._process_update(1, update(str(number))) for number in range(20))
+    )
     while len(checks) < 20:
         await asyncio.sleep(0)
     for _ in range(10):
@@ -354,7 +356,8 @@ async def test_a_forwarded_copy_gets_the_result_of_the_update_that_waits(tmp_pat
     ours, sent = serving(tmp_path)
     first = update("a", "other")
     await asyncio.gather(
-        ours._process_update(1, first), ours._process_update(1, dataclasses.replace(first, is_forwarded=True))
+        ours._process_update(1, first),
+        ours._process_update(1, dataclasses.replace(first, is_forwarded=True)),
     )
     assert sent == [REFUSED, REFUSED]
 
