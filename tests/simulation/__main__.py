@@ -7,62 +7,31 @@ See docs/simulation.md.
 from __future__ import annotations
 
 import argparse
-import gc
-import importlib
 import itertools
 import json
-import os
-import pickle
 import random
 import sys
-import tempfile
 import time
-import traceback
 from collections.abc import Iterator
 from dataclasses import asdict
-from pathlib import Path
+from functools import partial
 
-from tests.simulation import event_loop
 from tests.simulation.invariants import Violation, violations
+from tests.simulation.launcher import SimulationCrashed, load_simulator, run_forked
 from tests.simulation.scenario import Scenario, generate
 from tests.simulation.trace import Trace
 
 real_clock = time.perf_counter  # the simulation doesn't replace this one
 
 
-def load_simulator() -> None:
-    """Turn this process into the parent of all runs, so that gslb is imported only once."""
-    if os.environ.get("PYTHONHASHSEED") != "0":  # it determines the order of sets of strings
-        command = [sys.executable, *sys.orig_argv[1:]]
-        os.execve(sys.executable, command, os.environ | {"PYTHONHASHSEED": "0"})  # noqa: S606 - this program
-    event_loop.install()
-    importlib.import_module("tests.simulation.cluster").prepare()
-    importlib.import_module("tests.simulation.simulation")
-
-
 def run(scenario: Scenario) -> Trace:
     """Play a scenario in a child process."""
-    with tempfile.TemporaryDirectory(prefix="gslb-simulation-") as name:
-        result = Path(name) / "trace.pickle"
-        sys.stdout.flush()
-        pid = os.fork()
-        if not pid:
-            _run_as_child(scenario, result)
-        os.waitpid(pid, 0)
-        if not result.exists():
-            sys.exit(f"the simulation has crashed: {scenario.to_json()}")
-        return pickle.loads(result.read_bytes())
+    from tests.simulation.simulation import simulate  # only after `load_simulator`
 
-
-def _run_as_child(scenario: Scenario, result: Path) -> None:
     try:
-        gc.disable()  # finalizers would run at times that depend on more than the seed
-        trace = sys.modules["tests.simulation.simulation"].simulate(scenario, result.parent)
-        result.write_bytes(pickle.dumps(trace))
-    except BaseException:  # noqa: BLE001 - the child must never return
-        traceback.print_exc()
-    finally:
-        os._exit(0)  # killed processes must not run their `finally` clauses
+        return run_forked(partial(simulate, scenario))
+    except SimulationCrashed:
+        sys.exit(f"the simulation has crashed: {scenario.to_json()}")
 
 
 def shrink(scenario: Scenario, invariant: str) -> Scenario:
@@ -86,7 +55,8 @@ def scenarios(options: argparse.Namespace) -> Iterator[Scenario]:
 
 def print_result(scenario: Scenario, trace: Trace, violated: list[Violation]) -> None:
     print(
-        f"seed {scenario.seed}: {scenario.edge_count} edges, {scenario.region_count} regions, "
+        f"seed {scenario.seed}: {scenario.topology.edge_count} edges, "
+        f"{scenario.topology.region_count} regions, "
         f"{len(scenario.steps)} steps, {trace.duration_s:.0f} s, digest {trace.digest}: "
         + ("FAILED" if violated else "ok")
     )

@@ -1,21 +1,18 @@
-"""The programs that observe the cluster from outside: resolvers, visitors and an operator."""
+"""The programs that observe the cluster from outside: resolvers and visitors."""
 
 from __future__ import annotations
 
 import asyncio
 import itertools
-import json
 import socket
-from typing import Any
 
 import dns.edns
 import dns.message
 import dns.rcode
 
-from tests.simulation.cluster import ADMIN_PORT, DNS_PORT, HTTP_PORT, TOKEN, address
-from tests.simulation.network import network
-from tests.simulation.processes import Process, clock
-from tests.simulation.scenario import Scenario
+from tests.simulation.cluster import DNS_PORT, Cluster, address
+from tests.simulation.processes import clock
+from tests.simulation.programs import HTTP_PORT
 from tests.simulation.trace import CLIENT_SUBNETS, FENCED, NEAREST, Answer, Trace, Visit
 
 QUERY_INTERVAL_S = 0.25
@@ -27,10 +24,8 @@ ID_BYTES = 2
 class Resolver(asyncio.DatagramProtocol):
     """Queries every edge for every service and client, four times a second."""
 
-    def __init__(self, scenario: Scenario, trace: Trace) -> None:
-        self._scenario = scenario
-        self._trace = trace
-        self._region_of = {address(region): region for region in scenario.regions}
+    def __init__(self, cluster: Cluster) -> None:
+        self._cluster = cluster
         self._pending: dict[bytes, tuple[float, str, str, str]] = {}
         self._parsed: dict[bytes, tuple[str, tuple[str, ...], int]] = {}
         self.newest: dict[tuple[str, str], Answer] = {}  # by service and client
@@ -45,9 +40,10 @@ class Resolver(asyncio.DatagramProtocol):
             for service in (NEAREST, FENCED)
             for client, subnet in CLIENT_SUBNETS.items()
         }
+        edges = self._cluster.topology.edges
         ids = itertools.cycle(range(1 << 16))
         while True:
-            for edge, (service, client) in itertools.product(self._scenario.edges, queries):
+            for edge, (service, client) in itertools.product(edges, queries):
                 query_id = next(ids).to_bytes(ID_BYTES)
                 self._pending[query_id] = (clock.elapsed_s, edge, service, client)
                 transport.sendto(query_id + queries[service, client], (address(edge), DNS_PORT))
@@ -58,7 +54,7 @@ class Resolver(asyncio.DatagramProtocol):
         if clock.elapsed_s - sent_s > TIMEOUT_S:
             return
         answer = Answer(sent_s, edge, service, client, *self._parse(data))
-        self._trace.answers.append(answer)
+        self._cluster.trace.answers.append(answer)
         self.newest[service, client] = answer
 
     def _parse(self, wire: bytes) -> tuple[str, tuple[str, ...], int]:
@@ -67,7 +63,7 @@ class Resolver(asyncio.DatagramProtocol):
         if key not in self._parsed:
             message = dns.message.from_wire(wire)
             addresses = [record.address for rrset in message.answer for record in rrset]
-            regions = tuple(sorted(self._region_of[text] for text in addresses))
+            regions = tuple(sorted({self._cluster.region_at(text) for text in addresses}))
             ttl_s = min((rrset.ttl for rrset in message.answer), default=0)
             self._parsed[key] = dns.rcode.to_text(message.rcode()), regions, ttl_s
         return self._parsed[key]
@@ -89,17 +85,8 @@ async def visit(client: str, resolver: Resolver, trace: Trace) -> None:
         if cached is None or not cached.regions:
             continue
         region = cached.regions[0]
-        status, _ = await _request(address(region), HTTP_PORT, "GET /", {"Host": NEAREST})
+        status, _ = await _request(address(f"{region}-a"), HTTP_PORT, "GET /", {"Host": NEAREST})
         trace.visits.append(Visit(clock.elapsed_s, client, region, status))
-
-
-async def admin_request(node: str, line: str, body: object = None) -> tuple[int, Any]:
-    """Send a request such as `GET /v1/status` from a node's own host. See `_request`."""
-    headers = {"Host": "localhost", "Authorization": f"Bearer {TOKEN}"}
-    content = b"" if body is None else json.dumps(body).encode()
-    request = _request("127.0.0.1", ADMIN_PORT, line, headers, content)
-    status, response = await Process(network.hosts[node]).start(request)
-    return status, json.loads(response) if status else None
 
 
 async def _request(

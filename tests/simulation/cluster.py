@@ -1,43 +1,58 @@
-"""The simulated cluster: gslb's own nodes with `workers: 0`, servers, Redis and a webhook."""
+"""A simulated cluster, and what a test or a scenario can do with it.
+
+Tests are ordinary, synchronous code. Virtual time passes only while they wait: in `wait`, `until`,
+a command, or a blocking socket.
+"""
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import logging
+import shutil
 import traceback
-from collections.abc import Callable, Coroutine
-from functools import partial
+from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
-import fakeredis
-from aiohttp import web
+from click.testing import CliRunner, Result
 from fakeredis._socket import FakeSocket
 
-from gslb.admin.operators import fingerprint
-from gslb.config.files.zone_cache import ZoneCache
+from gslb.admin import client
+from gslb.cli import answers, reload
+from gslb.cli.main import cli
+from gslb.common.tasks import watch
 from gslb.control.nodes import host_resources
 from gslb.control.plans import prefix_table_builder
-from gslb.control.plans.start_config import Starter
-from gslb.node.start import open_node
-from gslb.node.supervisor.single_process import serve
-from gslb.runtime.context import CommandLineSettings, NodeContext, NodeOptions
-from gslb.runtime.handover import Inherited
-from gslb.tools.demo.embedded_store import FakeRedisProtocol
-from tests.simulation.event_loop import hash_by_creation
+from gslb.control.status.cluster_responses import ClusterResponse
+from gslb.model.identifiers import NodeId
+from gslb.runtime import sockets
+from gslb.tools.demo.clients import HttpReply, NoAnswer, get, query_dns
+from tests.simulation.event_loop import InlineThread, hash_by_creation, start_loop
 from tests.simulation.network import network
-from tests.simulation.processes import Host, Process, clock, current_process
-from tests.simulation.scenario import LOCATIONS, STORE, Scenario, servers_of
-from tests.simulation.trace import FENCE_REGION, FENCED, NEAREST, Notification, Trace
+from tests.simulation.processes import Process, clock, current_process
+from tests.simulation.programs import (
+    HTTP_PORT,
+    REDIS_PORT,
+    Node,
+    Program,
+    Receiver,
+    Server,
+    Store,
+)
+from tests.simulation.topology import LOCATIONS, STORE, Topology
+from tests.simulation.trace import CLIENT_SUBNETS, FENCE_REGION, FENCED, NEAREST, Trace
+from tests.support.config_file import ConfigFile
 
+T = TypeVar("T")
+
+CLIENTS = "clients"  # the host on which the test itself runs
 RECEIVER = "webhook"
 DNS_PORT = 53
-HTTP_PORT = 80
-REDIS_PORT = 6379
-ADMIN_PORT = 9470  # on the loopback of each node's host
-TOKEN = "gslb_simulated-operator"
-CLUSTER_KEY = "k" * 64
+ADMIN_PORTS = {"edge": 9470, "region": 9471}  # on the loopback of each node's host
+POLL_S = 0.25
+READY_S = 30.0
 
 
 def prepare() -> None:
@@ -45,82 +60,224 @@ def prepare() -> None:
     host_resources.measure = lambda *_: []
     # A child process builds these tables. Until it has finished, an edge uses the GeoIP database.
     prefix_table_builder.build = lambda _: asyncio.get_running_loop().create_future()
+    sockets.local_addresses = lambda _: [current_process.get().host.address]
+    answers.Thread = InlineThread
+    reload.PROGRESS_S = None  # a real thread would print the progress, at real times
     hash_by_creation(FakeSocket)  # the subscribers of a channel are in a set
 
 
-class Program:
-    """What runs on a host. It can be killed and started again.
+class Cluster:
+    """The hosts of a cluster, each with one program. Nothing runs until `start`.
+
+    Where a method takes the names of hosts, that of a region stands for all its nodes.
 
     Args:
-        host: Where it runs.
-        main: Starts the program; it may return while its servers go on.
+        topology: The size of the cluster.
+        folder: An empty directory for the files of all hosts.
+        seed: Determines all random numbers of the nodes and of the network.
+
+    Attributes:
+        trace: Has the log of all nodes, and the alerts that the webhook has received.
     """
 
-    def __init__(self, host: Host, main: Callable[[], Coroutine[Any, Any, object]]) -> None:
-        self.host = host
-        self._main = main
+    def __init__(self, topology: Topology, folder: Path, seed: int = 1) -> None:
+        self.topology = topology
+        self.trace = Trace()
+        self._loop = start_loop(seed)
+        watch(self._loop)
+        self._config_directory = folder / "config"
+        hosts = {name: network.add_host(name) for name in (*topology.hosts, RECEIVER, CLIENTS)}
+        self.servers = {name: Server(hosts[name]) for name in topology.servers}
+        self.nodes: dict[str, Node] = {}
+        for region in topology.regions:
+            for name in topology.nodes_of(region):
+                node_id = NodeId(region, name.removeprefix(f"{region}-"))
+                self.nodes[name] = Node(hosts[name], node_id, folder / name)
+        for name in topology.edges:
+            self.nodes[name] = Node(hosts[name], NodeId(name), folder / name)
+        self.programs: dict[str, Program] = {
+            STORE: Store(hosts[STORE]),
+            RECEIVER: Receiver(hosts[RECEIVER], self.trace),
+            **self.servers,
+            **self.nodes,
+        }
+        current_process.set(Process(hosts[CLIENTS]))
+        self._write_configuration()
+        logging.getLogger().addHandler(_TraceHandler(self.trace))
+        logging.getLogger("gslb").setLevel(logging.INFO)
 
-    def start(self) -> None:
-        self.process = Process(self.host)
-        self.task = self.process.start(self._main())
+    # The configuration
 
-    def kill(self) -> None:
-        self.process.kill()
-        network.close_sockets(self.process)
+    def file(self, name: str) -> ConfigFile:
+        """Return a file of the operator's copy of the configuration, such as "dublin.yaml"."""
+        return ConfigFile(self._config_directory / name)
 
+    def deploy(self, *names: str) -> None:
+        """Copy the operator's configuration to these nodes, or to all. They don't reload yet."""
+        for name in self.topology.expand(*names) or self.nodes:
+            directory = self.nodes[name].config_directory
+            shutil.rmtree(directory, ignore_errors=True)
+            shutil.copytree(self._config_directory, directory)
 
-class Node(Program):
-    """An edge, or the node of a region. Its state directory survives a restart."""
+    def _write_configuration(self) -> None:
+        """Write a configuration in which everything that isn't an address has its default."""
+        topology = self.topology
+        files = {region: _region_settings(topology, region) for region in topology.regions}
+        files["gslb"] = _cluster_settings(topology)
+        self._config_directory.mkdir()
+        for name, settings in files.items():
+            self.file(f"{name}.yaml").path.write_text(json.dumps(settings, indent=2))
 
-    def __init__(self, host: Host, role: str, folder: Path) -> None:
-        super().__init__(host, self._serve)
-        self._role = role
-        self._folder = folder
-        self._context: NodeContext | None = None
+    # Time
 
-    async def _serve(self) -> None:
-        state = self._folder / "state"
-        options = NodeOptions(
-            role=self._role,
-            name=self.host.name,
-            node_id="a",
-            config_directory=self._folder / "config",
-            command_line=CommandLineSettings(
-                state_directory=state,
-                cluster_key=CLUSTER_KEY,
-                operator=f"operator {fingerprint(TOKEN)}",
-            ),
-            environment={},
-            zones=ZoneCache(state),
-        )
-        self._stop = asyncio.Event()
-        with options.activate():
-            self._context = open_node(options, Starter(options).choose(Inherited()), Inherited())
-        await serve(self._context, self._stop)
+    def wait(self, duration_s: float) -> None:
+        """Let the cluster run."""
+        self._loop.run_until(lambda: False, duration_s)
 
-    async def stop(self) -> None:
-        """Stop the node as SIGTERM does."""
-        self._stop.set()
-        await self.task
-        self.kill()
+    def until(self, condition: Callable[[], T], within_s: float, poll_s: float = POLL_S) -> T:
+        """Let the cluster run until `condition` returns a true value, and return that.
 
-    def kill(self) -> None:
-        super().kill()
-        if self._context is not None:
-            for sock in self._context.sockets.admin:
-                sock.close()
-            self._context.directory.close()  # releases its lock
+        Raises:
+            AssertionError: If that takes longer than `within_s`.
+        """
+        __tracebackhide__ = True
+        deadline_s = clock.elapsed_s + within_s
+        while clock.elapsed_s <= deadline_s:
+            with contextlib.suppress(NoAnswer, client.NodeUnreachable):
+                if result := condition():
+                    return result
+            self.wait(poll_s)
+        raise AssertionError(f"not true within {within_s:g} s")
 
+    def log(self, text: str) -> None:
+        """Add a line to the log of the cluster."""
+        self.trace.log.append(f"{clock.elapsed_s:8.3f} {'SCENARIO':12} {text}")
 
-class _Server(asyncio.Protocol):
-    """Responds with 200 to every request, which must have no body."""
+    # Processes
 
-    def connection_made(self, transport: asyncio.Transport) -> None:
-        self._transport = transport
+    def start(self, *names: str) -> None:
+        """Start these programs, or all that aren't running.
 
-    def data_received(self, data: bytes) -> None:
-        for _ in range(data.count(b"\r\n\r\n")):
-            self._transport.write(b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nok\n")
+        At its first start, a node gets the operator's configuration.
+        """
+        stopped = [name for name, program in self.programs.items() if not program.is_started]
+        for name in self.topology.expand(*names) or stopped:
+            if name in self.nodes and not self.nodes[name].config_directory.exists():
+                self.deploy(name)
+            self.log(f"start {name}")
+            self.programs[name].start()
+
+    def wait_ready(self) -> None:
+        """Wait until every edge hears all nodes, and sees all regions up."""
+
+        def is_ready(edge: str) -> bool:
+            self.raise_crashes()
+            status = self.status(edge)
+            regions_are_up = all(region.state == "up" for region in status.regions)
+            return regions_are_up and status.nodes.reporting == len(self.nodes)
+
+        self.until(lambda: all(map(is_ready, self.topology.edges)), READY_S, poll_s=1.0)
+
+    def kill(self, *names: str) -> None:
+        """End programs as SIGKILL does."""
+        for name in self.topology.expand(*names):
+            self.log(f"kill {name}")
+            self.programs[name].kill()
+
+    def stop(self, *names: str) -> None:
+        """Stop nodes one by one as SIGTERM does, and wait until they have ended."""
+        for name in self.topology.expand(*names):
+            self.log(f"stop {name}")
+            stopping = self._loop.create_task(self.nodes[name].stop())
+            self._loop.run_until(stopping.done, 3600)
+            stopping.result()
+
+    def freeze(self, *names: str) -> None:
+        """Suspend programs as SIGSTOP does. The kernel still accepts their connections."""
+        for name in self.topology.expand(*names):
+            self.log(f"freeze {name}")
+            self.programs[name].process.freeze()
+
+    def thaw(self, *names: str) -> None:
+        for name in self.topology.expand(*names):
+            self.log(f"thaw {name}")
+            self.programs[name].process.thaw()
+
+    def raise_crashes(self) -> None:
+        """Raise the exception that has ended a program, if there is one."""
+        for program in self.programs.values():
+            if program.is_started and program.task.done():
+                program.task.result()
+
+    # The network
+
+    @contextlib.contextmanager
+    def partition(self, name: str, *peers: str, one_way: bool = False) -> Iterator[None]:
+        """Drop all packets between a host and its peers; without peers, all of its packets."""
+        links = []
+        for host in self.topology.expand(name):
+            for peer in self.topology.expand(*peers) or network.hosts:
+                links += [(host, peer)] if one_way else [(host, peer), (peer, host)]
+        self.log(f"partition {name} from {', '.join(peers) or 'all'}")
+        network.blocked.update(links)
+        yield
+        self.log(f"reconnect {name}")
+        network.blocked.subtract(links)
+
+    # Operators
+
+    @contextlib.contextmanager
+    def on(self, name: str) -> Iterator[Node]:
+        """Run a block of the test on the host of a node."""
+        node = self.nodes[self.topology.expand(name)[0]]
+        token = current_process.set(Process(node.host))
+        try:
+            yield node
+        finally:
+            current_process.reset(token)
+
+    def gslb(self, *arguments: str, on: str = "edge-1") -> Result:
+        """Run a command of gslb on the host of a node, with that host's configuration."""
+        with self.on(on) as node:
+            self.log(f"on {node.host.name}: gslb {' '.join(arguments)}")
+            environment = node.environment | {"GSLB_CONFIG": str(node.config_directory)}
+            return CliRunner().invoke(cli, arguments, env=environment, catch_exceptions=False)
+
+    def api(self, path: str, *, on: str = "edge-1", **options: Any) -> Any:
+        """Return the JSON of a node's admin API. See `client.request_json` for the arguments."""
+        with self.on(on) as node:
+            return client.request_json(admin_url(node), path, **options)
+
+    def status(self, on: str = "edge-1") -> ClusterResponse:
+        """Return what `gslb status` shows on the host of a node."""
+        return client.parse(ClusterResponse, self.api("/cluster", on=on), on)
+
+    def problems(self, on: str = "edge-1") -> set[tuple[str, str]]:
+        """Return the rule and the component of each problem in `gslb status`."""
+        return {(problem.rule, problem.component) for problem in self.status(on).problems}
+
+    def notified(self, rule: str) -> list[tuple[str, str]]:
+        """Return the status and the subject of each alert of a rule that was sent."""
+        alerts = self.trace.notifications
+        return [(alert.status, alert.subject) for alert in alerts if alert.rule == rule]
+
+    # Clients
+
+    def resolve(
+        self, service: str = NEAREST, *, city: str = "berlin", edge: str = "edge-1"
+    ) -> list[str]:
+        """Return the regions whose addresses a client gets from DNS."""
+        addresses, _, _ = query_dns((address(edge), DNS_PORT), service, "A", CLIENT_SUBNETS[city])
+        return sorted({self.region_at(answered) for answered in addresses})
+
+    def region_at(self, node_address: str) -> str:
+        nodes = self.nodes.values()
+        return next(node.node_id.name for node in nodes if node.host.address == node_address)
+
+    def get(self, name: str, path: str = "/", **options: Any) -> HttpReply:
+        """Send a request to a host, or to the first node of a region."""
+        host = self.topology.expand(name)[0]
+        return get(f"http://{address(host)}{path}", **{"host": NEAREST} | options)
 
 
 class _TraceHandler(logging.Handler):
@@ -142,107 +299,55 @@ class _TraceHandler(logging.Handler):
             self._trace.exceptions.append(f"{line}\n{details}")
 
 
-class SimulatedCluster:
-    """The hosts of a scenario, each with one program.
-
-    Args:
-        scenario: Gives the size.
-        folder: An empty directory for the configuration and the state of the nodes.
-        trace: Gets the log and the notifications.
-    """
-
-    def __init__(self, scenario: Scenario, folder: Path, trace: Trace) -> None:
-        self._scenario = scenario
-        self._trace = trace
-        hosts = {name: network.add_host(name) for name in (*scenario.hosts, RECEIVER)}
-        self.programs = {
-            STORE: Program(hosts[STORE], self._run_store),
-            RECEIVER: Program(hosts[RECEIVER], self._run_receiver),
-        }
-        for name in scenario.servers:
-            self.programs[name] = Program(hosts[name], partial(_listen, _Server, HTTP_PORT))
-        for name in scenario.regions:
-            self.programs[name] = Node(hosts[name], "region", folder)
-        for name in scenario.edges:
-            self.programs[name] = Node(hosts[name], "edge", folder)
-        self._write_configuration(folder / "config")
-        logging.getLogger().addHandler(_TraceHandler(trace))
-        logging.getLogger("gslb").setLevel(logging.INFO)
-
-    def start(self) -> None:
-        for program in self.programs.values():
-            program.start()
-
-    async def _run_store(self) -> None:
-        """Run a Redis without persistence."""
-        await _listen(partial(FakeRedisProtocol, fakeredis.FakeServer()), REDIS_PORT)
-
-    async def _run_receiver(self) -> None:
-        async def receive(request: web.BaseRequest) -> web.Response:
-            message = await request.json()
-            for alert in message["alerts"]:
-                fields = {key: alert[key] for key in ("status", "rule", "subject", "fingerprint")}
-                notification = Notification(clock.elapsed_s, message["node"], **fields)
-                self._trace.notifications.append(notification)
-            return web.Response()
-
-        await _listen(web.Server(receive, access_log=None), HTTP_PORT)
-
-    def _write_configuration(self, folder: Path) -> None:
-        """Write a configuration in which everything that isn't an address has its default."""
-        scenario = self._scenario
-        files = {region: _region_settings(region) for region in scenario.regions}
-        fence = {"fence": {"countries": {"DE": [FENCE_REGION]}}}
-        files["gslb"] = {
-            "cluster": "simulated",
-            "state": {"redis": [f"redis://{address(STORE)}:{REDIS_PORT}"]},
-            "edge": {
-                "workers": 0,
-                "frontdoor": {"listen": []},
-                "admin": {"listen": f"127.0.0.1:{ADMIN_PORT}"},
-            },
-            "edges": {
-                edge: {"dns": {"listen": [f"{address(edge)}:{DNS_PORT}"]}}
-                for edge in scenario.edges
-            },
-            "alerts": {"receivers": {"hook": {"webhook": f"http://{address(RECEIVER)}/"}}},
-            "zones": {
-                "example.com": {"nameservers": {edge: [address(edge)] for edge in scenario.edges}}
-            },
-            "services": {
-                NEAREST: {"regions": scenario.regions},
-                FENCED: {"regions": scenario.regions, "steering": [fence, "nearest"]},
-            },
-        }
-        folder.mkdir()
-        for name, settings in files.items():
-            (folder / f"{name}.yaml").write_text(json.dumps(settings, indent=2))
-
-
-def _region_settings(region: str) -> dict[str, Any]:
-    latitude, longitude, country = LOCATIONS[region]
-    servers = [
-        {"id": name, "host": address(name), "port": HTTP_PORT} for name in servers_of(region)
-    ]
-    return {
-        "region": region,
-        "location": {"latitude": latitude, "longitude": longitude, "country": country},
-        "addresses": [address(region)],
-        "url": f"http://{address(region)}",
-        "balancer": {
-            "workers": 0,
-            "listen": [f"{address(region)}:{HTTP_PORT}"],
-            "admin": f"127.0.0.1:{ADMIN_PORT}",
-            "routes": [{"match": {}, "pool": "web"}],
-            "pools": {"web": {"servers": servers, "health": {"type": "http", "path": "/health"}}},
-        },
-    }
-
-
 def address(host: str) -> str:
     return network.hosts[host].address
 
 
-async def _listen(protocol: Callable[[], asyncio.Protocol], port: int) -> asyncio.Server:
-    host = current_process.get().host
-    return await asyncio.get_running_loop().create_server(protocol, host.address, port)
+def admin_url(node: Node) -> str:
+    return f"http://127.0.0.1:{ADMIN_PORTS[node.role]}"
+
+
+def _cluster_settings(topology: Topology) -> dict[str, Any]:
+    fence = {"fence": {"countries": {"DE": [FENCE_REGION]}}}
+    name_servers = {edge: [address(edge)] for edge in topology.edges}
+    return {
+        "cluster": "simulated",
+        "state": {"redis": [f"redis://{address(STORE)}:{REDIS_PORT}"]},
+        "edge": {
+            "workers": 0,
+            "frontdoor": {"listen": []},
+            "admin": {"listen": f"127.0.0.1:{ADMIN_PORTS['edge']}"},
+        },
+        "edges": {
+            edge: {"dns": {"listen": [f"{address(edge)}:{DNS_PORT}"]}} for edge in topology.edges
+        },
+        "probe": {"addresses": topology.nodes_per_region > 1},
+        "alerts": {"receivers": {"hook": {"webhook": f"http://{address(RECEIVER)}/"}}},
+        "zones": {"example.com": {"nameservers": name_servers}},
+        "services": {
+            NEAREST: {"regions": topology.regions},
+            FENCED: {"regions": topology.regions, "steering": [fence, "nearest"]},
+        },
+    }
+
+
+def _region_settings(topology: Topology, region: str) -> dict[str, Any]:
+    latitude, longitude, country = LOCATIONS[region]
+    addresses = [address(node) for node in topology.nodes_of(region)]
+    servers = [
+        {"id": name, "host": address(name), "port": HTTP_PORT}
+        for name in topology.servers_of(region)
+    ]
+    return {
+        "region": region,
+        "location": {"latitude": latitude, "longitude": longitude, "country": country},
+        "addresses": addresses,
+        "url": f"http://{addresses[0]}",
+        "balancer": {
+            "workers": 0,
+            "listen": [f"0.0.0.0:{HTTP_PORT}"],
+            "admin": f"127.0.0.1:{ADMIN_PORTS['region']}",
+            "routes": [{"match": {}, "pool": "web"}],
+            "pools": {"web": {"servers": servers, "health": {"type": "http", "path": "/health"}}},
+        },
+    }

@@ -11,7 +11,8 @@ import selectors
 import socket
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from functools import partial
 from typing import Any
 
 from tests.simulation.network import FIRST_DESCRIPTOR, SimulatedPoll, SimulatedSocket, network
@@ -65,10 +66,31 @@ class Selector(selectors.SelectSelector):
 
 
 class SimulatedLoop(asyncio.SelectorEventLoop):
-    """Runs on the virtual clock, and does the work of threads at once."""
+    """Runs on the virtual clock, and does the work of threads at once.
+
+    Attributes:
+        is_in_turn: Whether a simulated program is running, rather than the test that drives it.
+    """
 
     def __init__(self) -> None:
         super().__init__(Selector())
+        self.is_in_turn = False
+
+    def run_until(self, is_done: Callable[[], object], timeout_s: float) -> bool:
+        """Run turns until `is_done()` is true or the time is over. Return whether it is true."""
+        assert not self.is_in_turn, "a simulated program must not block"
+        has_expired = self.create_future()
+        timer = self.call_later(timeout_s, has_expired.set_result, None)
+        self.is_in_turn = True
+        try:
+            while not is_done():
+                if has_expired.done():
+                    return False
+                self._run_once()
+            return True
+        finally:
+            self.is_in_turn = False
+            timer.cancel()
 
     def run_in_executor(self, _executor: Any, work: Callable[..., Any], *args: Any) -> Any:
         future = self.create_future()
@@ -79,12 +101,33 @@ class SimulatedLoop(asyncio.SelectorEventLoop):
         return future
 
 
+class InlineThread:
+    """Replaces `threading.Thread` in commands: the work is done before `start` returns."""
+
+    def __init__(self, target: Callable[..., None], args: Iterable[Any], **_: object) -> None:
+        self.start = partial(target, *args)
+
+
+def start_loop(seed: int) -> SimulatedLoop:
+    """Seed all random numbers, and create the event loop. It runs only in `run_until`."""
+    random.seed(seed)
+    network.chance.seed(seed)
+    loop = SimulatedLoop()
+    asyncio._set_running_loop(loop)
+    return loop
+
+
+def _sleep(duration_s: float) -> None:
+    asyncio.get_running_loop().run_until(lambda: False, duration_s)
+
+
 def install() -> None:
     """Replace the clock, the network and the sources of randomness of this process, for good."""
     assert "gslb" not in sys.modules, "some modules of gslb look up the clock when they are loaded"
     time.monotonic = clock.monotonic
     time.time = clock.time
     time.time_ns = lambda: int(clock.time() * 1e9)
+    time.sleep = _sleep
     time.thread_time = lambda: 0.0
     socket.socket = SimulatedSocket
     select.poll = SimulatedPoll

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
-from tests.simulation.scenario import FATAL, PLANNED, STORE, Action, Scenario, Step
+from tests.simulation.scenario import FATAL, PLANNED, Action, Scenario, Step
+from tests.simulation.topology import STORE
 from tests.simulation.trace import FENCE_REGION, FENCED, FENCED_CLIENT, Answer, Trace
 
 FAILOVER_S = 3.0
@@ -34,7 +35,7 @@ def fences_hold(scenario: Scenario, trace: Trace) -> Iterator[str]:
 def answers_leave_dead_regions(scenario: Scenario, trace: Trace) -> Iterator[str]:
     """An edge with fresh evidence stops answering a dead region, if another one is permitted."""
     for step in scenario.steps:
-        if step.action not in FATAL or step.host not in scenario.regions:
+        if step.action not in FATAL or step.host not in scenario.topology.regions:
             continue
         for answer in trace.answers:
             is_late = step.at_s + FAILOVER_S < answer.at_s < step.until_s
@@ -44,7 +45,7 @@ def answers_leave_dead_regions(scenario: Scenario, trace: Trace) -> Iterator[str
 
 def healthy_regions_stay(scenario: Scenario, trace: Trace) -> Iterator[str]:
     """The loss of the store or of an edge changes no answer (rules 2, 3 and 9)."""
-    harmless = {STORE, *scenario.edges}
+    harmless = {STORE, *scenario.topology.edges}
     first_harmful_s = min(
         (
             step.at_s
@@ -124,7 +125,7 @@ def violations(scenario: Scenario, trace: Trace) -> list[Violation]:
 
 def _permitted_regions(scenario: Scenario, answer: Answer) -> list[str]:
     is_fenced = (answer.service, answer.client) == (FENCED, FENCED_CLIENT)
-    return [FENCE_REGION] if is_fenced else scenario.regions
+    return [FENCE_REGION] if is_fenced else scenario.topology.regions
 
 
 def _can_fail_over(scenario: Scenario, death: Step, answer: Answer) -> bool:
@@ -137,7 +138,7 @@ def _can_fail_over(scenario: Scenario, death: Step, answer: Answer) -> bool:
             continue
         if answer.edge in step.hosts and step.overlaps(death.at_s - EDGE_RECOVERY_S, answer.at_s):
             return False
-        affects_region = not step.hosts <= {STORE, *scenario.edges}
+        affects_region = not step.hosts <= {STORE, *scenario.topology.edges}
         if affects_region and step.overlaps(death.at_s - REGION_RECOVERY_S, answer.at_s):
             return False
     return _permitted_regions(scenario, answer) != [death.host]

@@ -1,6 +1,8 @@
 """TCP and UDP in memory, below asyncio's own transports.
 
 TCP keeps its order, and retransmits with Linux's backoff. Socket buffers never fill up.
+
+The sockets of simulated programs never block. Those of a test do: while it waits, the cluster runs.
 """
 
 from __future__ import annotations
@@ -8,9 +10,11 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import errno
+import io
 import itertools
 import os
 import random
+import select
 import socket
 from collections import Counter, deque
 from collections.abc import Callable, Iterable
@@ -26,6 +30,8 @@ SYN_RTO_S = 1.0
 RTO_MAX_S = 120.0
 RETRANSMISSIONS_MAX = 15  # net.ipv4.tcp_retries2
 END_OF_STREAM = b""
+BLOCK_MAX_S = 600.0  # for a socket without a timeout
+ANY_ADDRESS = "0.0.0.0"
 
 Address = tuple[str, int]
 RealSocket = socket.socket
@@ -46,6 +52,7 @@ class Network:
         self.sockets: dict[int, SimulatedSocket] = {}
         self.readable: set[int] = set()
         self.bound: dict[tuple[Host, int, Address], SimulatedSocket] = {}
+        self.unix_sockets: list[UnixSocket] = []
         self.descriptors = itertools.count(FIRST_DESCRIPTOR)
         self._by_address: dict[str, Host] = {}
 
@@ -62,6 +69,11 @@ class Network:
         if address not in self._by_address:
             raise _error(errno.ENETUNREACH)
         return self._by_address[address]
+
+    def bound_to(self, host: Host, kind: int, address: Address) -> SimulatedSocket | None:
+        """Return the socket that receives the packets for an address, if there is one."""
+        wildcard = (ANY_ADDRESS, address[1])
+        return self.bound.get((host, kind, address)) or self.bound.get((host, kind, wildcard))
 
     def passes(self, source: Host, destination: Host) -> bool:
         """Decide whether one packet arrives."""
@@ -80,6 +92,13 @@ class Network:
         """Close what a process has open, as the kernel does when it ends."""
         for sock in [sock for sock in self.sockets.values() if sock.process is process]:
             sock.close()
+        loop = asyncio.get_running_loop()
+        for sock in self.unix_sockets:
+            if sock.process is process and sock.fileno() >= 0:
+                # The number will be used again, so the event loop must forget it.
+                loop._remove_reader(sock.fileno())
+                loop._remove_writer(sock.fileno())
+                sock.close()
 
 
 network = Network()
@@ -94,15 +113,35 @@ def _after(delay_s: float, callback: Callable[[], None]) -> None:
     asyncio.get_running_loop().call_later(delay_s, callback, context=contextvars.Context())
 
 
-class SimulatedSocket:
-    """The part of `socket.socket` that asyncio and gslb use. It never blocks.
+def _block(is_ready: Callable[[], object], timeout_s: float | None) -> bool:
+    """If the caller is the test, let the cluster run until `is_ready()`, and return True."""
+    loop = asyncio.get_running_loop()
+    if loop.is_in_turn:
+        return False
+    if not loop.run_until(is_ready, timeout_s or BLOCK_MAX_S):
+        raise TimeoutError("timed out")
+    return True
 
-    Unix sockets stay real, since they only connect the parts of one node.
-    """
+
+class UnixSocket(RealSocket):
+    """Unix sockets stay real, since they only connect the processes of one host."""
+
+    def __init__(self, *args: Any, **options: Any) -> None:
+        super().__init__(*args, **options)
+        self.process = current_process.get()
+        network.unix_sockets.append(self)
+
+    def recv_into(self, *args: Any) -> int:
+        _block(lambda: select.select([self], [], [], 0)[0], self.gettimeout())
+        return super().recv_into(*args)
+
+
+class SimulatedSocket:
+    """The part of `socket.socket` that asyncio, http.client and gslb use."""
 
     def __new__(cls, family: int = socket.AF_INET, *args: Any, **options: Any) -> Any:
         if family == socket.AF_UNIX or "fileno" in options:
-            return RealSocket(-1 if "fileno" in options else family, *args, **options)
+            return UnixSocket(-1 if "fileno" in options else family, *args, **options)
         return super().__new__(cls)
 
     def __init__(
@@ -124,6 +163,9 @@ class SimulatedSocket:
         self._peer: SimulatedSocket | None = None
         self._peer_address: Address | None = None
         self._error = 0
+        self._timeout_s: float | None = None
+        self._open_files = 0
+        self._closes_with_files = False
         self._has_shut_down = False
         # Bytes of a stream, datagrams with their sources, or connections to accept.
         self._inbox: deque[Any] = deque()
@@ -160,6 +202,9 @@ class SimulatedSocket:
     def gettimeout(self) -> float:
         return 0.0
 
+    def settimeout(self, timeout_s: float | None) -> None:
+        self._timeout_s = timeout_s
+
     def setblocking(self, _flag: bool) -> None:
         pass
 
@@ -174,6 +219,9 @@ class SimulatedSocket:
     # Opening and closing
 
     def bind(self, address: Address) -> None:
+        is_own = address[0] in {ANY_ADDRESS, self._host.address} or address[0].startswith("127.")
+        if not is_own:
+            raise _error(errno.EADDRNOTAVAIL)
         if address[1]:
             self._address = address
         key = (self._host, self.type, self._address)
@@ -195,9 +243,16 @@ class SimulatedSocket:
         destination = network.route(self._host, address[0])
         if address[0].startswith("127."):
             self._address = ("127.0.0.1", self._address[1])
+        if self.type == socket.SOCK_DGRAM:
+            self._peer_address = address
+            network.bound[self._host, self.type, self._address] = self
+            return
         self.is_connecting = True
         self._send_syn(destination, address, SYN_RTO_S)
-        raise _error(errno.EINPROGRESS)
+        if not _block(lambda: not self.is_connecting, self._timeout_s):
+            raise _error(errno.EINPROGRESS)
+        if self._error:
+            raise _error(self._error)
 
     def _send_syn(self, destination: Host, address: Address, rto_s: float) -> None:
         if self.is_closed:
@@ -210,7 +265,7 @@ class SimulatedSocket:
 
     def _establish(self, destination: Host, address: Address) -> None:
         self.is_connecting = False
-        listener = network.bound.get((destination, self.type, address))
+        listener = network.bound_to(destination, self.type, address)
         if listener is None:
             self._error = errno.ECONNREFUSED
         elif not self.is_closed:
@@ -230,6 +285,9 @@ class SimulatedSocket:
     def close(self) -> None:
         if self.is_closed:
             return
+        if self._open_files:
+            self._closes_with_files = True
+            return
         self.shutdown(socket.SHUT_RDWR)
         key = (self._host, self.type, self._address)
         if network.bound.get(key) is self:
@@ -241,9 +299,24 @@ class SimulatedSocket:
             if isinstance(waiting, SimulatedSocket):
                 waiting.close()
 
+    def makefile(self, _mode: str) -> io.BufferedReader:
+        """Return a file to read from. As with a real socket, it keeps the socket open."""
+        self._open_files += 1
+        return io.BufferedReader(socket.SocketIO(self, "rb"))
+
+    def _decref_socketios(self) -> None:
+        self._open_files -= 1
+        if self._closes_with_files:
+            self.close()
+
     # Sending
 
+    def sendall(self, data: bytes) -> None:
+        self.send(data)
+
     def send(self, data: bytes) -> int:
+        if self.type == socket.SOCK_DGRAM:
+            return self.sendto(data, self.getpeername())
         if self._error or self._peer is None:
             raise _error(errno.EPIPE)
         if data:
@@ -258,7 +331,7 @@ class SimulatedSocket:
         datagram = (bytes(data), self._address)
 
         def deliver() -> None:
-            receiver = network.bound.get((destination, self.type, address))
+            receiver = network.bound_to(destination, self.type, address)
             if receiver is not None:
                 receiver._put(datagram)
 
@@ -288,6 +361,9 @@ class SimulatedSocket:
     # Receiving
 
     def recv(self, size: int, flags: int = 0) -> bytes:
+        if self.type == socket.SOCK_DGRAM:
+            return self.recvfrom(size)[0]
+        self._block_until_readable()
         if self._error and not self._inbox:
             raise _error(self._error)
         data = self._take()
@@ -303,8 +379,13 @@ class SimulatedSocket:
         return len(data)
 
     def recvfrom(self, size: int) -> tuple[bytes, Address]:
+        self._block_until_readable()
         data, source = self._take()
         return data[:size], source
+
+    def _block_until_readable(self) -> None:
+        if not self._inbox:
+            _block(lambda: self._inbox or self._error, self._timeout_s)
 
     def _receive_segment(self, data: bytes) -> None:
         if self.is_closed:

@@ -8,23 +8,8 @@ from collections.abc import Iterator
 from dataclasses import asdict, dataclass, replace
 from enum import StrEnum
 
-# The latitude, longitude and country of each region. A cluster has the first ones.
-LOCATIONS = {
-    "dublin": (53.3, -6.3, "IE"),
-    "virginia": (38.9, -77.4, "US"),
-    "mumbai": (19.1, 72.9, "IN"),
-    "tokyo": (35.7, 139.7, "JP"),
-    "sydney": (-33.9, 151.2, "AU"),
-    "oregon": (45.8, -119.7, "US"),
-    "sao-paulo": (-23.5, -46.6, "BR"),
-    "singapore": (1.3, 103.8, "SG"),
-    "cape-town": (-33.9, 18.4, "ZA"),
-    "madrid": (40.4, -3.7, "ES"),
-    "montreal": (45.5, -73.6, "CA"),
-    "dubai": (25.2, 55.3, "AE"),
-}
-SERVERS_PER_REGION = 2
-STORE = "redis"
+from tests.simulation.topology import STORE, Topology
+
 WARM_UP_S = 20.0  # no random step begins earlier, so that all nodes have seen each other
 LARGE_SHARE = 0.03  # of random scenarios have 6 edges and 12 regions
 
@@ -85,30 +70,8 @@ class Scenario:
     """
 
     seed: int
-    edge_count: int
-    region_count: int
+    topology: Topology
     steps: tuple[Step, ...] = ()
-
-    @property
-    def edges(self) -> list[str]:
-        return [f"edge-{number}" for number in range(1, self.edge_count + 1)]
-
-    @property
-    def regions(self) -> list[str]:
-        return list(LOCATIONS)[: self.region_count]
-
-    @property
-    def nodes(self) -> list[str]:
-        return [*self.edges, *self.regions]
-
-    @property
-    def servers(self) -> list[str]:
-        return [server for region in self.regions for server in servers_of(region)]
-
-    @property
-    def hosts(self) -> list[str]:
-        """The hosts that a step may name."""
-        return [*self.nodes, *self.servers, STORE]
 
     @property
     def last_step_ends_s(self) -> float:
@@ -121,50 +84,48 @@ class Scenario:
     def from_json(cls, text: str) -> Scenario:
         fields = json.loads(text)
         steps = [Step(**step | {"action": Action(step["action"])}) for step in fields["steps"]]
-        return cls(**fields | {"steps": tuple(steps)})
+        return cls(fields["seed"], Topology(**fields["topology"]), tuple(steps))
 
     def simplifications(self) -> Iterator[Scenario]:
         """Yield the scenarios that have one step, one edge or one region less."""
         for step in self.steps:
             yield replace(self, steps=tuple(other for other in self.steps if other is not step))
+        topology = self.topology
         smaller = []
-        if self.edge_count > 1:
-            smaller.append(replace(self, edge_count=self.edge_count - 1))
-        if self.region_count > 2:
-            smaller.append(replace(self, region_count=self.region_count - 1))
-        for scenario in smaller:
-            if all(step.hosts <= set(scenario.hosts) for step in self.steps):
-                yield scenario
-
-
-def servers_of(region: str) -> list[str]:
-    return [f"{region}-web-{number}" for number in range(1, SERVERS_PER_REGION + 1)]
+        if topology.edge_count > 1:
+            smaller.append(replace(topology, edge_count=topology.edge_count - 1))
+        if topology.region_count > 2:
+            smaller.append(replace(topology, region_count=topology.region_count - 1))
+        for candidate in smaller:
+            if all(step.hosts <= {*candidate.hosts, *candidate.regions} for step in self.steps):
+                yield replace(self, topology=candidate)
 
 
 def generate(seed: int) -> Scenario:
     """Return the random scenario of a seed. A host has at most one step at a time."""
     chance = random.Random(seed)
     if chance.random() < LARGE_SHARE:
-        cluster = Scenario(seed, edge_count=6, region_count=12)
+        cluster = Topology(edge_count=6, region_count=12)
     else:
-        cluster = Scenario(seed, chance.randint(1, 3), chance.randint(2, 4))
+        cluster = Topology(chance.randint(1, 3), chance.randint(2, 4))
     steps: list[Step] = []
     for _ in range(chance.randint(1, 5)):
         step = _random_step(chance, cluster)
         same_host = (other for other in steps if other.host == step.host)
         if not any(other.overlaps(step.at_s, step.until_s) for other in same_host):
             steps.append(step)
-    return replace(cluster, steps=tuple(sorted(steps, key=lambda step: step.at_s)))
+    return Scenario(seed, cluster, tuple(sorted(steps, key=lambda step: step.at_s)))
 
 
-def _random_step(chance: random.Random, cluster: Scenario) -> Step:
+def _random_step(chance: random.Random, cluster: Topology) -> Step:
     action = chance.choice([*Action, *sorted(FATAL)])
     at_s = round(WARM_UP_S + chance.uniform(0, 60), 1)
     for_s = round(chance.choice((2, 10, 60)) * chance.uniform(0.5, 1.5), 1)
-    host = chance.choice([*cluster.nodes, *cluster.regions, STORE, chance.choice(cluster.servers)])
+    nodes = [*cluster.edges, *cluster.regions]
+    host = chance.choice([*nodes, *cluster.regions, STORE, chance.choice(cluster.servers)])
     match action:
         case Action.PARTITION | Action.BLOCK:
-            peer = chance.choice([other for other in (*cluster.nodes, STORE) if other != host])
+            peer = chance.choice([other for other in (*nodes, STORE) if other != host])
             return Step(action, host, at_s, for_s, peer=peer)
         case Action.LOSE:
             return Step(action, host, at_s, for_s, amount=chance.choice((0.01, 0.1, 0.5)))

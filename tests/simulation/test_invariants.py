@@ -6,6 +6,7 @@ import pytest
 
 from tests.simulation.invariants import INVARIANTS, violations
 from tests.simulation.scenario import Action, Scenario, Step, generate
+from tests.simulation.topology import Topology
 from tests.simulation.trace import FENCED, NEAREST, Answer, Notification, Trace, Visit
 
 KILL_REGION = Step(Action.KILL, "dublin", at_s=20, for_s=30)
@@ -30,7 +31,7 @@ WRONG = {
 
 
 def violated(trace, *steps):
-    scenario = Scenario(seed=1, edge_count=1, region_count=2, steps=steps)
+    scenario = Scenario(seed=1, topology=Topology(), steps=steps)
     return [
         violation.invariant for violation in violations(scenario, replace(trace, duration_s=99))
     ]
@@ -63,8 +64,8 @@ def test_a_scenario_is_determined_by_its_seed_and_survives_json():
 
 
 def test_shrinking_keeps_the_hosts_that_steps_name():
-    scenario = Scenario(1, 2, 3, (Step(Action.KILL, "edge-2", at_s=20, for_s=5),))
+    scenario = Scenario(1, Topology(2, 3), (Step(Action.KILL, "edge-2", at_s=20, for_s=5),))
     assert list(scenario.simplifications()) == [
         replace(scenario, steps=()),
-        replace(scenario, region_count=2),
+        replace(scenario, topology=Topology(2, 2)),
     ]

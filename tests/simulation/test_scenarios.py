@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.simulation.scenario import Action, Scenario, Step
+from tests.simulation.topology import Topology
 from tests.simulation.trace import NEAREST
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -15,7 +16,7 @@ ROOT = Path(__file__).resolve().parents[2]
 
 def simulate(*steps, edge_count=2, region_count=3):
     """Return the trace as JSON. The simulator replaces the clock, so it needs its own process."""
-    scenario = Scenario(1, edge_count, region_count, steps)
+    scenario = Scenario(1, Topology(edge_count, region_count), steps)
     command = [sys.executable, "-m", "tests.simulation", "--json", "--scenario", scenario.to_json()]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     assert done.stdout, done.stderr

@@ -46,6 +46,7 @@ class Notification:
     rule: str
     subject: str
     fingerprint: str
+    level: str = "page"
 
 
 @dataclass(slots=True)

@@ -1,0 +1,55 @@
+"""Turns a process into the parent of simulations, each of which runs in a fork of it."""
+
+from __future__ import annotations
+
+import gc
+import importlib
+import os
+import pickle
+import sys
+import tempfile
+import traceback
+from collections.abc import Callable
+from pathlib import Path
+from typing import TypeVar
+
+from tests.simulation import event_loop
+
+T = TypeVar("T")
+
+
+class SimulationCrashed(Exception):
+    """A simulation has ended without a result, and has printed the reason."""
+
+
+def load_simulator() -> None:
+    """Replace the clock and the network of this process, and then import gslb."""
+    if os.environ.get("PYTHONHASHSEED") != "0":  # it determines the order of sets of strings
+        command = [sys.executable, *sys.orig_argv[1:]]
+        os.execve(sys.executable, command, os.environ | {"PYTHONHASHSEED": "0"})  # noqa: S606 - this program
+    event_loop.install()
+    importlib.import_module("tests.simulation.cluster").prepare()
+
+
+def run_forked(simulation: Callable[[Path], T]) -> T:
+    """Call `simulation` with an empty directory in a child process, and return its result."""
+    with tempfile.TemporaryDirectory(prefix="gslb-simulation-") as name:
+        result = Path(name) / "result.pickle"
+        sys.stdout.flush()
+        pid = os.fork()
+        if not pid:
+            _run_as_child(simulation, result)
+        os.waitpid(pid, 0)
+        if not result.exists():
+            raise SimulationCrashed
+        return pickle.loads(result.read_bytes())
+
+
+def _run_as_child(simulation: Callable[[Path], object], result: Path) -> None:
+    try:
+        gc.disable()  # finalizers would run at times that depend on more than the seed
+        result.write_bytes(pickle.dumps(simulation(result.parent)))
+    except BaseException:  # noqa: BLE001 - the child must never return
+        traceback.print_exc()
+    finally:
+        os._exit(0)  # killed processes must not run their `finally` clauses

@@ -1,0 +1,186 @@
+"""The programs on the simulated hosts: gslb's nodes, servers, Redis and a webhook receiver."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+
+import fakeredis
+from aiohttp import web
+
+from gslb.admin.operators import fingerprint
+from gslb.config.files.zone_cache import ZoneCache
+from gslb.control.plans.start_config import Starter
+from gslb.model.identifiers import NodeId
+from gslb.node.start import open_node
+from gslb.node.supervisor.single_process import serve
+from gslb.runtime.context import CommandLineSettings, NodeContext, NodeOptions
+from gslb.runtime.handover import Inherited
+from gslb.tools.demo.embedded_store import FakeRedisProtocol
+from tests.simulation.network import network
+from tests.simulation.processes import Host, Process, clock
+from tests.simulation.trace import Notification, Trace
+
+HTTP_PORT = 80
+REDIS_PORT = 6379
+TOKEN = "gslb_simulated-operator"
+CLUSTER_KEY = "k" * 64
+
+
+class Program:
+    """What runs on a host. It can be killed and started again."""
+
+    def __init__(self, host: Host) -> None:
+        self.host = host
+        self.process = Process(host)
+        self.task: asyncio.Task[None] | None = None
+        self.is_started = False
+
+    async def main(self) -> None:
+        """Start the program. It may return while the program's servers go on."""
+        raise NotImplementedError
+
+    def start(self) -> None:
+        assert not self.is_started, f"{self.host.name} is already running"
+        self.is_started = True
+        self.process = Process(self.host)
+        self.task = self.process.start(self.main())
+
+    def kill(self) -> None:
+        self.is_started = False
+        self.process.kill()
+        network.close_sockets(self.process)
+
+    async def _listen(self, protocol: Callable[[], asyncio.Protocol], port: int) -> None:
+        await asyncio.get_running_loop().create_server(protocol, self.host.address, port)
+
+
+class Node(Program):
+    """An edge or a region's node, with `workers: 0`. Its files survive a restart.
+
+    Attributes:
+        config_directory: The host's own copy of the configuration.
+        environment: The environment variables of its next start.
+        cluster_key: The key of its next start.
+    """
+
+    def __init__(self, host: Host, node_id: NodeId, folder: Path) -> None:
+        super().__init__(host)
+        self.node_id = node_id
+        self.config_directory = folder / "config"
+        self.state_directory = folder / "state"
+        self.environment: dict[str, str] = {}
+        self.cluster_key = CLUSTER_KEY
+        self._context: NodeContext | None = None
+        self._stop = asyncio.Event()
+
+    @property
+    def role(self) -> str:
+        return "region" if self.node_id.instance else "edge"
+
+    async def main(self) -> None:
+        options = NodeOptions(
+            role=self.role,
+            name=self.node_id.name,
+            node_id=self.node_id.instance or self.host.name,
+            config_directory=self.config_directory,
+            command_line=CommandLineSettings(
+                state_directory=self.state_directory,
+                cluster_key=self.cluster_key,
+                operator=f"operator {fingerprint(TOKEN)}",
+            ),
+            environment=self.environment,
+            zones=ZoneCache(self.state_directory),
+        )
+        self._stop = asyncio.Event()
+        with options.activate():
+            self._context = open_node(options, Starter(options).choose(Inherited()), Inherited())
+        await serve(self._context, self._stop)
+
+    async def stop(self) -> None:
+        """Stop the node as SIGTERM does."""
+        self._stop.set()
+        await self.task
+        self.kill()
+
+    def kill(self) -> None:
+        super().kill()
+        if self._context is not None:
+            self._context.directory.close()  # releases its lock
+            self._context = None
+
+
+class Server(Program):
+    """An application server. It responds with its name, and accepts only requests without a body.
+
+    Attributes:
+        statuses: The status of its responses by path, such as `/health`.
+        status: The status for all other paths.
+        delay_s: How long each response takes.
+        requests: The heads of the requests that it has received, including health checks.
+    """
+
+    def __init__(self, host: Host) -> None:
+        super().__init__(host)
+        self.statuses = {"/health": 200}
+        self.status = 200
+        self.delay_s = 0.0
+        self.requests: list[str] = []
+
+    async def main(self) -> None:
+        await self._listen(partial(_ServerConnection, self), HTTP_PORT)
+
+    def respond(self, head: str) -> bytes:
+        self.requests.append(head)
+        status = self.statuses.get(head.split()[1], self.status)
+        body = self.host.name
+        return f"HTTP/1.1 {status} -\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode()
+
+
+class _ServerConnection(asyncio.Protocol):
+    def __init__(self, server: Server) -> None:
+        self._server = server
+        self._received = ""
+        self._transport: asyncio.Transport
+
+    def connection_made(self, transport: asyncio.Transport) -> None:
+        self._transport = transport
+
+    def data_received(self, data: bytes) -> None:
+        *heads, self._received = (self._received + data.decode()).split("\r\n\r\n")
+        for head in heads:
+            response = self._server.respond(head)
+            asyncio.get_running_loop().call_later(self._server.delay_s, self._send, response)
+
+    def _send(self, response: bytes) -> None:
+        if not self._transport.is_closing():
+            self._transport.write(response)
+
+
+class Store(Program):
+    """A Redis without persistence."""
+
+    async def main(self) -> None:
+        await self._listen(partial(FakeRedisProtocol, fakeredis.FakeServer()), REDIS_PORT)
+
+
+class Receiver(Program):
+    """A webhook that adds the alerts of the cluster to the trace."""
+
+    def __init__(self, host: Host, trace: Trace) -> None:
+        super().__init__(host)
+        self._trace = trace
+
+    async def main(self) -> None:
+        await self._listen(web.Server(self._receive, access_log=None), HTTP_PORT)
+
+    async def _receive(self, request: web.BaseRequest) -> web.Response:
+        message = await request.json()
+        for alert in message["alerts"]:
+            names = "status", "rule", "subject", "fingerprint", "level"
+            fields = {name: alert[name] for name in names}
+            notification = Notification(clock.elapsed_s, message["node"], **fields)
+            self._trace.notifications.append(notification)
+        return web.Response()

@@ -1,0 +1,71 @@
+"""Runs simulated tests for conftest.py: reads a test's ID on each line, and prints its result.
+
+Each test gets a forked process with a pytest of its own, so it can use fixtures and plain asserts.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import io
+import json
+import os
+import sys
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from tests.simulation.launcher import load_simulator, run_forked
+from tests.simulation.topology import Topology
+
+LOG_LINES_MAX = 200  # shown when a test fails
+OPTIONS = (
+    *("--config-file", os.devnull, "--rootdir", ".", "--noconftest", "--import-mode=importlib"),
+    *("-p", "no:cacheprovider", "-p", "no:logging", "-p", "no:faulthandler"),
+    *("-p", "no:unraisableexception"),  # it would collect the garbage of killed processes
+    *("--disable-plugin-autoload", "--disable-warnings", "--capture=sys", "--tb=short", "-q"),
+)
+
+
+class Fixtures:
+    """The pytest plug-in of a simulated test."""
+
+    @pytest.fixture
+    def new_cluster(self, tmp_path):
+        """A function that takes the fields of a Topology, and returns a Cluster. Call it once.
+
+        The test fails if a node has crashed or has logged a traceback.
+        """
+        from tests.simulation.cluster import Cluster  # only after `load_simulator`
+
+        clusters = []
+
+        def new_cluster(**size):
+            clusters.append(Cluster(Topology(**size), tmp_path))
+            return clusters[0]
+
+        yield new_cluster
+        [cluster] = clusters
+        print("\n".join(cluster.trace.log[-LOG_LINES_MAX:]))
+        cluster.raise_crashes()
+        if cluster.trace.exceptions:
+            pytest.fail(cluster.trace.exceptions[0], pytrace=False)
+
+
+def run_test(test_id: str, folder: Path) -> dict[str, object]:
+    arguments = [test_id, "--basetemp", str(folder / "test"), *OPTIONS]
+    with contextlib.redirect_stdout(io.StringIO()) as output:
+        exit_code = pytest.main(arguments, plugins=[Fixtures()])
+    return {"passed": exit_code == pytest.ExitCode.OK, "output": output.getvalue()}
+
+
+def main() -> None:
+    os.environ.pop("PYTEST_ADDOPTS", None)
+    load_simulator()
+    for line in sys.stdin:
+        result = run_forked(partial(run_test, line.removesuffix("\n")))
+        print(json.dumps(result), flush=True)
+
+
+if __name__ == "__main__":
+    main()

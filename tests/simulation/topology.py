@@ -1,0 +1,68 @@
+"""The size of a simulated cluster, and the names of its hosts."""
+
+from __future__ import annotations
+
+import string
+from dataclasses import dataclass
+
+# The latitude, longitude and country of each region. A cluster has the first ones.
+LOCATIONS = {
+    "dublin": (53.3, -6.3, "IE"),
+    "virginia": (38.9, -77.4, "US"),
+    "mumbai": (19.1, 72.9, "IN"),
+    "tokyo": (35.7, 139.7, "JP"),
+    "sydney": (-33.9, 151.2, "AU"),
+    "oregon": (45.8, -119.7, "US"),
+    "sao-paulo": (-23.5, -46.6, "BR"),
+    "singapore": (1.3, 103.8, "SG"),
+    "cape-town": (-33.9, 18.4, "ZA"),
+    "madrid": (40.4, -3.7, "ES"),
+    "montreal": (45.5, -73.6, "CA"),
+    "dubai": (25.2, 55.3, "AE"),
+}
+STORE = "redis"
+
+
+@dataclass(frozen=True, slots=True)
+class Topology:
+    """Edges are `edge-1` and so on. The region `dublin` has the node `dublin-a`, which gslb calls
+    `dublin/a`, and the server `dublin-web-1`. Each has a host of its own.
+    """
+
+    edge_count: int = 1
+    region_count: int = 2
+    nodes_per_region: int = 1
+    servers_per_region: int = 2
+
+    @property
+    def edges(self) -> list[str]:
+        return [f"edge-{number}" for number in range(1, self.edge_count + 1)]
+
+    @property
+    def regions(self) -> list[str]:
+        return list(LOCATIONS)[: self.region_count]
+
+    def nodes_of(self, region: str) -> list[str]:
+        return [f"{region}-{letter}" for letter in string.ascii_lowercase[: self.nodes_per_region]]
+
+    def servers_of(self, region: str) -> list[str]:
+        return [f"{region}-web-{number}" for number in range(1, self.servers_per_region + 1)]
+
+    @property
+    def nodes(self) -> list[str]:
+        return [*self.edges, *(node for region in self.regions for node in self.nodes_of(region))]
+
+    @property
+    def servers(self) -> list[str]:
+        return [server for region in self.regions for server in self.servers_of(region)]
+
+    @property
+    def hosts(self) -> list[str]:
+        return [*self.nodes, *self.servers, STORE]
+
+    def expand(self, *names: str) -> list[str]:
+        """Return the hosts with these names. The name of a region stands for its nodes."""
+        hosts = []
+        for name in names:
+            hosts += self.nodes_of(name) if name in self.regions else [name]
+        return hosts
