@@ -58,11 +58,10 @@ class GeoDatabaseCopy(Generic[D]):
         It counts as ready if it differs from the file that was opened last, but hasn't changed
         since the previous call. This skips a file that is still being written.
         """
-        before = self._stamp_when_polled
+        previous_stamp = self._stamp_when_polled
         self._stamp_when_polled = file_stamp(path)
-        return (
-            self._stamp_when_polled == before and self._stamp_when_polled != self._stamp_when_opened
-        )
+        is_stable = self._stamp_when_polled == previous_stamp
+        return is_stable and self._stamp_when_polled != self._stamp_when_opened
 
     def open(self, path: str | None, check: Check | None = None) -> None:
         """Switch to the file at `path`, unless it can't be read. This may take seconds."""
