@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from abc import ABC, abstractmethod
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -29,7 +30,7 @@ TOKEN = "gslb_simulated-operator"
 CLUSTER_KEY = "k" * 64
 
 
-class Program:
+class Program(ABC):
     """What runs on a host. It can be killed and started again."""
 
     def __init__(self, host: Host) -> None:
@@ -38,9 +39,9 @@ class Program:
         self.task: asyncio.Task[None] | None = None
         self.is_started = False
 
+    @abstractmethod
     async def main(self) -> None:
         """Start the program. It may return while the program's servers go on."""
-        raise NotImplementedError
 
     def start(self) -> None:
         assert not self.is_started, f"{self.host.name} is already running"
