@@ -78,7 +78,8 @@ def check_application(name: str, application: Application, site: Site) -> list[b
             for where, (node, host) in ENTRIES.items():
                 for title, check in application.checks.items():
                     url = f"https://{host}:{cluster.listeners[node].https}"
-                    started_s, failures = time.monotonic(), []
+                    started_s = time.monotonic()
+                    failures = []
                     try:
                         check(Entry(url, site.authority.file, site.new_folder(f"{name}-client")))
                     except (AssertionError, OSError, subprocess.TimeoutExpired) as error:

@@ -9,7 +9,8 @@ from tests.apps import django_form
 from tests.apps.application import COMMAND_MAX_S, Application, Entry
 from tests.support.browser import Browser
 
-FILES, FILE_BYTES = 80, 2_000_000
+FILES = 80
+FILE_BYTES = 2_000_000
 UPLOAD = """Promise.all([...document.querySelector("#files").files].map(async (file) => {
     const body = new FormData(document.forms[0]);
     body.set("text", file.name);
@@ -43,8 +44,10 @@ async def _upload(entry: Entry, protocol: str) -> None:
         files = [str(entry.folder / name) for name in digests]
         await browser.call("DOM.setFileInputFiles", objectId=chooser["objectId"], files=files)
         received = await browser.look(UPLOAD)
-    wrong = [received.get(name) for name, digest in digests.items() if received.get(name) != digest]
-    assert not wrong, f"{len(wrong)} of {FILES} uploads failed: {set(wrong)}"
+    mismatched = [
+        received.get(name) for name, digest in digests.items() if received.get(name) != digest
+    ]
+    assert not mismatched, f"{len(mismatched)} of {FILES} uploads failed: {set(mismatched)}"
 
 
 def upload(protocol: str, entry: Entry) -> None:

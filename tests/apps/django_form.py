@@ -56,7 +56,8 @@ def submit(entry: Entry, *, options: tuple[str, ...], attachment_bytes: int = 0)
     )
     token = re.search(r'value="(\w+)"', curl())[1]
     option = "--form" if attachment_bytes else "--data-urlencode"
-    fields, digest = [option, f"csrfmiddlewaretoken={token}", option, f"text={TEXT}"], None
+    fields = [option, f"csrfmiddlewaretoken={token}", option, f"text={TEXT}"]
+    digest = None
     if attachment_bytes:
         digest = entry.random_file("attachment", attachment_bytes)
         fields += [option, "attachment=@attachment"]

@@ -62,7 +62,8 @@ def put_and_get(entry: Entry) -> None:
 
 def watch(entry: Entry) -> None:
     """Each change arrives while the stream stays open."""
-    key, output = entry.folder.name, entry.folder / "watch"
+    key = entry.folder.name
+    output = entry.folder / "watch"
     revision = json.loads(entry.run(*etcdctl(entry), "put", "--write-out", "json", key, "first"))[
         "header"
     ]["revision"]

@@ -46,7 +46,9 @@ def push_and_clone(entry: Entry) -> None:
 
     It doesn't push with HTTP/2 here: on a busy machine, libcurl 7.88 then sends 64 KiB twice, also to nginx.
     """
-    trace, branch, url = entry.folder / "trace", entry.folder.name, f"{entry.url}/git/project.git"
+    trace = entry.folder / "trace"
+    branch = entry.folder.name
+    url = f"{entry.url}/git/project.git"
     git = partial(
         entry.run,
         "git",

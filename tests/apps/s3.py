@@ -12,7 +12,8 @@ from tests.apps.application import DEBIAN_PYTHON, Application, Entry
 from tests.support.default_cluster import Site, program, wait_for_port
 from tests.support.sandbox import free_port
 
-ACCESS_KEY, SECRET_KEY = "tester", "a secret of this test"
+ACCESS_KEY = "tester"
+SECRET_KEY = "a secret of this test"
 CLIENT = Path(__file__).with_name("s3_client.py")
 
 
@@ -45,11 +46,11 @@ def server(site: Site, folder: Path) -> Iterator[int]:
         yield port
 
 
-def boto3(entry: Entry, *words: str) -> str:
+def boto3(entry: Entry, *args: str) -> str:
     """Runs a command of s3_client.py."""
     keys = {"AWS_ACCESS_KEY_ID": ACCESS_KEY, "AWS_SECRET_ACCESS_KEY": SECRET_KEY}
     return entry.run(
-        DEBIAN_PYTHON, CLIENT, entry.url, *words, AWS_CA_BUNDLE=str(entry.authority), **keys
+        DEBIAN_PYTHON, CLIENT, entry.url, *args, AWS_CA_BUNDLE=str(entry.authority), **keys
     ).strip()
 
 
@@ -58,7 +59,8 @@ def digest_of(file: Path) -> str:
 
 
 def multipart_upload(entry: Entry) -> None:
-    key, digest = entry.folder.name, entry.random_file("sent", 100_000_000)
+    key = entry.folder.name
+    digest = entry.random_file("sent", 100_000_000)
     etag = boto3(entry, "upload", key, "sent")
     assert etag.endswith('-12"'), f"not an upload of 12 parts: {etag}"
     boto3(entry, "download", key, "received")
@@ -72,13 +74,14 @@ def presigned_links(entry: Entry) -> None:
             *curl, "--output", "received", "--write-out", "%{http_code}", *options, url
         )
 
-    key, digest = f"{entry.folder.name}/a b+ü.bin", entry.random_file("sent", 5_000_000)
+    key = f"{entry.folder.name}/a b+ü.bin"
+    digest = entry.random_file("sent", 5_000_000)
     assert (
-        found := status(boto3(entry, "presign", key, "put_object"), "--upload-file", "sent")
-    ) == "200", found
+        code := status(boto3(entry, "presign", key, "put_object"), "--upload-file", "sent")
+    ) == "200", code
     link = boto3(entry, "presign", key, "get_object")
-    assert (found := status(link)) == "200", (
-        f"{found}: {(entry.folder / 'received').read_bytes()[:300]}"
+    assert (code := status(link)) == "200", (
+        f"{code}: {(entry.folder / 'received').read_bytes()[:300]}"
     )
     assert digest_of(entry.folder / "received") == digest
     assert status(link.replace("X-Amz-Expires=3600", "X-Amz-Expires=3601")) == "403", (

@@ -35,7 +35,8 @@ LOST_MAX_S = 15.0  # then it is not waited for any longer
 TRIES = 3
 WARM_UP_S = 2.0
 RATES = {"one a second": 0, "1 MB/s": 1_000_000}
-MUMBAI, LOST = "103.21.124.0/24", "127.0.0.3"
+MUMBAI = "103.21.124.0/24"
+LOST = "127.0.0.3"
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,7 +52,8 @@ class Target:
     """The cluster that is attacked."""
 
     def __init__(self, box: Sandbox, cluster: Cluster, redis: RedisServer) -> None:
-        self._box, self._cluster = box, cluster
+        self._box = box
+        self._cluster = cluster
         self.ports = json.dumps({**box.ports, "redis": redis.port})
         self._victims = subprocess.Popen(
             [sys.executable, "-m", "tests.attack.victims", self.ports],
@@ -83,11 +85,11 @@ class Target:
         while self._answer() == LOST and time.monotonic() - lost_at < LOST_MAX_S:
             time.sleep(0.02)
         lost_s = time.monotonic() - lost_at
-        found = self._period()
+        results = self._period()
         self._cluster.start("ap-south")
         return Measured(
-            {name: one[0] for name, one in found.items()},
-            sum(one[2] for one in found.values()),
+            {name: result[0] for name, result in results.items()},
+            sum(result[2] for result in results.values()),
             lost_s,
         )
 
@@ -145,7 +147,7 @@ def target() -> Iterator[Target]:
         # the attacker's
         cluster.members["eu-west-backends"].command.remove(f"127.0.0.1:{box.ports['9009']}")
         cluster.members["eu-west-backends"].command.remove(f"127.0.0.1:{limited_port}")
-        found = None
+        attack_target = None
         try:
             cluster.start("eu-west-backends", "eu-west", "ap-south", "edge-1")
             until(
@@ -153,15 +155,15 @@ def target() -> Iterator[Target]:
                 30,
                 "the cluster is ready",
             )
-            found = Target(box, cluster, redis)
-            yield found
+            attack_target = Target(box, cluster, redis)
+            yield attack_target
         except BaseException:
             for name in ("edge-1", "eu-west"):
                 print(f"--- {name}\n{cluster.log_tail(name, 30)}", file=sys.stderr)
             raise
         finally:
-            if found is not None:
-                found.close()
+            if attack_target is not None:
+                attack_target.close()
             cluster.stop()
 
 
@@ -172,16 +174,16 @@ def attacked(cluster: Target, name: str, rate: int, usual: Measured) -> tuple[bo
     )
     try:
         time.sleep(ATTACKS[name].takes_s)
-        found = cluster.measure()
+        measured = cluster.measure()
     finally:
         attacker.kill()
         attacker.wait()
-    later = {who: wait - usual.waits_ms[who] for who, wait in found.waits_ms.items()}
+    later = {client: wait - usual.waits_ms[client] for client, wait in measured.waits_ms.items()}
     worst = max(later, key=later.__getitem__)
-    lost_later_s = found.lost_s - usual.lost_s
-    good = later[worst] <= LATER_MAX_MS and lost_later_s <= LOST_LATER_MAX_S and not found.failed
-    said = f"{max(0.0, later[worst]):7.0f} ms {worst:13}{found.lost_s:6.1f} s"
-    return good, said + (f"   {found.failed} exchanges failed" if found.failed else "")
+    lost_later_s = measured.lost_s - usual.lost_s
+    good = later[worst] <= LATER_MAX_MS and lost_later_s <= LOST_LATER_MAX_S and not measured.failed
+    summary = f"{max(0.0, later[worst]):7.0f} ms {worst:13}{measured.lost_s:6.1f} s"
+    return good, summary + (f"   {measured.failed} exchanges failed" if measured.failed else "")
 
 
 def main() -> int:
@@ -200,21 +202,24 @@ def main() -> int:
     with target() as cluster:
         periods = [cluster.measure() for _ in range(3)]
         usual = Measured(
-            {who: max(one.waits_ms[who] for one in periods) for who in periods[0].waits_ms},
+            {
+                client: max(period.waits_ms[client] for period in periods)
+                for client in periods[0].waits_ms
+            },
             0,
-            max(one.lost_s for one in periods),
+            max(period.lost_s for period in periods),
         )
-        waits = ", ".join(f"{who} {wait:.0f} ms" for who, wait in usual.waits_ms.items())
+        waits = ", ".join(f"{client} {wait:.0f} ms" for client, wait in usual.waits_ms.items())
         print(f"usual: {waits}; a lost region is in the answers for {usual.lost_s:.1f} s\n")
         print(f"{'attack':45}{'rate':14}others wait longer     lost region", flush=True)
         for name in names:
             for rate, bytes_per_s in rates.items():
                 for _ in range(TRIES):
-                    good, said = attacked(cluster, name, bytes_per_s, usual)
+                    good, summary = attacked(cluster, name, bytes_per_s, usual)
                     if good:
                         break
                 failed += not good
-                print(f"{name:45}{rate:14}{said}{'' if good else '   FAILED'}", flush=True)
+                print(f"{name:45}{rate:14}{summary}{'' if good else '   FAILED'}", flush=True)
     print(f"\n{failed} of {len(names) * len(rates)} attacks were noticed by others")
     return int(failed > 0)
 

@@ -26,7 +26,8 @@ class Pace:
     """Waits so long that no more than `rate` bytes a second are sent."""
 
     def __init__(self, rate: int) -> None:
-        self._rate, self._next = rate, time.monotonic()
+        self._rate = rate
+        self._next = time.monotonic()
 
     def sent(self, size: int) -> None:
         """Call it after each piece."""
@@ -129,7 +130,9 @@ def serve(attack: Attack, port: int, region: int, rate: int) -> None:
 
 def main() -> None:
     """Run the attack that the command line names."""
-    attack, rate, ports = ATTACKS[sys.argv[1]], int(sys.argv[2]), json.loads(sys.argv[3])
+    attack = ATTACKS[sys.argv[1]]
+    rate = int(sys.argv[2])
+    ports = json.loads(sys.argv[3])
     port = ports[attack.port]
     if attack.over == "udp":
         datagrams(attack, port, rate)

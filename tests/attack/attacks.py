@@ -74,7 +74,8 @@ def _tcp(message: bytes) -> bytes:
     return struct.pack("!H", len(message)) + message
 
 
-_WWW, _ZONE = b"\x03www\x07example\x03com\0", b"\x07example\x03com\0"
+_WWW = b"\x03www\x07example\x03com\0"
+_ZONE = b"\x07example\x03com\0"
 _TXT = struct.pack("!2HIH", 16, 1, 60, 1) + b"\0"
 _POINTER_TXT = b"\xc0\x0c" + _TXT
 # a name of 120 labels, to which others point
@@ -116,7 +117,8 @@ _TINY_CHUNKS = _HEALTH + b"Transfer-Encoding: chunked\r\n\r\n" + b"1\r\na\r\n" *
 
 # HTTP/2
 
-_WHOLE, _HEAD_ENDS = 5, 4  # flags
+_WHOLE = 5  # flags
+_HEAD_ENDS = 4
 _H2 = PREFACE + frame(SETTINGS)
 # HPACK
 _GET_BLOCK, _POST_BLOCK = (
@@ -178,11 +180,9 @@ def _closed_windows() -> bytes:
     )
 
 
-def _redis(*words: bytes) -> bytes:
+def _redis(*args: bytes) -> bytes:
     """A command for Redis."""
-    return b"*%d\r\n" % len(words) + b"".join(
-        b"$%d\r\n%b\r\n" % (len(word), word) for word in words
-    )
+    return b"*%d\r\n" % len(args) + b"".join(b"$%d\r\n%b\r\n" % (len(word), word) for word in args)
 
 
 _HINT = _redis(b"PUBLISH", b"gslb:example:hint", b"")

@@ -33,14 +33,16 @@ class Search:
 
     def changed(self) -> bytes:
         """One of the slowest inputs or a valid message, with some changes."""
-        rng, most = self.rng, self.reader.largest
+        rng = self.rng
+        size_max = self.reader.largest
         data = (
             rng.choice(self.kept)[1]
             if self.kept and rng.random() < 0.8
             else rng.choice(self.reader.seeds)
         )
         for _ in range(rng.randint(1, 4)):
-            at, size = rng.randint(0, len(data)), rng.choice((1, 2, 4, 16, 256))
+            at = rng.randint(0, len(data))
+            size = rng.choice((1, 2, 4, 16, 256))
             piece = data[at : at + size]
             match rng.randrange(5):
                 case 0:  # repeat a part
@@ -56,7 +58,7 @@ class Search:
                     other = rng.choice(self.reader.seeds)
                     start = rng.randint(0, len(other))
                     data = data[:at] + other[start : start + size] + data[at:]
-            data = data[:most]
+            data = data[:size_max]
         return data
 
     def run(self, seconds: float) -> None:
@@ -75,7 +77,9 @@ class Search:
                 continue
             if len(self.kept) < KEPT or taken_s > self.kept[-1][0]:
                 taken_s = min(taken_s, cpu_s(lambda data=data: attempt(self.reader.read, data)))
-                self.kept = sorted([*self.kept, (taken_s, data)], key=lambda one: -one[0])[:KEPT]
+                self.kept = sorted([*self.kept, (taken_s, data)], key=lambda entry: -entry[0])[
+                    :KEPT
+                ]
 
 
 def main() -> int:
@@ -100,8 +104,11 @@ def main() -> int:
         taken_s, data = search.kept[0]
         slow = 1000 * taken_s > SLOW_MS
         failed = failed or slow or bool(search.errors)
-        said = f"{name:16}{search.tried:10,}{1000 * taken_s:7.1f} ms  {len(data):,} bytes {data[:48]!r}"
-        print(said + ("   TOO SLOW" if slow else ""))
+        summary = (
+            f"{name:16}{search.tried:10,}{1000 * taken_s:7.1f} ms  "
+            f"{len(data):,} bytes {data[:48]!r}"
+        )
+        print(summary + ("   TOO SLOW" if slow else ""))
         for error, cause in search.errors.items():
             print(f"    {error}\n        by {cause[:200]!r}")
     return int(failed)

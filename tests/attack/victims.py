@@ -75,7 +75,9 @@ class Client:
     def __init__(
         self, exchange: Callable[[int], bool], port: int, pause_s: float = PAUSE_S
     ) -> None:
-        self._exchange, self._port, self._pause_s = exchange, port, pause_s
+        self._exchange = exchange
+        self._port = port
+        self._pause_s = pause_s
         self._waits: list[float] = []
         self._failed = 0
         threading.Thread(target=self._run, daemon=True).start()
@@ -93,8 +95,10 @@ class Client:
 
     def period(self) -> tuple[float, int, int]:
         """The longest wait in ms, exchanges and failures since the last call."""
-        waits, self._waits = self._waits, []
-        failed, self._failed = self._failed, 0
+        waits = self._waits
+        self._waits = []
+        failed = self._failed
+        self._failed = 0
         return round(1000 * max(waits, default=1000 * TIMEOUT_S), 1), len(waits), failed
 
 

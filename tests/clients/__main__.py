@@ -25,7 +25,8 @@ from tests.support.network import PATH
 from tests.support.sandbox import ROOT
 
 USUAL = "curl,python,go,java,chromium"
-START, END = "<!-- measured -->", "<!-- end -->"
+START = "<!-- measured -->"
+END = "<!-- end -->"
 
 
 def arguments() -> argparse.Namespace:
@@ -33,16 +34,16 @@ def arguments() -> argparse.Namespace:
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
 
-    def choice(name: str, known: Iterable[str], text: str, default: str = "") -> None:
+    def choice(name: str, choices: Iterable[str], text: str, default: str = "") -> None:
         def some(text: str) -> list[str]:
-            if unknown := set(text.split(",")).difference(known):
+            if unknown := set(text.split(",")).difference(choices):
                 raise argparse.ArgumentTypeError(
-                    f"unknown: {', '.join(sorted(unknown))}; known: {', '.join(known)}"
+                    f"unknown: {', '.join(sorted(unknown))}; known: {', '.join(choices)}"
                 )
             return text.split(",")
 
-        text += f", comma-separated, of: {', '.join(known)}"
-        parser.add_argument(name, type=some, default=default or ",".join(known), help=text)
+        text += f", comma-separated, of: {', '.join(choices)}"
+        parser.add_argument(name, type=some, default=default or ",".join(choices), help=text)
 
     choice("--only", KINDS, "clients", USUAL)
     choice("--products", products(), "products")
@@ -80,24 +81,24 @@ def arguments() -> argparse.Namespace:
     return parser.parse_args()
 
 
-def installed(asked: Sequence[str], commands: Mapping[str, Sequence[str]]) -> list[str]:
+def installed(wanted: Sequence[str], commands: Mapping[str, Sequence[str]]) -> list[str]:
     """Those whose program is there."""
-    absent = [name for name in asked if missing(commands[name][:1])]
+    absent = [name for name in wanted if missing(commands[name][:1])]
     if absent:
         say(f"not installed, so left out: {', '.join(absent)}")
-    return [name for name in asked if name not in absent]
+    return [name for name in wanted if name not in absent]
 
 
 def versions(commands: Iterable[Sequence[str]]) -> str:
     """`curl 7.88.1, go 1.19.8`"""
-    found = {}
+    labels = {}
     for command in commands:
         done = subprocess.run(
             command, capture_output=True, text=True, check=False, env=os.environ | {"PATH": PATH}
         )
         number = re.search(r"\d+\.\d+(\.\d+)?", done.stdout + done.stderr)
-        found[f"{Path(command[0]).name} {number[0] if number else '?'}"] = None
-    return ", ".join(found)
+        labels[f"{Path(command[0]).name} {number[0] if number else '?'}"] = None
+    return ", ".join(labels)
 
 
 def publish(table: str, facts: str, document: Path | None) -> None:
@@ -109,51 +110,52 @@ def publish(table: str, facts: str, document: Path | None) -> None:
         document.write_text(f"{before}{START}\n{text}\n{END}{rest.partition(END)[2]}")
 
 
-def compare_products(asked: argparse.Namespace, kinds: Sequence[str]) -> int:
-    earlier = report.from_json(asked.compare.read_text()) if asked.compare else None
+def compare_products(args: argparse.Namespace, kinds: Sequence[str]) -> int:
+    earlier = report.from_json(args.compare.read_text()) if args.compare else None
     commands = {name: product.version for name, product in products().items()}
-    chosen = {name: products()[name] for name in installed(asked.products, commands)}
-    plan = Plan(kinds, asked.clients, asked.limit, patience_s=asked.patience or asked.ttl + 150.0)
+    chosen = {name: products()[name] for name in installed(args.products, commands)}
+    plan = Plan(kinds, args.clients, args.limit, patience_s=args.patience or args.ttl + 150.0)
     rows: list[report.Row] = []
-    for loss in asked.losses:
-        rows += measure(plan, chosen, loss, asked.ttl)
-        if asked.save:
-            asked.save.write_text(report.as_json(rows))
+    for loss in args.losses:
+        rows += measure(plan, chosen, loss, args.ttl)
+        if args.save:
+            args.save.write_text(report.as_json(rows))
     programs = [
         *(commands[name] for name in chosen),
         ("nginx", "-v"),
         ("unbound", "-V"),
         *map(KINDS.get, kinds),
     ]
-    facts = f"{plan.clients} clients for each cell, a TTL of {asked.ttl} s. {versions(programs)}."
+    facts = f"{plan.clients} clients for each cell, a TTL of {args.ttl} s. {versions(programs)}."
     publish(
         report.as_markdown(rows, kinds),
         facts,
-        ROOT / "docs/failover-times.md" if asked.docs else None,
+        ROOT / "docs/failover-times.md" if args.docs else None,
     )
     if earlier:
         sys.stdout.write(report.comparison(earlier, rows) + "\n")
     return 0
 
 
-def judge_audit(asked: argparse.Namespace, kinds: Sequence[str]) -> int:
-    plan = Plan(kinds, asked.clients, asked.limit, patience_s=asked.patience or 480.0)
-    verdicts = shapes.judge(plan, [shapes.SHAPES[int(line) - 1] for line in asked.shapes])
+def judge_audit(args: argparse.Namespace, kinds: Sequence[str]) -> int:
+    plan = Plan(kinds, args.clients, args.limit, patience_s=args.patience or 480.0)
+    verdicts = shapes.judge(plan, [shapes.SHAPES[int(line) - 1] for line in args.shapes])
     facts = f"{plan.clients} clients for each cell, watched for at most {plan.patience_s:.0f} s."
     publish(
-        shapes.as_markdown(verdicts, kinds), facts, ROOT / "docs/audit.md" if asked.docs else None
+        shapes.as_markdown(verdicts, kinds), facts, ROOT / "docs/audit.md" if args.docs else None
     )
-    return 0 if all(one.agrees or one.is_open for one in verdicts) else 1
+    return 0 if all(verdict.agrees or verdict.is_open for verdict in verdicts) else 1
 
 
 def main() -> int:
     """Runs, prints, and returns the exit code."""
-    asked, started = arguments(), time.monotonic()
+    args = arguments()
+    started = time.monotonic()
     if os.geteuid() != 0 or missing(SERVERS):
         sys.exit(
             f"this needs root, for network namespaces, and {', '.join(SERVERS)}: run `sudo make clients`"
         )
-    code = (judge_audit if asked.audit else compare_products)(asked, installed(asked.only, KINDS))
+    code = (judge_audit if args.audit else compare_products)(args, installed(args.only, KINDS))
     say(f"took {time.monotonic() - started:.0f} s")
     return code
 

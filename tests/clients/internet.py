@@ -24,9 +24,11 @@ from tests.support.reference_dns import unbound
 from tests.support.sandbox import ROOT, until
 
 PROGRAMS = ROOT / "tests/clients/programs"
-HERE, THERE = "eu-west", "us-east"  # the region that is lost, and the other one
+HERE = "eu-west"  # the region that is lost
+THERE = "us-east"  # the other one
 # The GeoIP database has this network in London. No packet leaves the namespaces.
-RESOLVER, CLIENTS = "81.2.69.253", "81.2.69.254"
+RESOLVER = "81.2.69.253"
+CLIENTS = "81.2.69.254"
 START_S = 60.0  # for the servers, on a busy machine
 LOOK_S = 2.0
 GOLDEN_RATIO = 1.618  # its multiples are spread evenly between whole numbers
@@ -61,7 +63,7 @@ def say(text: str) -> None:
 
 def missing(programs: Iterable[str]) -> list[str]:
     """Those that aren't installed."""
-    return [one for one in programs if shutil.which(one, path=PATH) is None]
+    return [program for program in programs if shutil.which(program, path=PATH) is None]
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,7 +108,9 @@ class Internet:
         self, folder: Path, plan: Plan, hosts: Mapping[str, str], zones: Mapping[str, str]
     ) -> None:
         """`hosts`: their addresses by name; `zones`: the address of the name server of each."""
-        self.plan, self.folder, self._zones = plan, folder, zones
+        self.plan = plan
+        self.folder = folder
+        self._zones = zones
         addresses = {"resolver": RESOLVER, "clients": CLIENTS, **hosts}
         self.network = Network(folder, addresses, {"clients": RESOLVER})
         self._read: dict[tuple[str, Path], int] = {}  # by kind and log, the bytes that were read
@@ -168,8 +172,8 @@ class Internet:
             early_s = min(map(self.plan.asked_s, range(self.plan.clients)))
             # the resolver counts whole seconds
             zero = math.ceil(time.time() + self.plan.lead_s - early_s)
-            for pipe, mine in timetables:
-                pipe.writelines(f"{name} {zero + start_s:.3f}\n" for name, start_s in mine)
+            for pipe, timetable in timetables:
+                pipe.writelines(f"{name} {zero + start_s:.3f}\n" for name, start_s in timetable)
         lost_at = zero + self.plan.loss_s
         say(
             f"{len(names) * len(self.plan.kinds)} clients start; the loss is in {lost_at - time.time():.0f} s"
@@ -220,23 +224,27 @@ class Internet:
                 file.seek(start)
                 lines, end, _ = file.read().rpartition(b"\n")
             self._read[kind, log] += len(lines + end)
-            for words in map(str.split, lines.decode().splitlines()):
-                if len(words) == 3 and words[1] in {HERE, THERE, "-"}:
-                    name, region, at = words
+            for columns in map(str.split, lines.decode().splitlines()):
+                if len(columns) == 3 and columns[1] in {HERE, THERE, "-"}:
+                    name, region, at = columns
                     visit = Visit(kind, name, region.strip("-"), float(at))
                     self._visits.setdefault(name.partition(".")[2], []).append(visit)
         return self._visits.get(zone, [])
 
     def waiting(self, zone: str) -> int:
         """How many clients of this zone weren't served by the other region at their last request."""
-        last = {(one.kind, one.client): one.region for one in self.visits(zone)}
+        last = {(visit.kind, visit.client): visit.region for visit in self.visits(zone)}
         return len(self.plan.kinds) * self.plan.clients - sum(
             region == THERE for region in last.values()
         )
 
     def check_served(self, zone: str, lost_at: float, regions: Collection[str] = (HERE,)) -> None:
         """Without this, the figures would mean nothing: each client used the region that was then lost."""
-        last = {(one.kind, one.client): one.region for one in self.visits(zone) if one.at < lost_at}
+        last = {
+            (visit.kind, visit.client): visit.region
+            for visit in self.visits(zone)
+            if visit.at < lost_at
+        }
         clients = [(kind, f"{host}.{zone}") for kind in self.plan.kinds for host in self.plan.hosts]
         if others := [client for client in clients if last.get(client) not in regions]:
             raise Disturbed(

@@ -57,9 +57,9 @@ def _measure(plan: Plan, products: Mapping[str, Product], loss: str, ttl_s: int)
             waiting = internet.watch(list(zones), lost_at + plan.patience_s)
             ended_at = time.time()
             done = {
-                one.zone: _step_in(internet, one, products[one.name], loss)
-                for one in sites
-                if one.zone in waiting
+                site.zone: _step_in(internet, site, products[site.name], loss)
+                for site in sites
+                if site.zone in waiting
             }
             for zone in internet.watch(waiting, ended_at + ttl_s + OPERATOR_S):
                 done[zone] += "; some clients still wait"
@@ -79,7 +79,8 @@ def _start(internet: Internet, site: Site, product: Product) -> None:
     site.folder.mkdir()
     name_server = product.configure(site)
     for region in (HERE, THERE):
-        folder, host = site.folder / f"application-{region}", site.host(region)
+        folder = site.folder / f"application-{region}"
+        host = site.host(region)
         folder.mkdir()
         page = f"if (-f {folder}/ill) {{ return 503; }} add_header Cache-Control no-store; return 200 {region};"
         server = f"server {{ listen 127.0.0.1:{APPLICATION_PORT}; {page} }}"
@@ -104,10 +105,10 @@ def _serves(internet: Internet, site: Site, region: str) -> bool:
 def _is_ready(internet: Internet, site: Site) -> bool:
     """Whether the name server answers, and with the same TTL as all others. The resolver must not learn it yet."""
     question = f"@{site.address('dns')}", f"{site.hosts[0]}.{site.zone}"
-    words = internet.network.run(
+    fields = internet.network.run(
         "clients", "dig", "+noall", "+answer", "+time=1", "+tries=1", *question
     ).stdout.split()
-    return words[1:5] in (
+    return fields[1:5] in (
         [str(site.ttl_s), "IN", "A", site.address(role)] for role in (HERE, "dns")
     )
 

@@ -75,21 +75,28 @@ def cells(visits: Iterable[Visit], lost_at: float, ended_at: float, other: str) 
     That is counted after `ended_at`, too, when an operator has stepped in.
     """
     clients: dict[str, dict[str, list[Visit]]] = {}
-    for one in sorted(visits, key=lambda one: one.at):
-        clients.setdefault(one.kind, {}).setdefault(one.client, []).append(one)
-    found = {}
-    for kind, each in clients.items():
-        again_s, failed, log_ins = [], [], []
-        for _, mine in sorted(each.items()):
-            after = [one for one in mine if lost_at < one.at <= ended_at]
-            served = list(itertools.takewhile(lambda one: one.region == other, reversed(after)))
+    for visit in sorted(visits, key=lambda visit: visit.at):
+        clients.setdefault(visit.kind, {}).setdefault(visit.client, []).append(visit)
+    cell_by_kind = {}
+    for kind, visits_by_client in clients.items():
+        again_s = []
+        failed = []
+        log_ins = []
+        for _, client_visits in sorted(visits_by_client.items()):
+            after = [visit for visit in client_visits if lost_at < visit.at <= ended_at]
+            served = list(itertools.takewhile(lambda visit: visit.region == other, reversed(after)))
             again_s.append(round(served[-1].at - lost_at, 2) if served else math.inf)
-            failed.append(sum(not one.region for one in after))
+            failed.append(sum(not visit.region for visit in after))
             log_ins.append(
-                sum(a != b for a, b in itertools.pairwise(one.region for one in mine if one.region))
+                sum(
+                    a != b
+                    for a, b in itertools.pairwise(
+                        visit.region for visit in client_visits if visit.region
+                    )
+                )
             )
-        found[kind] = Cell(again_s, failed, log_ins)
-    return found
+        cell_by_kind[kind] = Cell(again_s, failed, log_ins)
+    return cell_by_kind
 
 
 def table(lines: Sequence[Sequence[str]]) -> str:
@@ -109,7 +116,9 @@ def as_markdown(rows: Sequence[Row], kinds: Sequence[str]) -> str:
     for loss, group in itertools.groupby(rows, lambda row: row.loss):
         lines.append((f"**{LOSSES[loss]}**", *[""] * (len(kinds) + 2)))
         for row in group:
-            log_ins = statistics.mean(one for cell in row.cells.values() for one in cell.log_ins)
+            log_ins = statistics.mean(
+                count for cell in row.cells.values() for count in cell.log_ins
+            )
             lines.append(
                 (
                     row.product,
@@ -128,10 +137,10 @@ def as_json(rows: Sequence[Row]) -> str:
 
 def from_json(text: str) -> list[Row]:
     def cell(again_s: list[float | None], **others: list[int]) -> Cell:
-        return Cell([math.inf if one is None else one for one in again_s], **others)
+        return Cell([math.inf if delay_s is None else delay_s for delay_s in again_s], **others)
 
     return [
-        Row(**row | {"cells": {kind: cell(**one) for kind, one in row["cells"].items()}})
+        Row(**row | {"cells": {kind: cell(**fields) for kind, fields in row["cells"].items()}})
         for row in json.loads(text)
     ]
 

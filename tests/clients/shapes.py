@@ -1,4 +1,4 @@
-"""Judges `gslb audit`: it says what would happen to the users of ten names, and then it happens to real clients."""
+"""Verifies `gslb audit`: compares its forecasts for ten names with what happens to real clients."""
 
 from __future__ import annotations
 
@@ -21,8 +21,11 @@ from tests.support.sandbox import until
 
 PARENT = "example.com"  # its server has the zones of all shapes, too
 NAME_SERVER = "192.0.2.53"
-LOST_4, LOST_6 = "192.0.2.80", "2001:db8:1::80"
-SECOND, THIRD, OTHER_6 = "198.51.100.80", "203.0.113.80", "2001:db8:2::80"
+LOST_4 = "192.0.2.80"
+LOST_6 = "2001:db8:1::80"
+SECOND = "198.51.100.80"
+THIRD = "203.0.113.80"
+OTHER_6 = "2001:db8:2::80"
 ALIAS_TTL_S = 3600
 AGREES_WITHIN = 1 / 3
 
@@ -44,9 +47,9 @@ class Shape:
     def zones(self, hosts: Sequence[str], addresses: Sequence[str]) -> Iterator[tuple[str, str]]:
         """Its zone with its text; for an alias also that of the target."""
         lines = [
-            f"{host} {self.ttl_s} {'AAAA' if ':' in one else 'A'} {one}"
+            f"{host} {self.ttl_s} {'AAAA' if ':' in address else 'A'} {address}"
             for host in hosts
-            for one in addresses
+            for address in addresses
         ]
         if self.is_alias:
             yield f"to-{self.zone}", zone_file(NAME_SERVER, lines)
@@ -102,7 +105,7 @@ def judge(plan: Plan, shapes: Sequence[Shape]) -> list[Verdict]:
         Internet(Path(name), plan, hosts, {PARENT: NAME_SERVER}) as internet,
     ):
         _start(internet)
-        said = {shape: _audit(internet, shape) for shape in shapes}
+        forecasts = {shape: _audit(internet, shape) for shape in shapes}
         zones = [shape.zone for shape in shapes]
         _name_server(internet, changed=True)  # NSD reads the new files at the signal
         lost_at = internet.start_clients(zones)
@@ -116,10 +119,10 @@ def judge(plan: Plan, shapes: Sequence[Shape]) -> list[Verdict]:
             )
         internet.watch(zones, lost_at + plan.patience_s)
         return [
-            Verdict(shape, kind, said[shape][kind], max(cell.again_s), plan.patience_s)
+            Verdict(shape, kind, forecasts[shape][kind], max(cell.again_s), plan.patience_s)
             for shape in shapes
             for kind, cell in cells(internet.visits(shape.zone), lost_at, math.inf, THERE).items()
-            if kind in said[shape]
+            if kind in forecasts[shape]
         ]
 
 
@@ -163,25 +166,28 @@ def _audit(internet: Internet, shape: Shape) -> dict[str, float]:
     assert done.stdout, done.stderr
     family = "IPv6" if ":" in shape.before[0] else "IPv4"
     return {
-        one["client"]: one["wait_s"]
-        for one in json.loads(done.stdout)["forecasts"]
-        if one["family"] == family
+        forecast["client"]: forecast["wait_s"]
+        for forecast in json.loads(done.stdout)["forecasts"]
+        if forecast["family"] == family
     }
 
 
 def as_markdown(verdicts: Sequence[Verdict], kinds: Sequence[str]) -> str:
     """A line for each shape, and how many agree."""
-    found = {(one.shape, one.kind): str(one) for one in verdicts}
+    texts = {(verdict.shape, verdict.kind): str(verdict) for verdict in verdicts}
     lines = [("answer", "TTL", *(TITLES.get(kind, kind) for kind in kinds))]
-    shapes = dict.fromkeys(one.shape for one in verdicts)
+    shapes = dict.fromkeys(verdict.shape for verdict in verdicts)
     lines += [
-        (one.title, f"{one.ttl_s} s", *(found.get((one, kind), "") for kind in kinds))
-        for one in shapes
+        (shape.title, f"{shape.ttl_s} s", *(texts.get((shape, kind), "") for kind in kinds))
+        for shape in shapes
     ]
-    judged = [one for one in verdicts if not one.is_open]
+    judged = [verdict for verdict in verdicts if not verdict.is_open]
     rest = (
         f"; {len(verdicts) - len(judged)} need a longer --patience"
         if len(judged) < len(verdicts)
         else ""
     )
-    return f"{table(lines)}\n\n{sum(one.agrees for one in judged)} of {len(judged)} agree within a third{rest}."
+    return (
+        f"{table(lines)}\n\n{sum(verdict.agrees for verdict in judged)} of {len(judged)} "
+        f"agree within a third{rest}."
+    )

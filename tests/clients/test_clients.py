@@ -51,7 +51,7 @@ def test_when_clients_are_served_again():
 
 def test_the_table_and_its_figures():
     *_, line = as_markdown([ROW], ["go"]).splitlines()
-    assert [one.strip() for one in line.split("|")[1:-1]] == [
+    assert [cell.strip() for cell in line.split("|")[1:-1]] == [
         "gslb",
         "9/never (11.0)",
         "1.0",

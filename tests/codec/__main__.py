@@ -65,30 +65,31 @@ def fuzz(built: Path, role: str, seconds: int, *corpus: Path) -> tuple[int, str]
 
 def coverage(built: Path) -> dict[str, str]:
     """The lines of C that this run has reached."""
-    merged, [library] = built / "profile", built.glob("ngh2/_core*.so")
+    merged = built / "profile"
+    [library] = built.glob("ngh2/_core*.so")
     subprocess.run(["llvm-profdata", "merge", *built.glob("*.profraw"), "-o", merged], check=True)
     command = ["llvm-cov", "export", "-summary-only", f"-instr-profile={merged}", library]
     files = json.loads(subprocess.run(command, check=True, capture_output=True).stdout)["data"][0][
         "files"
     ]
-    found = {}
+    summaries = {}
     for name, path in PARTS.items():
-        lines = [one["summary"]["lines"] for one in files if path in one["filename"]]
-        covered, count = (sum(one[key] for one in lines) for key in ("covered", "count"))
-        found[name] = f"{covered:,} of {count:,} lines of C ({covered / count:.0%})"
-    return found
+        lines = [file["summary"]["lines"] for file in files if path in file["filename"]]
+        covered, count = (sum(counts[key] for counts in lines) for key in ("covered", "count"))
+        summaries[name] = f"{covered:,} of {count:,} lines of C ({covered / count:.0%})"
+    return summaries
 
 
 def find_planted() -> int:
     """Without any corpus, the fuzzer must find the fault that build.py plants."""
     inputs, report = fuzz(build(planted=True), "server", PLANTED_S)
-    found = re.search(r"SUMMARY: AddressSanitizer: heap-buffer-overflow.*", report)
+    match = re.search(r"SUMMARY: AddressSanitizer: heap-buffer-overflow.*", report)
     print(
-        f"found after {inputs:,} inputs: {found[0]}"
-        if found
+        f"found after {inputs:,} inputs: {match[0]}"
+        if match
         else f"{report}The planted fault was not found."
     )
-    return int(not found)
+    return int(not match)
 
 
 def main() -> int:
@@ -104,14 +105,15 @@ def main() -> int:
     parser.add_argument(
         "--again", metavar="FILE", help="run only the input of a finding; needs --role"
     )
-    asked = parser.parse_args()
-    if asked.again and not asked.role:
+    args = parser.parse_args()
+    if args.again and not args.role:
         parser.error("--again needs --role, which is in the name of the file")
-    if asked.planted:
+    if args.planted:
         return find_planted()
-    built, roles = build(planted=False), [asked.role] if asked.role else ROLES
-    if asked.again:
-        process = start(built, asked.role, str(Path(asked.again).absolute()))
+    built = build(planted=False)
+    roles = [args.role] if args.role else ROLES
+    if args.again:
+        process = start(built, args.role, str(Path(args.again).absolute()))
         sys.stderr.write(process.communicate()[1])
         return int(bool(process.returncode))
     for old in built.glob("*.profraw"):
@@ -120,11 +122,9 @@ def main() -> int:
         corpus = CACHE / "corpus" / role
         corpus.mkdir(parents=True, exist_ok=True)
         before_s = os.times().children_user
-        inputs, report = fuzz(built, role, max(1, round(60 * asked.minutes / len(roles))), corpus)
-        cpu_s, verdict = (
-            os.times().children_user - before_s,
-            "a finding" if report else "no finding",
-        )
+        inputs, report = fuzz(built, role, max(1, round(60 * args.minutes / len(roles))), corpus)
+        cpu_s = os.times().children_user - before_s
+        verdict = "a finding" if report else "no finding"
         print(
             f"{report}as a {role}: {inputs:,} inputs in {cpu_s:,.0f} s of CPU time, {verdict}",
             flush=True,

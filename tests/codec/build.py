@@ -32,8 +32,8 @@ PLANTED = (
 )
 
 
-def _pip(*words: str, **environment: str) -> None:
-    command = [sys.executable, "-m", "pip", "--disable-pip-version-check", "--quiet", *words]
+def _pip(*args: str, **environment: str) -> None:
+    command = [sys.executable, "-m", "pip", "--disable-pip-version-check", "--quiet", *args]
     subprocess.run(command, env=os.environ | environment, check=True)
 
 
@@ -60,10 +60,8 @@ def build(*, planted: bool) -> Path:
         r"^ngh2==.*\n(?: +--hash.*\n)+", (ROOT / "requirements.txt").read_text(), re.MULTILINE
     )
     folder = CACHE / ("planted" if planted else "released")
-    stamp, recipe = (
-        folder / "recipe",
-        repr((locked, PINNED, FLAGS, planted and PLANTED, sys.version)),
-    )
+    stamp = folder / "recipe"
+    recipe = repr((locked, PINNED, FLAGS, planted and PLANTED, sys.version))
     if stamp.exists() and stamp.read_text() == recipe:
         return folder
     print(f"building ngh2 in {folder.relative_to(ROOT)}; it takes some minutes", file=sys.stderr)

@@ -25,7 +25,8 @@ BODY = bytes(range(251)) * 600
 
 
 def _codec(window_bytes: int, *, is_server: bool) -> Http2Codec:
-    real, codec.CONNECTION_WINDOW_BYTES = codec.CONNECTION_WINDOW_BYTES, window_bytes
+    real = codec.CONNECTION_WINDOW_BYTES
+    codec.CONNECTION_WINDOW_BYTES = window_bytes
     try:
         return Http2Codec(is_server=is_server)
     finally:
@@ -36,18 +37,19 @@ class Conversation:
     """One generated exchange of frames with the codec."""
 
     def __init__(self, choose: Choices, *, is_server: bool) -> None:
-        self._choose, self._is_server = choose, is_server
+        self._choose = choose
+        self._is_server = is_server
         self._window_bytes = choose.one_of(WINDOWS)
         self._codec = _codec(self._window_bytes, is_server=is_server)
         self._streams = [1]  # of the peer's requests or of ours, and what a server has promised
         self._next_stream = 1 if is_server else 2
         self._coming = frames.PREFACE * is_server + frame(frames.SETTINGS, 0, 0)
-        self._last, self._received_bytes, self._malformed = b"", 0, set[int]()
-        self._unacknowledged, self._given, self._sent = (
-            Counter[int](),
-            Counter[int](),
-            Counter[int](),
-        )
+        self._last = b""
+        self._received_bytes = 0
+        self._malformed = set[int]()
+        self._unacknowledged = Counter[int]()
+        self._given = Counter[int]()
+        self._sent = Counter[int]()
         self.events = Counter[str]()
 
     def run(self) -> None:
@@ -93,11 +95,14 @@ class Conversation:
 
     def _open(self) -> None:
         """A new stream. Rarely there are more than are allowed, or a server promises one."""
-        choose, first, count = self._choose, self._next_stream, 1
+        choose = self._choose
+        first = self._next_stream
+        count = 1
         if self._is_server:
             self._comes(data := frames.headers(choose, first, frames.REQUESTS))
             if choose.rarely() and len(data) == 9 + int.from_bytes(data[:3]) < 200:
-                count, resets = choose.one_of(REPEATS[:-1]), choose.below(2)
+                count = choose.one_of(REPEATS[:-1])
+                resets = choose.below(2)
             for stream in range(first + 2, first + 2 * count, 2):
                 reset = frame(frames.RST_STREAM, 0, stream, bytes(4)) * resets
                 self._coming += frame(data[3], data[4], stream, data[9:]) + reset
@@ -180,13 +185,16 @@ class Conversation:
             self._streams.append(stream)
 
     def _send_data(self) -> None:
-        stream, size = self._stream(), self._choose.one_of(frames.SIZES)
-        at, before = self._given[stream] % 251, self._codec.queued_bytes(stream)
+        stream = self._stream()
+        size = self._choose.one_of(frames.SIZES)
+        at = self._given[stream] % 251
+        before = self._codec.queued_bytes(stream)
         self._codec.send_data(stream, BODY[at : at + size], end=self._choose.below(4) == 3)
         self._given[stream] += self._codec.queued_bytes(stream) - before
 
     def _send_other(self) -> None:
-        choose, ours = self._choose, self._codec
+        choose = self._choose
+        ours = self._codec
         match choose.below(10):
             case 0:
                 ours.send_interim(self._stream(), choose.fields(frames.INTERIM))
@@ -206,16 +214,20 @@ class Conversation:
 
     def _take(self) -> bool:
         """Returns whether the window of the connection was opened."""
-        was_idle, data, events = self._codec.is_idle, self._codec.take(), self._codec.events()
+        was_idle = self._codec.is_idle
+        data = self._codec.take()
+        events = self._codec.events()
         assert not (was_idle and (data or events or self._codec.is_over)), (
             "an idle codec had something to do"
         )
         self._note(events)
-        at, is_opened = 0, False
+        at = 0
+        is_opened = False
         if data.startswith(frames.PREFACE):
             at = len(frames.PREFACE)
         while at < len(data):
-            size, stream = int.from_bytes(data[at : at + 3]), int.from_bytes(data[at + 5 : at + 9])
+            size = int.from_bytes(data[at : at + 3])
+            stream = int.from_bytes(data[at + 5 : at + 9])
             if data[at + 3] == frames.DATA:
                 start = self._sent[stream] % 251
                 assert data[at + 9 : at + 9 + size] == BODY[start : start + size], (
@@ -247,14 +259,16 @@ class Conversation:
         self._codec.reset(1, 0)
         self._take()
         # ngh2 0.3.0 loses the last frame of a body that is shorter than its content-length.
-        whole = self._window_bytes - len(self._malformed) * frames.FRAME_BYTES_MAX
+        expected_bytes = self._window_bytes - len(self._malformed) * frames.FRAME_BYTES_MAX
         for _ in range(4):
             if self._codec.is_over:
                 return
-            assert connection.local_window_size >= whole - self._window_bytes // 2, (
+            assert connection.local_window_size >= expected_bytes - self._window_bytes // 2, (
                 "the window has shrunk for good"
             )
             self._codec.receive(frame(frames.DATA, 0, 1, bytes(frames.FRAME_BYTES_MAX)))
             if self._take() and not self._codec.is_over:
-                assert connection.local_window_size >= whole, "the window has shrunk for good"
+                assert connection.local_window_size >= expected_bytes, (
+                    "the window has shrunk for good"
+                )
                 return

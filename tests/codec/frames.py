@@ -21,8 +21,13 @@ PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
     WINDOW_UPDATE,
     CONTINUATION,
 ) = range(10)
-ALTSVC, ORIGIN, PRIORITY_UPDATE = 0xA, 0xC, 0x10
-END_STREAM, END_HEADERS, PADDED, HAS_PRIORITY = 0x1, 0x4, 0x8, 0x20
+ALTSVC = 0xA
+ORIGIN = 0xC
+PRIORITY_UPDATE = 0x10
+END_STREAM = 0x1
+END_HEADERS = 0x4
+PADDED = 0x8
+HAS_PRIORITY = 0x20
 FRAME_BYTES_MAX = 16_384
 SIZES = (0, 1, 2, 5, 100, 4_096, 16_383, 16_384, 16_385, 40_000, 70_000)
 NUMBERS = (
@@ -93,7 +98,8 @@ class Choices:
     """Reads decisions from the fuzzer's bytes. After their end, it always takes the first choice."""
 
     def __init__(self, data: bytes) -> None:
-        self._data, self._at = data, 0
+        self._data = data
+        self._at = 0
 
     def __bool__(self) -> bool:
         return self._at < len(self._data)
@@ -138,7 +144,8 @@ def _literal(text: bytes) -> bytes:
     """RFC 7541 §5.2, without Huffman's code."""
     if len(text) < 127:
         return bytes((len(text),)) + text
-    size, rest = bytearray(b"\x7f"), len(text) - 127
+    size = bytearray(b"\x7f")
+    rest = len(text) - 127
     while rest > 127:
         size.append(rest & 127 | 128)
         rest >>= 7
@@ -167,17 +174,19 @@ def _padded(choose: Choices, payload: bytes) -> tuple[int, bytes]:
 
 def headers(choose: Choices, stream: int, heads: Sequence[Fields], promised: int = 0) -> bytes:
     """HEADERS, or the PUSH_PROMISE of a stream, with its CONTINUATIONs."""
-    flags, block = int(choose.below(4) == 3) ^ (heads is TRAILERS), _block(choose, heads)
+    flags = int(choose.below(4) == 3) ^ (heads is TRAILERS)
+    block = _block(choose, heads)
     size = 1 + choose.below(64) if choose.rarely() else FRAME_BYTES_MAX - 300
     first, *more = [block[at : at + size] for at in range(0, min(len(block), 12 * size) or 1, size)]
     if promised:
         first = promised.to_bytes(4) + first
     elif choose.rarely():
-        flags, first = flags | HAS_PRIORITY, choose.word() + b"\x10" + first
+        flags = flags | HAS_PRIORITY
+        first = choose.word() + b"\x10" + first
     padded, first = _padded(choose, first)
     parts = [
         (PUSH_PROMISE if promised else HEADERS, flags | padded, first),
-        *((CONTINUATION, 0, one) for one in more),
+        *((CONTINUATION, 0, fragment) for fragment in more),
     ]
     return b"".join(
         frame(kind, flags | END_HEADERS * (at == len(more)), stream, part)
@@ -216,7 +225,8 @@ def control(choose: Choices, stream: int) -> bytes:
         case 7:
             return frame(PRIORITY_UPDATE, 0, 0, stream.to_bytes(4) + (choose.raw() or b"u=1, i"))
         case 8 | 9:
-            kind, origin = choose.one_of((ALTSVC, ORIGIN)), choose.raw(16)
+            kind = choose.one_of((ALTSVC, ORIGIN))
+            origin = choose.raw(16)
             return frame(
                 kind, 0, stream * choose.below(2), len(origin).to_bytes(2) + origin + choose.raw(16)
             )

@@ -13,7 +13,8 @@ from tests.codec.frames import Choices
     ("is_server", "head"), [(True, "RequestReceived"), (False, "ResponseReceived")]
 )
 def test_random_conversations_get_beyond_the_first_frames(is_server, head):
-    rng, events = random.Random(1), Counter()
+    rng = random.Random(1)
+    events = Counter()
     for _ in range(200):
         conversation = Conversation(Choices(rng.randbytes(100)), is_server=is_server)
         conversation.run()

@@ -45,7 +45,9 @@ def main() -> int:
     )
     options = parser.parse_args()
     clients.TIMEOUT_S = 5.0  # the machine may be busy
-    refusals, started, failed = Counter[str](), 0, 0
+    refusals = Counter[str]()
+    started = 0
+    failed = 0
     with tempfile.TemporaryDirectory() as folder:
         site = Site(Path(folder))
 
@@ -53,11 +55,14 @@ def main() -> int:
             problems = problems_of(Files(site, combination), Path(folder, "checked"))
             for problem in problems:
                 assert problem.file and problem.line and problem.remedy, problem
-            refusals.update({NAMES.sub("…", one.message) for one in problems})
+            refusals.update({NAMES.sub("…", problem.message) for problem in problems})
             return not problems
 
         if options.only is None:
-            combinations = generate(lambda one: is_knowable(one) and is_accepted(one), options.seed)
+            combinations = generate(
+                lambda combination: is_knowable(combination) and is_accepted(combination),
+                options.seed,
+            )
         else:
             combinations = (
                 [options.only] if is_accepted(options.only) or options.despite_check else []

@@ -36,9 +36,9 @@ def pairs_of(combination: Combination) -> set[Pair]:
 
 def all_pairs() -> list[Pair]:
     return [
-        frozenset(((first, one), (second, other)))
+        frozenset(((first, first_value), (second, second_value)))
         for first, second in itertools.combinations(SETTINGS, 2)
-        for one, other in itertools.product(SETTINGS[first], SETTINGS[second])
+        for first_value, second_value in itertools.product(SETTINGS[first], SETTINGS[second])
     ]
 
 

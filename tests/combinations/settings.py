@@ -1,4 +1,6 @@
-"""Documented settings, and the files that a combination of them makes: an edge, and the regions `eu` and `us`.
+"""Documented settings, and the configuration for a combination of them.
+
+The configuration has an edge and the regions `eu` and `us`.
 
 A new setting is one more entry in `SETTINGS`, and a line in the function that writes it.
 """
@@ -134,14 +136,16 @@ class Site:
     """The ports and certificates that combinations use, one after another."""
 
     def __init__(self, folder: Path) -> None:
-        self.folder, self.ports = folder, {name: free_port() for name in PORTS}
+        self.folder = folder
+        self.ports = {name: free_port() for name in PORTS}
         self.authority = Authority(folder / "keys")
         regions = (
             *(f"{name}.{parent}" for name in REGIONS for parent in ("example.com", WWW)),
             *REGIONS.values(),
         )
         self.of_all = self.authority.issue(WWW, *regions, EDGE)
-        of_service, of_regions = self.authority.issue(WWW), self.authority.issue(*regions)
+        of_service = self.authority.issue(WWW)
+        of_regions = self.authority.issue(*regions)
         self.certificates = {
             "all names": [self.of_all],
             "service only": [of_service],
@@ -151,7 +155,10 @@ class Site:
         (folder / "cookie.key").write_text("c" * 64)
 
     def tls(self, certificates: list[Issued], **more: str) -> dict[str, Any]:
-        pairs = [{"certificate": str(one.certificate), "key": str(one.key)} for one in certificates]
+        pairs = [
+            {"certificate": str(issued.certificate), "key": str(issued.key)}
+            for issued in certificates
+        ]
         return {"certificates": pairs, **more}
 
 
@@ -159,7 +166,8 @@ class Files:
     """The configuration of one combination."""
 
     def __init__(self, site: Site, combination: Combination) -> None:
-        self.site, self.chosen = site, completed(combination)
+        self.site = site
+        self.chosen = completed(combination)
 
     def write(self, folder: Path) -> None:
         """As JSON, which is YAML too."""
@@ -172,7 +180,8 @@ class Files:
 
     def region_listeners(self, name: str) -> list[dict[str, Any]]:
         """The first one is that of the setting `listener`."""
-        site, ports = self.site, self.site.ports
+        site = self.site
+        ports = self.site.ports
         main, side = ({"address": f"{REGIONS[name]}:{ports[port]}"} for port in ("main", "side"))
         tls = site.tls(self.site.certificates[self.chosen["certificate"]])
         listeners = {
@@ -222,7 +231,8 @@ class Files:
     # Files
 
     def _cluster(self) -> dict[str, Any]:
-        chosen, site = self.chosen, self.site
+        chosen = self.chosen
+        site = self.site
         service: dict[str, Any] = {
             "regions": [*REGIONS],
             "steering": [{"failover": {"order": [*REGIONS]}}],
@@ -258,7 +268,9 @@ class Files:
         }
 
     def _region(self, name: str) -> dict[str, Any]:
-        chosen, ports, address = self.chosen, self.site.ports, REGIONS[name]
+        chosen = self.chosen
+        ports = self.site.ports
+        address = REGIONS[name]
         listeners = self.region_listeners(name)
         balancer: dict[str, Any] = {
             "workers": int(chosen["workers"]),
@@ -274,7 +286,7 @@ class Files:
             balancer["pools"]["other"] = self._pool(address)
         if chosen["trusted_proxies"] == "yes":
             balancer["trusted_proxies"] = ["127.0.0.0/8"]
-        if any("tcp" in one for one in listeners):
+        if any("tcp" in listener for listener in listeners):
             balancer["pools"]["raw"] = {
                 "servers": [{"host": address, "port": ports["server"]}],
                 "health": "none",
@@ -299,7 +311,8 @@ class Files:
         }
 
     def _pool(self, address: str) -> dict[str, Any]:
-        chosen, kind = self.chosen, self.chosen["pool"]
+        chosen = self.chosen
+        kind = self.chosen["pool"]
         pool: dict[str, Any] = {
             "servers": [{"host": server_address(address, kind), "port": self.site.ports["server"]}],
             "health": "none"

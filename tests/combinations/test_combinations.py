@@ -29,8 +29,8 @@ def site(tmp_path, monkeypatch):
 
 def test_every_pair_is_in_a_combination_unless_it_is_refused():
     refused = frozenset({("pool", "http2"), ("health", "http")})
-    found = list(generate(lambda combination: not refused <= combination.items(), seed=0))
-    assert set(all_pairs()) - set().union(*map(pairs_of, found)) == {refused}
+    combinations = list(generate(lambda combination: not refused <= combination.items(), seed=0))
+    assert set(all_pairs()) - set().union(*map(pairs_of, combinations)) == {refused}
 
 
 @pytest.mark.needs("curl", "haproxy")

@@ -47,7 +47,8 @@ listen proxy-{name}
 @contextlib.contextmanager
 def haproxy(files: Files) -> Iterator[None]:
     """The servers of both regions, and the proxies before their nodes, if they have any."""
-    site, text = files.site, HAPROXY
+    site = files.site
+    text = HAPROXY
     (site.folder / "serving").write_bytes(SERVING)
     (site.folder / "server.pem").write_bytes(
         site.of_all.certificate.read_bytes() + site.of_all.key.read_bytes()
@@ -59,8 +60,10 @@ def haproxy(files: Files) -> Iterator[None]:
         "proxied_tls": "tls, proxy_protocol",
     }
     for name, address in REGIONS.items():
-        words = {key: server_address(address, kind) for key, kind in kinds.items()} | site.ports
-        text += SERVER.format(name=name, folder=site.folder, **words)
+        placeholders = {
+            key: server_address(address, kind) for key, kind in kinds.items()
+        } | site.ports
+        text += SERVER.format(name=name, folder=site.folder, **placeholders)
         if "behind a proxy" in files.chosen["listener"]:
             node = files.region_listeners(name)[0]["address"]
             node = (
@@ -68,7 +71,7 @@ def haproxy(files: Files) -> Iterator[None]:
                 if node.startswith("unix:")
                 else f"{node} send-proxy-v2"
             )
-            text += PROXY.format(name=name, node=node, **words)
+            text += PROXY.format(name=name, node=node, **placeholders)
     (site.folder / "haproxy.cfg").write_text(text)
     with subprocess.Popen(["haproxy", "-db", "-f", site.folder / "haproxy.cfg"]) as process:
         try:
@@ -86,7 +89,8 @@ class Client:
     """Follows redirects and keeps cookies. For it, the service's name leads to the node with these `listeners`."""
 
     def __init__(self, files: Files, listeners: list[dict[str, Any]]) -> None:
-        self._files, self._listeners = files, listeners
+        self._files = files
+        self._listeners = listeners
         self._cookies = files.site.folder / "cookies"
         self._cookies.unlink(missing_ok=True)
 
@@ -110,7 +114,7 @@ class Client:
         )
         if parts.port is None:  # the listener with TLS stands for port 443
             listeners = self._listeners if region is None else self._files.region_listeners(region)
-            return _options_for(next(one for one in listeners if "tls" in one))
+            return _options_for(next(listener for listener in listeners if "tls" in listener))
         return ["--connect-to", f"::{REGIONS[region or 'eu']}:"]
 
     def _curl(self, url: str, *options: str) -> tuple[str, str, str]:
@@ -164,7 +168,8 @@ class Trial:
     """One combination with real nodes."""
 
     def __init__(self, files: Files) -> None:
-        self._files, self._site = files, files.site
+        self._files = files
+        self._site = files.site
 
     def run(self) -> None:
         """Raises AssertionError with what doesn't work."""
@@ -185,14 +190,20 @@ class Trial:
             assert "Traceback" not in (log := cluster.log_tail(name, 1000)), log
 
     def _use(self) -> None:
-        files, chosen = self._files, self._files.chosen
+        files = self._files
+        chosen = self._files.chosen
         self._expect("the states at the edge", lambda: self._not_up(EDGE), [])
         for name, address in REGIONS.items():  # a server gets requests before its check has failed
             self._expect(f"the servers of {name}", partial(self._server_states, address), {"up"})
-        region, door = files.region_listeners("eu"), files.door_listeners()
-        direct = [one for one in region if "tcp" not in one]
+        region = files.region_listeners("eu")
+        door = files.door_listeners()
+        direct = [listener for listener in region if "tcp" not in listener]
         if chosen["certificate"] == "regions only":  # then `check` wants a listener without TLS
-            direct = [one for one in direct if "tls" not in one and "redirect_to_https" not in one]
+            direct = [
+                listener
+                for listener in direct
+                if "tls" not in listener and "redirect_to_https" not in listener
+            ]
         for listener in direct:
             self._expect_served(f"at {listener['address']}", region, listener, "eu")
         self._expect_served("through the front door", door, door[0], "eu")
@@ -215,11 +226,11 @@ class Trial:
         self._expect(f"a GET and a POST {where}", answers, [region, f"{region} posted"])
 
     @staticmethod
-    def _expect(what: str, look: Callable[[], object], expected: object) -> None:
+    def _expect(description: str, look: Callable[[], object], expected: object) -> None:
         """Waits, since workers get each state later than the admin API shows it."""
         seen: list[object] = [None]
         try:
-            until(lambda: seen.append(look()) or seen[-1] == expected, READY_S, what)
+            until(lambda: seen.append(look()) or seen[-1] == expected, READY_S, description)
         except AssertionError as error:
             raise AssertionError(f"{error}: {seen[-1]}") from None
 
@@ -232,7 +243,14 @@ class Trial:
         states = {
             name: status["regions"][name] for name in REGIONS if REGIONS[name] != address
         } | status["services"]
-        return [f"{name}: {one['reason']}" for name, one in states.items() if one["state"] != "up"]
+        return [
+            f"{name}: {region['reason']}"
+            for name, region in states.items()
+            if region["state"] != "up"
+        ]
 
     def _server_states(self, address: str) -> set[str]:
-        return {one["state"] for one in get(f"{self._admin(address)}/v1/servers").json()["servers"]}
+        return {
+            server["state"]
+            for server in get(f"{self._admin(address)}/v1/servers").json()["servers"]
+        }

@@ -33,7 +33,8 @@ from tests.support.sandbox import free_port, patience
 ENTRY = {Route.DIRECT: PRIMARY, Route.FRONT_DOOR: EDGE, Route.ACROSS_REGIONS: SECONDARY}
 NGINX_DEADLINE_S = 300.0
 # a request is stalled after this time plus so many times nginx's
-GSLB_DEADLINE_S, GSLB_DEADLINE_RATIO = 30.0, 10
+GSLB_DEADLINE_S = 30.0
+GSLB_DEADLINE_RATIO = 10
 LOG_LINES_MAX = 12
 HEADING = f"{'scenario':25}{'route':15}{'MB':>6}{'requests':>10}{'nginx':>8}{'gslb':>8}{'nginx':>9}{'gslb':>9}  ratio"
 
@@ -47,7 +48,8 @@ class Testbed:
         self._gslb: DefaultCluster | None = None
 
     def _start(self) -> None:
-        site, enter = self._site, self._processes.enter_context
+        site = self._site
+        enter = self._processes.enter_context
         ports = enter(running_servers(site, 2))
         self._nginx = enter(running_nginx(site, ports))
         pools = {PRIMARY: checked_pool(site, ports), SECONDARY: checked_pool(site, [free_port()])}
@@ -69,13 +71,11 @@ class Testbed:
         return comparison, log_lines
 
     async def _play(self, scenario: Scenario) -> tuple[Run, Run]:
-        nginx, gslb = (
-            self._nginx[ENTRY[scenario.route]],
-            self._gslb.listeners[ENTRY[scenario.route]],
-        )
+        nginx = self._nginx[ENTRY[scenario.route]]
+        gslb = self._gslb.listeners[ENTRY[scenario.route]]
         if scenario.mostly_waits:
             return await asyncio.gather(
-                *(play(scenario, self._site, one, NGINX_DEADLINE_S) for one in (nginx, gslb))
+                *(play(scenario, self._site, proxy, NGINX_DEADLINE_S) for proxy in (nginx, gslb))
             )
         nginx_run = await play(scenario, self._site, nginx, NGINX_DEADLINE_S)
         deadline_s = GSLB_DEADLINE_S * patience() + GSLB_DEADLINE_RATIO * nginx_run.duration_s
@@ -97,7 +97,7 @@ def report(scenario: Scenario, result: Comparison, log_lines: list[str], *, verb
         for line in (
             *scenario.describe().splitlines()[1:],
             *result.failures,
-            *(f"log of {one}" for one in others),
+            *(f"log of {name}" for name in others),
         ):
             print(f"    {line.strip()[:400]}")
     sys.stdout.flush()
@@ -106,7 +106,9 @@ def report(scenario: Scenario, result: Comparison, log_lines: list[str], *, verb
 def run_all(scenarios: Iterable[Scenario], *, verbose: bool) -> bool:
     """Returns whether all have passed."""
     folder = Path(tempfile.mkdtemp(prefix="gslb-differential-"))
-    count, failed, slow = 0, [], []
+    count = 0
+    failed = []
+    slow = []
     with contextlib.closing(Testbed(Site(folder, enter_private_network()))) as testbed:
         print(HEADING, flush=True)
         for scenario in scenarios:

@@ -1,4 +1,4 @@
-"""Judges one scenario: every request that nginx has completed, gslb must have completed in the same way."""
+"""Checks one scenario: gslb must complete every request that nginx completes, in the same way."""
 
 from __future__ import annotations
 
@@ -33,8 +33,11 @@ class Comparison:
 
 
 def compare(expected: Mapping[int, Outcome], nginx: Run, gslb: Run) -> Comparison:
-    by_nginx, by_gslb = _wrong(expected, nginx), _wrong(expected, gslb)
-    failures = _summary("gslb", {key: what for key, what in by_gslb.items() if key not in by_nginx})
+    by_nginx = _wrong(expected, nginx)
+    by_gslb = _wrong(expected, gslb)
+    failures = _summary(
+        "gslb", {key: failure for key, failure in by_gslb.items() if key not in by_nginx}
+    )
     if len(expected) - len(by_nginx) < NGINX_MIN_SHARE * len(expected):
         failures += _summary("nginx", by_nginx)
     return Comparison(
@@ -57,9 +60,9 @@ def _wrong(expected: Mapping[int, Outcome], run: Run) -> dict[int, str]:
     }
 
 
-def _summary(proxy: str, wrong: Mapping[int, str]) -> list[str]:
-    counts = Counter((key // KEYS_PER_GROUP, what) for key, what in wrong.items())
+def _summary(proxy: str, failures: Mapping[int, str]) -> list[str]:
+    counts = Counter((key // KEYS_PER_GROUP, failure) for key, failure in failures.items())
     return [
-        f"{proxy}, group {group}: {count} × {what}"
-        for (group, what), count in sorted(counts.items())
+        f"{proxy}, group {group}: {count} × {failure}"
+        for (group, failure), count in sorted(counts.items())
     ]

@@ -23,7 +23,9 @@ Fields = list[tuple[str, str]]
 _IP_BIND_ADDRESS_NO_PORT = 24
 _HANDSHAKE_TIMEOUT_S = 3600  # the scenario has a deadline
 _SLOW_BUFFER_BYTES = 16_384  # with large buffers, a slow reader would look like one that pauses
-_STREAM_WINDOW_BYTES, _CONNECTION_WINDOW_BYTES = 6 * 2**20, 15 * 2**20  # Chromium's
+# Chromium's
+_STREAM_WINDOW_BYTES = 6 * 2**20
+_CONNECTION_WINDOW_BYTES = 15 * 2**20
 
 
 @dataclass(frozen=True)
@@ -62,7 +64,8 @@ class Endpoint:
 def tls_context(*, http2: bool) -> ssl.SSLContext:
     """It verifies no certificate: the CPU time is needed for the proxies. `make apps` has clients that do."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
     context.set_alpn_protocols(["h2" if http2 else "http/1.1"])
     return context
 
@@ -71,10 +74,13 @@ class Http1Connection:
     """It has one request at a time, so it is its own request."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        self.reader, self.writer = reader, writer
-        self._method, self._chunked = "", False
+        self.reader = reader
+        self.writer = writer
+        self._method = ""
+        self._chunked = False
         self._sent_all = self._read_all = False
-        self._status, self._fields = 0, dict[str, str]()
+        self._status = 0
+        self._fields = dict[str, str]()
 
     @property
     def is_open(self) -> bool:
@@ -84,8 +90,10 @@ class Http1Connection:
         self.writer.transport.abort()
 
     def start(self, method: str, target: str, fields: Fields, *, has_body: bool) -> Http1Connection:
-        self._method, self._chunked = method, has_body and "content-length" not in dict(fields)
-        self._sent_all, self._read_all = not has_body, False
+        self._method = method
+        self._chunked = has_body and "content-length" not in dict(fields)
+        self._sent_all = not has_body
+        self._read_all = False
         framing = [("transfer-encoding", "chunked")] if self._chunked else []
         if self.writer.is_closing():
             raise BrokenPipeError("the connection was closed before the request")
@@ -103,8 +111,8 @@ class Http1Connection:
         self._sent_all = True
 
     async def read_head(self) -> tuple[int, dict[str, str]]:
-        words, self._fields = await wire.read_head(self.reader)
-        self._status = int(words[1])
+        status_line, self._fields = await wire.read_head(self.reader)
+        self._status = int(status_line[1])
         return self._status, self._fields
 
     async def read_body(self, pace: wire.Pace) -> AsyncIterator[bytes]:
@@ -129,7 +137,8 @@ class Http2Connection:
     def __init__(
         self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, endpoint: Endpoint
     ) -> None:
-        self._reader, self._writer = reader, writer
+        self._reader = reader
+        self._writer = writer
         self._scheme = "https" if endpoint.tls else "http"
         self.codec = ngh2.Connection(ngh2.Role.CLIENT, ngh2.Configuration(auto_window_update=False))
         window_bytes = 65_535 if endpoint.reads_slowly else _STREAM_WINDOW_BYTES
@@ -204,7 +213,8 @@ class Http2Connection:
             if isinstance(event, ngh2.SettingsReceived):
                 self.has_settings.set()
             elif isinstance(event, ngh2.GoAwayReceived):
-                self.is_open, self._end = False, f"GOAWAY with error {event.error_code}"
+                self.is_open = False
+                self._end = f"GOAWAY with error {event.error_code}"
             elif stream := self.streams.get(getattr(event, "stream_id", 0)):
                 stream.handle(event)
             elif isinstance(event, ngh2.DataReceived):
@@ -218,7 +228,8 @@ class Http2Connection:
 
 class Http2Request:
     def __init__(self, connection: Http2Connection, number: int) -> None:
-        self._connection, self._number = connection, number
+        self._connection = connection
+        self._number = number
         # None: the response is complete
         self._received = asyncio.Queue[dict[str, str] | bytes | Exception | None]()
         self._may_send = asyncio.Event()

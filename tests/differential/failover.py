@@ -34,7 +34,8 @@ CASES = {  # the node that clients connect to before the loss, and after it
     "dns-to-front-door": (PRIMARY, EDGE),
     "front-door": (EDGE, EDGE),  # clients keep their connections, and the edge has to reconnect
 }
-SHORT_CLIENTS, SHORT_CASE = 1000, "dns-to-front-door"  # it has handshakes in both directions
+SHORT_CLIENTS = 1000
+SHORT_CASE = "dns-to-front-door"  # it has handshakes in both directions
 TARGET = f"/http/0?{encode_answer(Answer(size_bytes=2 * KB, delay_s=0.05))}"
 PAUSE_S = 1.0  # on average, between a response or an error and the client's next request
 STEADY_S = 3.0  # of load with all clients, before the loss and after the recovery
@@ -46,7 +47,9 @@ class Clients:
     """Clients that each send about one request a second, and reconnect at once when they lose their connection."""
 
     def __init__(self, site: Site, cluster: DefaultCluster, count: int, node: str) -> None:
-        self._site, self._cluster, self.count = site, cluster, count
+        self._site = site
+        self._cluster = cluster
+        self.count = count
         self._tls = tls_context(http2=False)
         self._gate = Gate(count)
         self.node = node
@@ -124,7 +127,8 @@ async def lose_region(
             ]
         clients.errors.clear()
         clients.first_served_at.clear()
-        clients.node, lost_at = after, time.monotonic()
+        clients.node = after
+        lost_at = time.monotonic()
         cluster.kill(PRIMARY)
         waits_s = [served_at - lost_at for served_at in await clients.wait_until_served(ports[1])]
     finally:
@@ -155,7 +159,8 @@ def main() -> int:
     )
     options = parser.parse_args()
     if options.short:
-        options.clients, options.only = SHORT_CLIENTS, [SHORT_CASE]
+        options.clients = SHORT_CLIENTS
+        options.only = [SHORT_CASE]
     site = Site(Path(tempfile.mkdtemp(prefix="gslb-failover-")), enter_private_network())
     failed = 0
     for case in options.only:

@@ -88,7 +88,8 @@ def expected_outcomes(scenario: Scenario) -> dict[int, Outcome]:
 
 
 def _expected(group: Group, key: int) -> Outcome:
-    answer, upload_digest = group.answer, content_digest(key, group.upload_bytes)
+    answer = group.answer
+    upload_digest = content_digest(key, group.upload_bytes)
     if group.kind is Kind.WEBSOCKET:
         return Outcome(HTTPStatus.SWITCHING_PROTOCOLS, digest=upload_digest)
     return Outcome(
@@ -105,7 +106,8 @@ def run_load(load: Awaitable[T]) -> T:
     """Runs it in uvloop. TERM and HUP cancel it: uvloop would take an exception of theirs for that of a connection."""
 
     async def run() -> T:
-        loop, task = asyncio.get_running_loop(), asyncio.current_task()
+        loop = asyncio.get_running_loop()
+        task = asyncio.current_task()
         with contextlib.ExitStack() as restore:
             for number in (signal.SIGTERM, signal.SIGHUP):
                 previous = signal.signal(number, lambda *_: loop.call_soon_threadsafe(task.cancel))
@@ -123,7 +125,8 @@ def run_load(load: Awaitable[T]) -> T:
 
 async def play(scenario: Scenario, site: Site, listeners: Listeners, deadline_s: float) -> Run:
     """Starts all clients at once, and stops those that haven't finished after `deadline_s`."""
-    run, clients = Run(), []
+    run = Run()
+    clients = []
     contexts = {http2: tls_context(http2=http2) for http2 in (False, True)}
     for number, group in enumerate(scenario.groups):
         gate = Gate(group.clients)
@@ -150,7 +153,8 @@ class Gate:
     """Opens when all clients of a group have arrived."""
 
     def __init__(self, clients: int) -> None:
-        self._missing, self._is_open = clients, asyncio.Event()
+        self._missing = clients
+        self._is_open = asyncio.Event()
         self.opening = asyncio.Semaphore(OPENING_MAX)
 
     async def arrive(self) -> None:
@@ -166,13 +170,11 @@ class Client:
     def __init__(
         self, group: Group, endpoint: Endpoint, first_key: int, gate: Gate, run: Run
     ) -> None:
-        self._group, self._endpoint, self._first_key, self._gate, self._run = (
-            group,
-            endpoint,
-            first_key,
-            gate,
-            run,
-        )
+        self._group = group
+        self._endpoint = endpoint
+        self._first_key = first_key
+        self._gate = gate
+        self._run = run
         self._connections: list[Http1Connection | Http2Connection] = []
         self._connecting = asyncio.Lock()
 
@@ -219,7 +221,8 @@ class Client:
             fields.append(("expect", "100-continue"))
         target = f"/{group.kind}/{key}?{encode_answer(group.answer)}"
         request = (await self._connection()).start(group.method, target, fields, has_body=has_body)
-        may_send, upload = asyncio.Event(), None
+        may_send = asyncio.Event()
+        upload = None
         try:
             if group.cancel is Cancel.UPLOAD:
                 await self._upload(request, key, group.upload_bytes // 2)
@@ -263,7 +266,8 @@ class Client:
         while status == HTTPStatus.CONTINUE:
             may_send.set()
             status, fields = await request.read_head()
-        digest, size_bytes = hashlib.sha256(), 0
+        digest = hashlib.sha256()
+        size_bytes = 0
         async with contextlib.aclosing(
             request.read_body(wire.Pace(group.read_bytes_per_s, group.slow_for_s))
         ) as body:
@@ -305,7 +309,8 @@ class Client:
             return Outcome(status, error=fields.get("x-gslb-error", ""))
         if fields.get("sec-websocket-accept") != wire.websocket_accept(WEBSOCKET_KEY):
             raise wire.ProtocolError("wrong Sec-WebSocket-Accept")
-        digest, pace = hashlib.sha256(), wire.Pace(self._group.write_bytes_per_s)
+        digest = hashlib.sha256()
+        pace = wire.Pace(self._group.write_bytes_per_s)
         for message in content(key, self._group.upload_bytes, pace.piece_bytes):
             digest.update(await _echo(connection, wire.WEBSOCKET_BINARY, message))
             await pace.wait(len(message))

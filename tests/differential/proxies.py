@@ -52,7 +52,8 @@ def checked_pool(site: Site, ports: Sequence[int]) -> dict[str, object]:
 @contextlib.contextmanager
 def running_servers(site: Site, count: int) -> Iterator[list[int]]:
     """Yields their ports."""
-    ports, folder = [free_port() for _ in range(count)], site.new_folder("servers")
+    ports = [free_port() for _ in range(count)]
+    folder = site.new_folder("servers")
     with contextlib.ExitStack() as stack:
         for port in ports:
             command = [
@@ -81,11 +82,12 @@ def running_nginx(site: Site, server_ports: Sequence[int]) -> Iterator[dict[str,
             SECONDARY: primary,
             EDGE: primary,
         }.items():
-            folder, node = site.new_folder(f"nginx-{name}"), listeners[name]
+            folder = site.new_folder(f"nginx-{name}")
+            node = listeners[name]
             http = _NGINX.format(
                 node=node,
                 scheme=scheme,
-                servers=" ".join(f"server {one} max_fails=0;" for one in upstreams),
+                servers=" ".join(f"server {upstream} max_fails=0;" for upstream in upstreams),
                 certificate=site.issued.certificate,
                 key=site.issued.key,
                 authority=site.authority.file,

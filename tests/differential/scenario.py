@@ -10,7 +10,8 @@ import random
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-KB, MB = 1_000, 1_000_000
+KB = 1_000
+MB = 1_000_000
 PIECE_BYTES = 65_536
 _PERIOD_BYTES = 1_000_003  # a prime: a piece that is lost, repeated or misplaced changes the digest
 _CONTENT = random.Random(0).randbytes(_PERIOD_BYTES) * 2

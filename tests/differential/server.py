@@ -47,7 +47,8 @@ class Connection:
     """Serves `/KIND/KEY?ANSWER`; any other path gets a small response."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        self._reader, self._writer = reader, writer
+        self._reader = reader
+        self._writer = writer
         self._port = str(writer.get_extra_info("sockname")[1])
 
     async def serve(self) -> None:
@@ -112,7 +113,8 @@ class Connection:
         )
 
     async def _write_response(self, head: bytes, key: int, answer: Answer, *, ends: bool) -> None:
-        pace, chunked = wire.Pace(answer.write_bytes_per_s), answer.framing == Framing.CHUNKED
+        pace = wire.Pace(answer.write_bytes_per_s)
+        chunked = answer.framing == Framing.CHUNKED
         unsent = head
         for piece in content(response_key(key), answer.size_bytes, pace.piece_bytes):
             await wire.write(

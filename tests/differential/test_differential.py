@@ -27,7 +27,8 @@ EXCHANGE = Group(
     clients=2, method="POST", upload_bytes=100 * KB, answer=Answer(size_bytes=100 * KB)
 )
 CHUNKED_ANSWER = replace(EXCHANGE.answer, framing=Framing.CHUNKED)
-GOOD, BAD = Outcome(200), Outcome(502)
+GOOD = Outcome(200)
+BAD = Outcome(502)
 
 
 def test_a_seed_always_gives_the_same_scenario():
@@ -51,7 +52,11 @@ def test_scenarios_reach_their_limits_and_have_every_kind_of_client():
     assert max(group.upload_bytes for group in GROUPS) == BODY_MAX_BYTES
     assert max(group.answer.size_bytes for group in GROUPS) == BODY_MAX_BYTES
     assert {group.cancel for group in GROUPS} == set(Cancel)
-    combinations = {(one.route, group.kind, group.tls) for one in SCENARIOS for group in one.groups}
+    combinations = {
+        (scenario.route, group.kind, group.tls)
+        for scenario in SCENARIOS
+        for group in scenario.groups
+    }
     assert len(combinations) == len(Route) * len(Kind) * 2
 
 
@@ -93,10 +98,8 @@ async def failures_through_relay(tmp_path, group: Group, damaged: str) -> list[s
             copy(reader, to_server[1], "request"), copy(to_server[0], writer, "response")
         )
 
-    site, scenario = (
-        Site(tmp_path, Addresses(IPv4Network("127.0.0.0/15"))),
-        Scenario("", Route.DIRECT, (group,)),
-    )
+    site = Site(tmp_path, Addresses(IPv4Network("127.0.0.0/15")))
+    scenario = Scenario("", Route.DIRECT, (group,))
     before = asyncio.all_tasks()
     async with (
         await asyncio.start_server(
@@ -111,7 +114,7 @@ async def failures_through_relay(tmp_path, group: Group, damaged: str) -> list[s
 
 
 @pytest.mark.parametrize(
-    ("group", "damaged", "what"),
+    ("group", "damaged", "part"),
     [
         (EXCHANGE, "request", "the server got another request"),
         (replace(EXCHANGE, framing=Framing.CHUNKED), "request", "the server got another request"),
@@ -120,6 +123,6 @@ async def failures_through_relay(tmp_path, group: Group, damaged: str) -> list[s
         (Group(2, kind=Kind.WEBSOCKET, upload_bytes=100 * KB), "request", "another body"),
     ],
 )
-async def test_one_wrong_byte_is_noticed(tmp_path, group, damaged, what):
+async def test_one_wrong_byte_is_noticed(tmp_path, group, damaged, part):
     assert await failures_through_relay(tmp_path, group, "") == []
-    assert await failures_through_relay(tmp_path, group, damaged) == [f"gslb, group 0: 2 × {what}"]
+    assert await failures_through_relay(tmp_path, group, damaged) == [f"gslb, group 0: 2 × {part}"]

@@ -14,7 +14,8 @@ from collections.abc import AsyncIterator, Iterable
 from tests.differential.scenario import PIECE_BYTES
 
 LAST_CHUNK = b"0\r\n\r\n"
-WEBSOCKET_BINARY, WEBSOCKET_CLOSE = 0x2, 0x8
+WEBSOCKET_BINARY = 0x2
+WEBSOCKET_CLOSE = 0x8
 _WEBSOCKET_GUID = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11"
 _STEPS_PER_S = 5  # of a slow reader or writer
 
@@ -30,8 +31,10 @@ class Pace:
     """Keeps a reader or a writer at a rate; 0 is no limit."""
 
     def __init__(self, bytes_per_s: int, for_s: float = 0) -> None:
-        self._bytes_per_s, self._for_s = bytes_per_s, for_s
-        self._started_s, self._done_bytes = 0.0, 0
+        self._bytes_per_s = bytes_per_s
+        self._for_s = for_s
+        self._started_s = 0.0
+        self._done_bytes = 0
         self.piece_bytes = (
             min(max(1, bytes_per_s // _STEPS_PER_S), PIECE_BYTES) if bytes_per_s else PIECE_BYTES
         )
@@ -44,7 +47,8 @@ class Pace:
         self._started_s = self._started_s or now
         self._done_bytes += size_bytes
         if self._for_s and now - self._started_s > self._for_s:
-            self._bytes_per_s, self.piece_bytes = 0, PIECE_BYTES
+            self._bytes_per_s = 0
+            self.piece_bytes = PIECE_BYTES
         elif (pause_s := self._started_s + self._done_bytes / self._bytes_per_s - now) > 0:
             await asyncio.sleep(pause_s)
 
@@ -116,7 +120,8 @@ def websocket_accept(key: str) -> str:
 
 def encode_frame(opcode: int, payload: bytes, *, masked: bool) -> bytes:
     """A WebSocket frame. The masking key is zero, which is valid and costs no time."""
-    size, mask_bit = len(payload), 0x80 if masked else 0
+    size = len(payload)
+    mask_bit = 0x80 if masked else 0
     if size < 126:
         length = bytes([mask_bit | size])
     elif size < 65_536:

@@ -69,33 +69,33 @@ def rate_of(
     return max(RATE_MIN, min(reached.values()) / 2)
 
 
-def compare(asked: argparse.Namespace) -> int:
+def compare(args: argparse.Namespace) -> int:
     """Plays the situations before all balancers; prints the table and returns the exit code."""
     groups = []
-    for key in asked.only:
-        situation, runs = (
-            replace(SITUATIONS[key], protocols=asked.protocols),
-            {name: [] for name in asked.balancers},
-        )
-        rate = 0.0 if situation.max_connections else asked.rate
+    for key in args.only:
+        situation = replace(SITUATIONS[key], protocols=args.protocols)
+        runs = {name: [] for name in args.balancers}
+        rate = 0.0 if situation.max_connections else args.rate
         if rate is None:
             rate = rate_of(
-                tuple(asked.balancers), situation.clients, situation.latency_s, asked.protocols
+                tuple(args.balancers), situation.clients, situation.latency_s, args.protocols
             )
-        for number in range(1, asked.runs + 1):
+        for number in range(1, args.runs + 1):
             speed = f"{rate:,.0f} requests a second" if rate else "as fast as it can"
-            say(f"{key}, {speed}, run {number} of {asked.runs}")
+            say(f"{key}, {speed}, run {number} of {args.runs}")
             for name, results in runs.items():
                 if (key, name) not in LACKING:
-                    results.append(play(START[name], situation, rate, asked.seconds))
+                    results.append(play(START[name], situation, rate, args.seconds))
         groups.append([Row(situation, name, tuple(results)) for name, results in runs.items()])
-    sys.stdout.write((report.as_json(groups) if asked.json else report.as_markdown(groups)) + "\n")
+    sys.stdout.write((report.as_json(groups) if args.json else report.as_markdown(groups)) + "\n")
     ours = [run for rows in groups for row in rows if row.balancer == "gslb" for run in row.runs]
-    wrong = any(run.get_failures or run.posts_repeated or run.posts_lost_late for run in ours)
-    return int(wrong or any(report.worse(rows) for rows in groups if rows[0].balancer == "gslb"))
+    has_failed = any(run.get_failures or run.posts_repeated or run.posts_lost_late for run in ours)
+    return int(
+        has_failed or any(report.worse(rows) for rows in groups if rows[0].balancer == "gslb")
+    )
 
 
-def pairwise(asked: argparse.Namespace) -> int:
+def pairwise(args: argparse.Namespace) -> int:
     """300,000 requests to gslb in all, one of ten a POST; prints what failed and returns the exit code."""
     rows = combinations((12, 64, 1_000), tuple(ALGORITHMS.known()), (True, False), FAULTS)
     total: list[Result] = []
@@ -104,9 +104,9 @@ def pairwise(asked: argparse.Namespace) -> int:
             f"{fault}, {clients:,} clients, {algorithm}, {'with' if health else 'without'} health"
         )
         situation = Situation(
-            name, clients, fault, algorithm, post_each=10, protocols=asked.protocols
+            name, clients, fault, algorithm, post_each=10, protocols=args.protocols
         )
-        rate = asked.rate or rate_of(("gslb",), clients, situation.latency_s, asked.protocols)
+        rate = args.rate or rate_of(("gslb",), clients, situation.latency_s, args.protocols)
         seconds = PAIRWISE_REQUESTS / len(rows) / rate
         result = play(functools.partial(start_gslb, health=health), situation, rate, seconds)
         total.append(result)
@@ -117,8 +117,9 @@ def pairwise(asked: argparse.Namespace) -> int:
             sys.stdout.write(
                 f"{name}: {result.reasons}, {result.posts_repeated} POSTs came twice\n"
             )
-    gets, late, twice = (sum(getattr(one, key) for one in total) for key in CRITERIA)
-    requests, posts = sum(one.requests for one in total), sum(one.failures for one in total) - gets
+    gets, late, twice = (sum(getattr(counts, key) for counts in total) for key in CRITERIA)
+    requests = sum(counts.requests for counts in total)
+    posts = sum(counts.failures for counts in total) - gets
     sys.stdout.write(
         f"{len(rows)} combinations, {requests:,} requests: {gets} GETs failed, {posts - late} POSTs that were in "
         f"flight at the fault and {late} later ones; {twice} came to servers twice\n"
@@ -155,23 +156,23 @@ def parsed() -> argparse.Namespace:
     parser.add_argument(
         "--http2-servers", action="store_true", help="servers speak HTTP/2; nginx is left out"
     )
-    asked = parser.parse_args()
-    asked.protocols = Protocols(asked.http2, asked.http2_servers)
-    for option, known in (("only", SITUATIONS), ("balancers", START)):
-        chosen = getattr(asked, option).split(",")
-        if unknown := set(chosen) - known.keys():
-            parser.error(f"unknown: {', '.join(sorted(unknown))}; known: {', '.join(known)}")
-        setattr(asked, option, chosen)
-    if asked.http2_servers:  # its proxy speaks only HTTP/1.1 to servers
-        asked.balancers = [name for name in asked.balancers if name != "nginx"]
-        if not asked.balancers:
+    args = parser.parse_args()
+    args.protocols = Protocols(args.http2, args.http2_servers)
+    for option, choices in (("only", SITUATIONS), ("balancers", START)):
+        chosen = getattr(args, option).split(",")
+        if unknown := set(chosen) - choices.keys():
+            parser.error(f"unknown: {', '.join(sorted(unknown))}; known: {', '.join(choices)}")
+        setattr(args, option, chosen)
+    if args.http2_servers:  # its proxy speaks only HTTP/1.1 to servers
+        args.balancers = [name for name in args.balancers if name != "nginx"]
+        if not args.balancers:
             parser.error("nginx can't do --http2-servers")
-    return asked
+    return args
 
 
 def main() -> int:
     """Runs, prints, and returns the exit code."""
-    asked = parsed()
+    args = parsed()
     # what was started is ended
     signal.signal(signal.SIGTERM, lambda number, frame: sys.exit(128 + number))
     os.environ["PATH"] += ":/usr/sbin:/sbin"
@@ -184,7 +185,7 @@ def main() -> int:
         os.sched_setaffinity(0, {LOAD_CORE})  # the balancers have the other one
     started = time.monotonic()
     try:
-        return pairwise(asked) if asked.pairwise else compare(asked)
+        return pairwise(args) if args.pairwise else compare(args)
     except NotMeasuredError as error:
         say(str(error))
         return 2

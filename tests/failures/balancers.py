@@ -99,8 +99,9 @@ def start_haproxy(
 ) -> int:
     port = free_port()
     listed = "\n  ".join(
-        f"server s{one.port} 127.0.0.1:{one.port} weight {one.weight} maxconn {one.max_connections}"
-        for one in servers
+        f"server s{server.port} 127.0.0.1:{server.port} "
+        f"weight {server.weight} maxconn {server.max_connections}"
+        for server in servers
     )
     workers, cores = _cores(servers)
     values = {
@@ -132,11 +133,13 @@ def start_gslb(
     health: bool = True,
 ) -> int:
     """With `health: false` no server is checked."""
-    port, admin = free_port(), free_port()
+    port = free_port()
+    admin = free_port()
     listed = "\n        ".join(
-        f"- {{id: web-{one.port}, host: 127.0.0.1, port: {one.port}, weight: {one.weight}, "
-        f"max_connections: {one.max_connections}}}"
-        for one in servers
+        f"- {{id: web-{server.port}, host: 127.0.0.1, port: {server.port}, "
+        f"weight: {server.weight}, "
+        f"max_connections: {server.max_connections}}}"
+        for server in servers
     )
     workers, cores = _cores(servers)
     values = {

@@ -51,7 +51,8 @@ class _Client(asyncio.Protocol):
     """One client with its connection."""
 
     def __init__(self, load: Load, number: int) -> None:
-        self._load, self._number = load, number
+        self._load = load
+        self._number = number
         self._transport: asyncio.Transport | None = None
         self._received = b""
         self._sent_at = 0.0
@@ -82,7 +83,8 @@ class _Client(asyncio.Protocol):
         self._next()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        self._transport, self._received = None, b""
+        self._transport = None
+        self._received = b""
         if self._now is not None:
             self._end("closed")
         if not self._load.over:
@@ -114,7 +116,9 @@ class _Client(asyncio.Protocol):
     def _end(self, failure: str) -> None:
         """The request is over."""
         assert self._now is not None
-        (request, due), self._now, self._received = self._now, None, b""
+        (request, due) = self._now
+        self._now = None
+        self._received = b""
         self._load.ended(self._number, request, due, self._sent_at, failure)
 
     def give_up(self) -> None:
@@ -127,7 +131,9 @@ class _Http2Client:
     """One client on a connection that it shares."""
 
     def __init__(self, load: Load, number: int, channel: Channel) -> None:
-        self._load, self._number, self._channel = load, number, channel
+        self._load = load
+        self._number = number
+        self._channel = channel
         self._waiting: deque[tuple[int, float]] = deque()  # the first one is being served
         self._sent_at = 0.0
         self.connect = channel.connect
@@ -138,7 +144,8 @@ class _Http2Client:
             self._load.start(self._ask(request))
 
     async def _ask(self, request: int) -> None:
-        self._sent_at, body = time.monotonic(), b"%d" % request * self._load.is_post(request)
+        self._sent_at = time.monotonic()
+        body = b"%d" % request * self._load.is_post(request)
         method, fields = ("POST", [("content-length", str(len(body)))]) if body else ("GET", [])
         try:
             response = await self._channel.request(
@@ -177,7 +184,10 @@ class Load:
         *,
         http2: bool = False,
     ) -> None:
-        self.port, self._rate, self._seconds, self._post_each = port, rate, seconds, post_each
+        self.port = port
+        self._rate = rate
+        self._seconds = seconds
+        self._post_each = post_each
         self._tasks: set[asyncio.Task[None]] = set()
         self._begun = self._ended_at = 0.0
         self.over = False
@@ -237,17 +247,20 @@ class Load:
         if not self._rate:
             for client in range(len(self._clients)):
                 self._send(client, begun)
-        now, end = begun, begun + self._seconds
+        now = begun
+        end = begun + self._seconds
         while now < end:
             now = min(time.monotonic(), end)
             if fault and now >= begun + fault_at_s and sum(self.outcome.served) >= BEFORE_FAULT:
                 fault()
-                fault, self.outcome.fault_at = None, time.monotonic() - begun
+                fault = None
+                self.outcome.fault_at = time.monotonic() - begun
             while self._rate and (due := begun + self.outcome.requests / self._rate) <= now:
                 self._send(self.outcome.requests % len(self._clients), due)
             await asyncio.sleep(TICK_S)
         self.over = True
-        outcome, self._ended_at = self.outcome, time.monotonic()
+        outcome = self.outcome
+        self._ended_at = time.monotonic()
         while sum(outcome.served) + len(outcome.failures) < outcome.requests:
             if time.monotonic() > self._ended_at + STALL_S:
                 break

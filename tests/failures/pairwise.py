@@ -14,10 +14,16 @@ def _pairs(combination: Combination) -> set[tuple[tuple[int, object], ...]]:
 
 def combinations(*options: Sequence[object]) -> list[Combination]:
     """Greedy: the next one is always that with the most pairs that are missing."""
-    every = {combination: _pairs(combination) for combination in itertools.product(*options)}
-    missing, chosen = set().union(*every.values()), []
+    pairs_by_combination = {
+        combination: _pairs(combination) for combination in itertools.product(*options)
+    }
+    missing = set().union(*pairs_by_combination.values())
+    chosen = []
     while missing:
-        best = max(every, key=lambda combination: len(every[combination] & missing))
+        best = max(
+            pairs_by_combination,
+            key=lambda combination: len(pairs_by_combination[combination] & missing),
+        )
         chosen.append(best)
-        missing -= every.pop(best)
+        missing -= pairs_by_combination.pop(best)
     return chosen

@@ -45,8 +45,9 @@ class Row:
 
     def failures(self) -> str:
         """The median, and the most where that is another number."""
-        middle, most = self.median("failures"), max(run.failures for run in self.runs)
-        return f"{middle:,.0f}" + (f" (max {most:,})" if most != middle else "")
+        middle = self.median("failures")
+        maximum = max(run.failures for run in self.runs)
+        return f"{middle:,.0f}" + (f" (max {maximum:,})" if maximum != middle else "")
 
     def shares(self) -> str:
         """Of each server; if there are many, of all servers of each weight."""
@@ -89,14 +90,15 @@ class Row:
 
 def worse(rows: list[Row]) -> list[str]:
     """The figures of gslb, the first row, that are worse than the better one of the others."""
-    ours, others = rows[0], [row for row in rows[1:] if row.runs]
+    ours = rows[0]
+    others = [row for row in rows[1:] if row.runs]
     if not others:
         return []
     best = {figure: min(row.median(figure) for row in others) for figure in SLACK}
     return [
         figure
-        for figure, one in best.items()
-        if ours.median(figure) > max(one * RATIO_MAX, one + SLACK[figure])
+        for figure, best_value in best.items()
+        if ours.median(figure) > max(best_value * RATIO_MAX, best_value + SLACK[figure])
     ]
 
 

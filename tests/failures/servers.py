@@ -35,7 +35,8 @@ class _Connection(asyncio.Protocol):
     """One connection of a balancer: one request at a time, unless it begins as HTTP/2 does."""
 
     def __init__(self, server: Server, cell: int) -> None:
-        self._server, self._cell = server, cell
+        self._server = server
+        self._cell = cell
         self._received = b""
         self._h2: H2Connection | None = None
         # the method and the body of each open stream
@@ -76,10 +77,8 @@ class _Connection(asyncio.Protocol):
     def _frames_received(self, h2: H2Connection, data: bytes) -> None:
         for event in h2.receive_data(data):
             if isinstance(event, RequestReceived):
-                self.idle, self._requests[event.stream_id] = (
-                    False,
-                    (dict(event.headers)[b":method"], bytearray()),
-                )
+                self.idle = False
+                self._requests[event.stream_id] = (dict(event.headers)[b":method"], bytearray())
             elif isinstance(event, DataReceived):
                 self._requests[event.stream_id][1].extend(event.data)
                 h2.acknowledge_received_data(event.flow_controlled_length, event.stream_id)
@@ -150,9 +149,9 @@ class Server:
     # In the process
 
     def count(self, cell: int, head: bytes, body: bytes, *, is_stream: bool = False) -> None:
-        for one in (cell, len(self.ports)) if is_stream else (cell,):
-            (count,) = CELL.unpack_from(self._cells, one * CELL.size)
-            CELL.pack_into(self._cells, one * CELL.size, count + 1)
+        for index in (cell, len(self.ports)) if is_stream else (cell,):
+            (count,) = CELL.unpack_from(self._cells, index * CELL.size)
+            CELL.pack_into(self._cells, index * CELL.size, count + 1)
         if head.startswith(b"POST"):
             os.write(self._log, body + b"\n")
 

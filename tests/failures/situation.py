@@ -90,13 +90,13 @@ def play(start: Start, situation: Situation, rate: float, seconds: float) -> Res
             load.run(running[-1].kill if situation.fault == "kill" else None, FAULT_AT_S)
         )
         counts = functools.reduce(
-            lambda one, other: one | other, (server.counts for server in running)
+            lambda left, right: left | right, (server.counts for server in running)
         )
         answered = sum(counts.values()) or 1
-        shares = tuple(counts.get(one, 0) / answered for one in ports)
+        shares = tuple(counts.get(port, 0) / answered for port in ports)
         reasons: dict[str, int] = {}
-        for is_post, _, _, how in outcome.failures:
-            key = f"{'POST' if is_post else 'GET'} {how}"
+        for is_post, _, _, reason in outcome.failures:
+            key = f"{'POST' if is_post else 'GET'} {reason}"
             reasons[key] = reasons.get(key, 0) + 1
         return Result(
             requests=outcome.requests,

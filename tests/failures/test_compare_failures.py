@@ -62,9 +62,9 @@ def test_pairwise_combinations_hold_every_pair():
     options = (1, 2, 3), "abcd", (True, False)
     chosen = combinations(*options)
     assert len(chosen) < 3 * 4 * 2
-    for one, other in pairs_of(range(3), 2):
-        assert {(row[one], row[other]) for row in chosen} == set(
-            product(options[one], options[other])
+    for first, second in pairs_of(range(3), 2):
+        assert {(row[first], row[second]) for row in chosen} == set(
+            product(options[first], options[second])
         )
 
 

@@ -30,7 +30,7 @@ def yaml(path):
 
 
 def yaml_all(text):
-    return [one for one in YAML(typ="safe", pure=True).load_all(text) if one]
+    return [document for document in YAML(typ="safe", pure=True).load_all(text) if document]
 
 
 def config_of(name, tmp_path):
@@ -55,12 +55,16 @@ def environment_of(name):
             key: re.sub(r"\$\{(\w+)[^}]*\}", lambda match: SECRETS[match[1]], text)
             for key, text in given.items()
         }
-    (edge,) = (one for one in of_kind("StatefulSet") if one["metadata"]["name"] == "edge")
-    found = dict(SECRETS)
-    for one in edge["spec"]["template"]["spec"]["containers"][0]["env"]:
-        if "value" in one:
-            found[one["name"]] = re.sub(r"\$\((\w+)\)", lambda match: found[match[1]], one["value"])
-    return found
+    (edge,) = (
+        manifest for manifest in of_kind("StatefulSet") if manifest["metadata"]["name"] == "edge"
+    )
+    variables = dict(SECRETS)
+    for variable in edge["spec"]["template"]["spec"]["containers"][0]["env"]:
+        if "value" in variable:
+            variables[variable["name"]] = re.sub(
+                r"\$\((\w+)\)", lambda match: variables[match[1]], variable["value"]
+            )
+    return variables
 
 
 # systemd
@@ -71,10 +75,10 @@ NODE_UNITS = [unit for unit in UNITS if "@" in unit.name]
 
 def here(unit, tmp_path):
     """The unit with a gslb that is on this machine: `verify` looks whether the program is there."""
-    made = tmp_path / unit.name
+    copy = tmp_path / unit.name
     program = Path(sys.executable).with_name("gslb")
-    made.write_text(unit.read_text().replace("/opt/gslb/bin/gslb", str(program)))
-    return made
+    copy.write_text(unit.read_text().replace("/opt/gslb/bin/gslb", str(program)))
+    return copy
 
 
 @pytest.mark.needs("systemd-analyze")
@@ -154,7 +158,9 @@ def ignored(path):
         if not pattern or pattern.startswith("#"):
             continue
         parents = (path, *list(map(str, Path(path).parents))[:-1])
-        if any(fnmatch.fnmatch(one, pattern.lstrip("!").removeprefix("**/")) for one in parents):
+        if any(
+            fnmatch.fnmatch(parent, pattern.lstrip("!").removeprefix("**/")) for parent in parents
+        ):
             out = not pattern.startswith("!")
     return out
 
@@ -189,8 +195,8 @@ def test_images_have_a_version():
         COMPOSE.read_text(),
         *(path.read_text() for path in KUBERNETES.glob("*.yaml")),
     ]
-    found = r"^(?:ARG PYTHON=|\s*(?:- )?image: (?:\$\{GSLB_IMAGE:-)?)([^\s}]+)"
-    images = {name for text in texts for name in re.findall(found, text, re.MULTILINE)}
+    image_pattern = r"^(?:ARG PYTHON=|\s*(?:- )?image: (?:\$\{GSLB_IMAGE:-)?)([^\s}]+)"
+    images = {name for text in texts for name in re.findall(image_pattern, text, re.MULTILINE)}
     assert {name.split(":")[0] for name in images} == {"gslb", "python", "redis"}
     assert [
         name for name in images - {"gslb"} if not re.search(r":\d+\.\d+\.\d+-|@sha256:", name)
@@ -220,13 +226,13 @@ def test_compose_and_its_configuration_agree(tmp_path):
     services = yaml(COMPOSE)["services"]
     config = config_of("compose", tmp_path)
     plan = compile_plan(config, generation=1, region=None, geo=None)
-    at = {name: one["networks"]["gslb"]["ipv4_address"] for name, one in services.items()}
+    at = {name: service["networks"]["gslb"]["ipv4_address"] for name, service in services.items()}
     subnet = ipaddress.ip_network(yaml(COMPOSE)["networks"]["gslb"]["ipam"]["config"][0]["subnet"])
     assert all(ipaddress.ip_address(address) in subnet for address in at.values())
     assert len(set(at.values())) == len(at)
 
     assert {
-        one for server in config.zones["example.com"].nameservers.values() for one in server
+        address for server in config.zones["example.com"].nameservers.values() for address in server
     } == {at["edge-1"]}
     assert sorted(config.state.redis) == sorted(
         f"redis://:{SECRETS['REDIS_PASSWORD']}@{at[f'redis-{name}']}:6379/0"
@@ -247,12 +253,16 @@ def test_compose_and_its_configuration_agree(tmp_path):
 
     edge = config.edge
     inside = {port(edge.dns.listen[0]), port(edge.frontdoor.listen[0].address)}
-    assert {int(one.split(":")[2].split("/")[0]) for one in services["edge-1"]["ports"]} == inside
-    assert {one.split("/")[1] for one in services["edge-1"]["ports"] if ":53/" in one} == {
+    assert {
+        int(mapping.split(":")[2].split("/")[0]) for mapping in services["edge-1"]["ports"]
+    } == inside
+    assert {
+        mapping.split("/")[1] for mapping in services["edge-1"]["ports"] if ":53/" in mapping
+    } == {
         "udp",
         "tcp",
     }
-    assert all(one.startswith("127.0.0.1:") for one in services["edge-1"]["ports"])
+    assert all(mapping.startswith("127.0.0.1:") for mapping in services["edge-1"]["ports"])
 
 
 def test_compose_keeps_state_and_rights_small():
@@ -277,11 +287,11 @@ KUBERNETES = DEPLOY / "kubernetes"
 def manifests():
     """The objects in the files that Kustomize reads."""
     names = yaml(KUBERNETES / "kustomization.yaml")["resources"]
-    return [one for name in names for one in yaml_all((KUBERNETES / name).read_text())]
+    return [manifest for name in names for manifest in yaml_all((KUBERNETES / name).read_text())]
 
 
 def of_kind(*kinds):
-    return [one for one in manifests() if one["kind"] in kinds]
+    return [manifest for manifest in manifests() if manifest["kind"] in kinds]
 
 
 @pytest.mark.needs("kubectl")
@@ -289,10 +299,10 @@ def test_kustomize_builds_every_object():
     done = subprocess.run(
         ["kubectl", "kustomize", KUBERNETES], capture_output=True, text=True, check=True
     )
-    built = {(one["kind"], one["metadata"]["name"]) for one in yaml_all(done.stdout)}
-    assert built == {(one["kind"], one["metadata"]["name"]) for one in manifests()} | {
-        ("ConfigMap", "gslb-config")
-    }
+    built = {(manifest["kind"], manifest["metadata"]["name"]) for manifest in yaml_all(done.stdout)}
+    assert built == {
+        (manifest["kind"], manifest["metadata"]["name"]) for manifest in manifests()
+    } | {("ConfigMap", "gslb-config")}
 
 
 def test_kustomize_ships_every_file_of_the_configuration():
@@ -304,35 +314,35 @@ def test_kustomize_ships_every_file_of_the_configuration():
 
 def test_services_and_probes_name_ports_that_are_there():
     pods = {}
-    for one in of_kind("StatefulSet", "Deployment"):
-        template = one["spec"]["template"]
+    for manifest in of_kind("StatefulSet", "Deployment"):
+        template = manifest["spec"]["template"]
         labels = template["metadata"]["labels"]
-        assert one["spec"]["selector"]["matchLabels"].items() <= labels.items()
+        assert manifest["spec"]["selector"]["matchLabels"].items() <= labels.items()
         (container,) = template["spec"]["containers"]
         ports = {port["name"]: port for port in container["ports"]}
-        pods[one["metadata"]["name"]] = labels, ports
+        pods[manifest["metadata"]["name"]] = labels, ports
         for probe in ("startupProbe", "readinessProbe"):
-            how = container.get(probe, {"tcpSocket": {"port": next(iter(ports))}})
-            assert (how.get("httpGet") or how["tcpSocket"])["port"] in ports
+            probe_spec = container.get(probe, {"tcpSocket": {"port": next(iter(ports))}})
+            assert (probe_spec.get("httpGet") or probe_spec["tcpSocket"])["port"] in ports
         # the parent replaces what hangs; a stalled control harms nobody
         assert "livenessProbe" not in container
         assert template["spec"]["securityContext"]["runAsNonRoot"] is True
         assert container["securityContext"]["capabilities"] == {"drop": ["ALL"]}
-    for one in of_kind("Service"):
+    for manifest in of_kind("Service"):
         chosen = [
             ports
             for labels, ports in pods.values()
-            if one["spec"]["selector"].items() <= labels.items()
+            if manifest["spec"]["selector"].items() <= labels.items()
         ]
-        assert len(chosen) == 1, one["metadata"]["name"]
-        for wanted in one["spec"]["ports"]:
+        assert len(chosen) == 1, manifest["metadata"]["name"]
+        for wanted in manifest["spec"]["ports"]:
             target = chosen[0][wanted["targetPort"]]
             assert target.get("protocol", "TCP") == wanted.get("protocol", "TCP")
 
 
 def test_kubernetes_and_its_configuration_agree(tmp_path):
     config = config_of("kubernetes", tmp_path)
-    sets = {one["metadata"]["name"]: one["spec"] for one in of_kind("StatefulSet")}
+    sets = {manifest["metadata"]["name"]: manifest["spec"] for manifest in of_kind("StatefulSet")}
     ports = {
         name: {
             port["name"]: port["containerPort"]
@@ -342,11 +352,9 @@ def test_kubernetes_and_its_configuration_agree(tmp_path):
     }
     assert set(config.edges) == {f"edge-{number}" for number in range(sets["edge"]["replicas"])}
     edge = config.edge
-    dns, front, admin = (
-        port(edge.dns.listen[0]),
-        port(edge.frontdoor.listen[0].address),
-        port(edge.admin.listen),
-    )
+    dns = port(edge.dns.listen[0])
+    front = port(edge.frontdoor.listen[0].address)
+    admin = port(edge.admin.listen)
     assert ports["edge"] == {"dns-udp": dns, "dns-tcp": dns, "http": front, "admin": admin}
     regions = sets.keys() - {"edge"}
     assert regions
@@ -359,7 +367,7 @@ def test_kubernetes_and_its_configuration_agree(tmp_path):
         assert ["region", "--name", name] == sets[name]["template"]["spec"]["containers"][0][
             "args"
         ][:3]
-    hosts = {one["metadata"]["name"] for one in of_kind("Service")}
+    hosts = {manifest["metadata"]["name"] for manifest in of_kind("Service")}
     assert all(
         re.fullmatch(r"redis://:p{64}@([\w-]+):6379/0", url)[1] in hosts
         for url in config.state.redis
@@ -381,8 +389,10 @@ def test_only_nodes_with_the_password_reach_redis(tmp_path):
     (policy,) = of_kind("NetworkPolicy")
     assert policy["spec"]["podSelector"]["matchLabels"].items() <= pod["metadata"]["labels"].items()
     (rule,) = policy["spec"]["ingress"]
-    (allowed,) = (one["podSelector"]["matchLabels"] for one in rule["from"])
-    nodes = [one["spec"]["template"]["metadata"]["labels"] for one in of_kind("StatefulSet")]
+    (allowed,) = (peer["podSelector"]["matchLabels"] for peer in rule["from"])
+    nodes = [
+        manifest["spec"]["template"]["metadata"]["labels"] for manifest in of_kind("StatefulSet")
+    ]
     assert all(allowed.items() <= labels.items() for labels in nodes)
 
 
@@ -401,7 +411,9 @@ def rules():
 def expressions():
     board = json.loads(BOARD.read_text())
     queries = [target["expr"] for panel in board["panels"] for target in panel.get("targets", ())]
-    variables = [one["query"] for one in board["templating"]["list"] if one["type"] == "query"]
+    variables = [
+        variable["query"] for variable in board["templating"]["list"] if variable["type"] == "query"
+    ]
     return [rule["expr"] for rule in rules()] + queries + variables
 
 
@@ -416,10 +428,10 @@ def metrics_in(expression):
 
 @pytest.mark.parametrize("expression", sorted(set(expressions())))
 def test_expressions_use_metrics_and_labels_that_are_defined(expression):
-    found = list(metrics_in(expression))
-    assert found
-    labels = {label for metric, _ in found for label in metric.labels} | GIVEN
-    for metric, matchers in found:
+    metrics = list(metrics_in(expression))
+    assert metrics
+    labels = {label for metric, _ in metrics for label in metric.labels} | GIVEN
+    for metric, matchers in metrics:
         for label, value in matchers:
             assert label in {*metric.labels, *GIVEN}, f"{metric.name} has no label {label}"
             last = metric.labels[-1:] == (label,)
@@ -435,14 +447,14 @@ def test_expressions_use_metrics_and_labels_that_are_defined(expression):
 )
 def test_an_alert_says_what_it_is_about(rule):
     assert rule["labels"]["severity"] in {"critical", "warning", "info"}
-    said = set(re.findall(r"\$labels\.(\w+)", rule["annotations"]["summary"]))
+    summary_labels = set(re.findall(r"\$labels\.(\w+)", rule["annotations"]["summary"]))
     groups = re.findall(r"by \(([^)]*)\)", rule["expr"])
     kept = (
         set(re.split(r",\s*", groups[0]))
         if groups
         else {*next(metrics_in(rule["expr"]))[0].labels, *GIVEN}
     )
-    assert said <= kept
+    assert summary_labels <= kept
 
 
 @pytest.mark.needs("promtool")

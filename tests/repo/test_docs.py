@@ -57,14 +57,14 @@ class Block:
 
 
 def blocks(*languages: str) -> list[Block]:
-    found = []
+    all_blocks = []
     for page in PAGES:
         text = page.read_text()
         for match in FENCE.finditer(text):
             line = text.count("\n", 0, match.start()) + 2
             where = f"{page.relative_to(ROOT)}:{line}"
-            found.append(Block(match[1], match[2], match[3], where))
-    return [block for block in found if block.language in languages]
+            all_blocks.append(Block(match[1], match[2], match[3], where))
+    return [block for block in all_blocks if block.language in languages]
 
 
 # Commands
@@ -78,17 +78,17 @@ def commands() -> Iterator[tuple[str, list[str]]]:
         for line in joined.splitlines():
             if prompted and not line.startswith("$ "):
                 continue  # what a command printed
-            words = shlex.split(line.removeprefix("$ "), comments=True)
-            for part in split(words):
+            args = shlex.split(line.removeprefix("$ "), comments=True)
+            for part in split(args):
                 yield block.where, part
 
 
-def split(words: list[str]) -> Iterator[list[str]]:
+def split(args: list[str]) -> Iterator[list[str]]:
     part: list[str] = []
-    each = iter([*words, "&&"])
-    for word in each:
+    remaining = iter([*args, "&&"])
+    for word in remaining:
         if re.fullmatch(r"[12&]?>>?", word):
-            next(each)  # the file that gets the output
+            next(remaining)  # the file that gets the output
         elif word in {"&&", "||", "|", ";", "&"}:
             yield from wanted(part)
             part = []
@@ -103,24 +103,22 @@ def wanted(part: list[str]) -> Iterator[list[str]]:
         yield [Path(part[0]).name, *part[1:]]
 
 
-def understood(words: list[str]) -> None:
+def understood(args: list[str]) -> None:
     """Click takes these words; the command is not run."""
     command: click.Command = cli
     context = click.Context(cli, info_name="gslb")
-    while isinstance(command, click.Group) and words and not words[0].startswith("-"):
-        found = command.get_command(context, words[0])
-        assert found is not None, f"no command {words[0]!r}"
-        command, context, words = (
-            found,
-            click.Context(found, parent=context, info_name=words[0]),
-            words[1:],
-        )
+    while isinstance(command, click.Group) and args and not args[0].startswith("-"):
+        subcommand = command.get_command(context, args[0])
+        assert subcommand is not None, f"no command {args[0]!r}"
+        command = subcommand
+        context = click.Context(subcommand, parent=context, info_name=args[0])
+        args = args[1:]
     with contextlib.suppress(click.exceptions.Exit):  # --help and --version print and end
-        command.make_context(context.info_name, list(words), parent=context.parent)
+        command.make_context(context.info_name, list(args), parent=context.parent)
 
 
-GSLB = sorted({(where, shlex.join(words[1:])) for where, words in commands() if words[0] == "gslb"})
-MAKE = sorted({(where, shlex.join(words[1:])) for where, words in commands() if words[0] == "make"})
+GSLB = sorted({(where, shlex.join(args[1:])) for where, args in commands() if args[0] == "gslb"})
+MAKE = sorted({(where, shlex.join(args[1:])) for where, args in commands() if args[0] == "make"})
 
 
 @pytest.mark.parametrize(("where", "line"), GSLB, ids=[f"{where} {line}" for where, line in GSLB])
@@ -134,8 +132,10 @@ def test_a_documented_command_exists(where: str, line: str) -> None:
 @pytest.mark.parametrize(("where", "line"), MAKE, ids=[f"{where} {line}" for where, line in MAKE])
 def test_a_documented_target_exists(where: str, line: str) -> None:
     targets = set(re.findall(r"^([a-z.-]+):", (ROOT / "Makefile").read_text(), re.MULTILINE))
-    named = {word for word in shlex.split(line) if "=" not in word and not word.startswith("-")}
-    assert named <= targets, where
+    named_targets = {
+        word for word in shlex.split(line) if "=" not in word and not word.startswith("-")
+    }
+    assert named_targets <= targets, where
 
 
 @pytest.mark.parametrize(
@@ -163,9 +163,9 @@ def test_each_problem_has_a_paragraph_and_the_commands_of_problems_exist() -> No
         for page in (ROOT / "gslb").rglob("*.py")
         if re.search(r"\bProblem\(", page.read_text())
     ]
-    found = {line for text in finders for line in re.findall(r'"gslb ([^"]+)"', text)}
-    assert len(found) > 5
-    for line in found:
+    lines = {line for text in finders for line in re.findall(r'"gslb ([^"]+)"', text)}
+    assert len(lines) > 5
+    for line in lines:
         understood(re.sub(r"\{[^}]*\}", "x", line).split())
 
 
@@ -269,7 +269,8 @@ def problems(folder: Path, file: str, content: str) -> list[str]:
 
 def as_part(folder: Path, text: str) -> list[str]:
     """The problems of a part where it fits best: none if it fits anywhere."""
-    part, best = YAML(typ="safe", pure=True).load(text), None
+    part = YAML(typ="safe", pure=True).load(text)
+    best = None
 
     def unknown_keys(home: tuple[str, tuple[str, ...]]) -> int:
         return len(part.keys() - reduce(getitem, home[1], plain(ROOT / "regions" / home[0])).keys())
@@ -278,11 +279,11 @@ def as_part(folder: Path, text: str) -> list[str]:
         nested = part
         for key in reversed(above):
             nested = {key: nested}
-        whole = merged(plain(ROOT / "regions" / file), nested)
-        found = problems(folder, file, json.dumps(whole, default=str))
-        if not found:
+        document = merged(plain(ROOT / "regions" / file), nested)
+        errors = problems(folder, file, json.dumps(document, default=str))
+        if not errors:
             return []
-        best = found if best is None or len(found) < len(best) else best
+        best = errors if best is None or len(errors) < len(best) else best
     return best or []
 
 
@@ -327,12 +328,12 @@ def test_a_wrong_part_would_be_noticed(text: str, accepted: bool, tmp_path: Path
 
 
 def links() -> list[tuple[Path, str]]:
-    found = []
+    all_links = []
     for page in PAGES:
         prose = FENCE.sub("", page.read_text())
         prose = re.sub(r"`[^`\n]*`", "", prose)
-        found += [(page, match[1]) for match in re.finditer(r"\[[^\]]*\]\(([^)\s]+)\)", prose)]
-    return [(page, target) for page, target in found if not re.match(r"[a-z]+:", target)]
+        all_links += [(page, match[1]) for match in re.finditer(r"\[[^\]]*\]\(([^)\s]+)\)", prose)]
+    return [(page, target) for page, target in all_links if not re.match(r"[a-z]+:", target)]
 
 
 @cache
@@ -353,32 +354,33 @@ def leads_somewhere(page: Path, target: str) -> bool:
 
 
 def test_a_link_leads_somewhere() -> None:
-    found = links()
-    assert len(found) > 300
+    all_links = links()
+    assert len(all_links) > 300
     assert [
         f"{page.relative_to(ROOT)}: {target}"
-        for page, target in found
+        for page, target in all_links
         if not leads_somewhere(page, target)
     ] == []
 
 
 def test_paths_in_the_prose_exist() -> None:
     """`tests/…`, `deploy/…`, `docs/…` and `.ci/…` in backticks, unless they hold a pattern or a placeholder."""
-    named = {
+    named_paths = {
         (page.relative_to(ROOT).as_posix(), match[1])
         for page in PAGES
         for match in re.finditer(r"`((?:tests|deploy|docs|\.ci|gslb)/[\w./-]+)`", page.read_text())
     }
-    assert sorted((page, path) for page, path in named if not (ROOT / path).exists()) == []
+    assert sorted((page, path) for page, path in named_paths if not (ROOT / path).exists()) == []
 
 
 def test_every_page_of_docs_is_reached_from_the_readme() -> None:
     """By one more click at most: the README links the list of all pages."""
-    readme, listing = ROOT / "README.md", ROOT / "docs/README.md"
-    found = [
+    readme = ROOT / "README.md"
+    listing = ROOT / "docs/README.md"
+    all_links = [
         (page, target.partition("#")[0]) for page, target in links() if page in {readme, listing}
     ]
-    linked = {(page.parent / target).resolve() for page, target in found}
+    linked = {(page.parent / target).resolve() for page, target in all_links}
     assert listing in linked
     assert [
         page.name for page in (ROOT / "docs").glob("*.md") if page.resolve() not in linked
@@ -396,10 +398,10 @@ def test_the_architecture_lists_the_packages_and_fits_on_three_screens() -> None
 
 def test_the_architecture_names_files_and_folders_that_exist() -> None:
     paths = {f"/{path.as_posix()}" for path in (ROOT / "gslb").rglob("*")}
-    named = re.findall(r"`([\w/]+\.py|[\w/]+/)`", ARCHITECTURE)
+    named_paths = re.findall(r"`([\w/]+\.py|[\w/]+/)`", ARCHITECTURE)
     missing = [
         name
-        for name in named
+        for name in named_paths
         if not (ROOT / name).exists()
         and not any(path.endswith(f"/{name.rstrip('/')}") for path in paths)
     ]

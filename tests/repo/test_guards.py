@@ -731,11 +731,11 @@ def copy(tmp_path_factory):
 @pytest.mark.timeout(120)
 def test_a_test_fails_without_it(copy, guard):
     file = copy / guard.file
-    whole = file.read_text()
+    original = file.read_text()
     try:
-        file.write_text(whole.replace(guard.text, guard.replacement))
+        file.write_text(original.replace(guard.text, guard.replacement))
         # Without the cache of byte code: a file may change twice within a second.
-        words = [
+        command = [
             sys.executable,
             "-B",
             "-m",
@@ -750,18 +750,18 @@ def test_a_test_fails_without_it(copy, guard):
             "1",
         ]
         done = subprocess.run(
-            [*words, *guard.tests.split()], cwd=copy, capture_output=True, text=True, check=False
+            [*command, *guard.tests.split()], cwd=copy, capture_output=True, text=True, check=False
         )
     finally:
-        file.write_text(whole)
+        file.write_text(original)
     assert done.returncode == 1, done.stdout[-2000:] + done.stderr[-2000:]
     assert "1 failed" in done.stdout, done.stdout[-2000:]
 
 
 @pytest.mark.parametrize("guard", GUARDS, ids=str)
 def test_the_code_has_each_guard_once(guard):
-    found = (ROOT / guard.file).read_text().count(guard.text)
-    assert found == 1, f"{guard.file} has it {found} times: {guard.text}"
+    count = (ROOT / guard.file).read_text().count(guard.text)
+    assert count == 1, f"{guard.file} has it {count} times: {guard.text}"
     assert all((ROOT / word).is_file() for word in guard.tests.split() if word.startswith("tests/"))
 
 

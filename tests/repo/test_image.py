@@ -48,7 +48,7 @@ def buildah():
 
 def base(buildah: list[str], folder: Path) -> str:
     """An image like python:3.11-slim, of this machine's release of Debian."""
-    sources = next(Path(one) for one in SOURCES if Path(one).exists())
+    sources = next(Path(source) for source in SOURCES if Path(source).exists())
     hook = f"--customize-hook=copy-in {CERTIFICATES} /etc/ssl/certs"
     run(
         "mmdebstrap",
@@ -93,10 +93,11 @@ def test_the_image_is_built_and_answers(buildah, tmp_path):
     ]
 
     shutil.copytree(ROOT / "regions", tmp_path / "regions")
-    main, port = tmp_path / "regions/gslb.yaml", free_port()
+    main = tmp_path / "regions/gslb.yaml"
+    port = free_port()
     text = main.read_text().replace("../data/gslb-geo.mmdb", "/opt/gslb/gslb-geo.mmdb")
-    for known, wanted in (("5300", port), ("8080", free_port()), ("9470", free_port())):
-        text = text.replace(f"127.0.0.1:{known}", f"127.0.0.1:{wanted}")
+    for default, wanted in (("5300", port), ("8080", free_port()), ("9470", free_port())):
+        text = text.replace(f"127.0.0.1:{default}", f"127.0.0.1:{wanted}")
     main.write_text(text)
     for path in (tmp_path, *tmp_path.rglob("*")):  # the image has a user of its own
         path.chmod(0o755 if path.is_dir() else 0o644)
@@ -105,7 +106,8 @@ def test_the_image_is_built_and_answers(buildah, tmp_path):
     options = ["--name", "edge-1", "--config", "/etc/gslb", "--state-directory", "/var/lib/gslb"]
     edge = subprocess.Popen([*inside, "gslb", "edge", *options], start_new_session=True)
     try:
-        server, berlin = ("127.0.0.1", port), "141.20.0.0/16"
+        server = ("127.0.0.1", port)
+        berlin = "141.20.0.0/16"
         until(
             lambda: query_dns(server, "www.example.com", "A", berlin)[0] == ["192.0.2.10"],
             60,

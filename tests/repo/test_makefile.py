@@ -79,11 +79,11 @@ def test_make_alone_lists_every_target() -> None:
 
 def test_every_target_is_phony_but_the_stamps() -> None:
     makefile = (ROOT / "Makefile").read_text()
-    made = set(re.findall(r"^([a-z.][\w./-]*):", makefile, re.MULTILINE)) - {
+    defined = set(re.findall(r"^([a-z.][\w./-]*):", makefile, re.MULTILINE)) - {
         ".NOTPARALLEL",
         ".PHONY",
     }
-    assert made == TARGETS | STAMPS
+    assert defined == TARGETS | STAMPS
     assert set(re.search(r"^\.PHONY: (.*)$", makefile, re.MULTILINE)[1].split()) == TARGETS
 
 

@@ -49,13 +49,13 @@ def unpacked(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
     return folder
 
 
-def python(unpacked: Path, where: Path, *words: str) -> subprocess.CompletedProcess[str]:
+def python(unpacked: Path, where: Path, *args: str) -> subprocess.CompletedProcess[str]:
     """Python with the unpacked wheel and the dependencies, but without the checkout's own `gslb`."""
     packages = sysconfig.get_path("purelib")
     # -S leaves out the .pth file of an editable install; the path lists what is left by hand
     start = f"import sys; sys.path[:0] = [{str(unpacked)!r}]; sys.path.append({packages!r}); "
     return subprocess.run(
-        [sys.executable, "-I", "-S", "-c", start + words[0], *words[1:]],
+        [sys.executable, "-I", "-S", "-c", start + args[0], *args[1:]],
         cwd=where,
         capture_output=True,
         text=True,
@@ -112,11 +112,11 @@ def test_the_wheel_finds_its_own_samples_from_any_folder(unpacked: Path, tmp_pat
 
 @pytest.mark.slow
 def test_the_shipped_sample_has_no_mistake(unpacked: Path, tmp_path: Path) -> None:
-    words = ["check", "--config", str(unpacked / "gslb/_shipped/regions")]
+    args = ["check", "--config", str(unpacked / "gslb/_shipped/regions")]
     done = python(
         unpacked,
         tmp_path,
-        f"import sys; sys.argv[1:] = {words}; from gslb.cli.main import main; main()",
+        f"import sys; sys.argv[1:] = {args}; from gslb.cli.main import main; main()",
     )
     assert done.returncode == 0, done.stdout + done.stderr
 
@@ -163,17 +163,17 @@ def locked(file: str) -> dict[str, tuple[str, bool]]:
 
 def test_the_lock_files_have_what_is_declared() -> None:
     extras = PROJECT["optional-dependencies"]
-    run, demo, every = (locked(f"requirements{kind}.txt") for kind in ("", "-demo", "-dev"))
-    assert run.items() <= demo.items() <= every.items()
+    run, demo, development = (locked(f"requirements{kind}.txt") for kind in ("", "-demo", "-dev"))
+    assert run.items() <= demo.items() <= development.items()
     assert "fakeredis" not in run
-    assert all(hashes for _, hashes in every.values())
-    for found, declared in (
+    assert all(hashes for _, hashes in development.values())
+    for pins, declared in (
         (run, PROJECT["dependencies"] + extras["build"]),
         (demo, extras["demo"]),
-        (every, [one for extra in extras.values() for one in extra]),
+        (development, [dependency for extra in extras.values() for dependency in extra]),
     ):
         for requirement in map(Requirement, declared):
-            version, _ = found.get(normal(requirement.name), ("", False))
+            version, _ = pins.get(normal(requirement.name), ("", False))
             assert version and version in requirement.specifier, f"{requirement}: run `make lock`"
 
 
@@ -195,7 +195,9 @@ def test_make_oldest_pins_each_package_to_its_lower_bound() -> None:
     pins = subprocess.run(
         shlex.split(command), cwd=ROOT, capture_output=True, text=True, check=True
     ).stdout.split()
-    extras = [one for extra in PROJECT["optional-dependencies"].values() for one in extra]
+    extras = [
+        dependency for extra in PROJECT["optional-dependencies"].values() for dependency in extra
+    ]
     unpinned = {
         package.name
         for package in map(Requirement, PROJECT["dependencies"] + extras)
@@ -213,7 +215,7 @@ def test_contributing_explains_each_dependency_and_no_other() -> None:
     cells = re.findall(r"^\| ([^|(]+)", table, re.MULTILINE)
     explained = {normal(name.strip()) for cell in cells for name in cell.split(",")}
     needed = PROJECT["dependencies"] + PROJECT["optional-dependencies"].get("demo", [])
-    assert explained == {normal(Requirement(one).name) for one in needed}
+    assert explained == {normal(Requirement(dependency).name) for dependency in needed}
 
 
 def test_the_lock_files_name_no_registry() -> None:

@@ -80,7 +80,7 @@ def attacks(reader: Reader) -> Iterator[Callable[[int], bytes]]:
     for seed in reader.seeds:
         ends = [match.end() for match in re.finditer(rb"[A-Za-z0-9]+|.", seed, re.DOTALL)]
         lines = [match.end() for match in re.finditer(rb"\n", seed)]
-        pieces = {(at, one) for at in (0, *ends) for one in REPEATED}
+        pieces = {(at, piece) for at in (0, *ends) for piece in REPEATED}
         pieces |= {
             (end, seed[start:end])
             for size in (1, 2)
@@ -105,8 +105,8 @@ def slow_input(reader: Reader) -> bytes | None:
         ):
             continue  # fast, or linear at first sight
         if grows_too_fast(make, read, reader.largest // 8):
-            found = make(reader.largest)
-            return found[:200] + b" ... " + found[-60:]
+            data = make(reader.largest)
+            return data[:200] + b" ... " + data[-60:]
     return None
 
 
@@ -121,7 +121,8 @@ def test_a_reader_takes_linear_time(name: str) -> None:
 @pytest.mark.parametrize("largest_s", [0.05, 0.5], ids=["fast machine", "slow machine"])
 def test_a_slow_reader_is_found(monkeypatch, power: int, is_slow: bool, largest_s: float) -> None:
     """The reader only counts its time: how a real one grows depends on the caches and the speed of the machine."""
-    largest, used_s = 65_536, 0.0
+    largest = 65_536
+    used_s = 0.0
 
     def read(data: bytes) -> None:
         nonlocal used_s
@@ -202,9 +203,9 @@ def parsers() -> Iterator[str]:
             ):
                 arguments = (*child.args.args, *child.args.kwonlyargs)
                 taken = {
-                    one.arg
-                    for one in arguments
-                    if one.annotation and "bytes" in ast.unparse(one.annotation)
+                    argument.arg
+                    for argument in arguments
+                    if argument.annotation and "bytes" in ast.unparse(argument.annotation)
                 }
                 if taken - BOUNDED:
                     yield f"{path}.{child.name}"
@@ -222,9 +223,9 @@ def driven() -> set[str]:
             called.add(f"{frame.f_globals.get('__name__')}.{frame.f_code.co_qualname}")
 
     for name, module in tuple(sys.modules.items()):
-        for one in vars(module).values() if name.startswith("gslb.") else ():
-            if isinstance(one, functools._lru_cache_wrapper):
-                one.cache_clear()  # else another test may have asked the same
+        for value in vars(module).values() if name.startswith("gslb.") else ():
+            if isinstance(value, functools._lru_cache_wrapper):
+                value.cache_clear()  # else another test may have asked the same
     before = sys.getprofile()
     sys.setprofile(note)
     try:
@@ -238,7 +239,7 @@ def driven() -> set[str]:
 
 def test_every_parser_is_driven() -> None:
     """A new one gets a line in READERS, or is called by a reader there; NOT_DRIVEN says why not."""
-    known = set(parsers())
-    assert len(known) > 50
-    assert known - driven() - NOT_DRIVEN.keys() == set()
-    assert NOT_DRIVEN.keys() - known == set()
+    existing = set(parsers())
+    assert len(existing) > 50
+    assert existing - driven() - NOT_DRIVEN.keys() == set()
+    assert NOT_DRIVEN.keys() - existing == set()

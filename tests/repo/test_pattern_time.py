@@ -92,12 +92,13 @@ def uses(module: str, tree: ast.Module) -> Iterator[Use]:
         if called not in METHODS | {"compile"}:
             continue
         further = [
-            value_of(one, module) for one in (*node.args[1:], *(one.value for one in node.keywords))
+            value_of(argument, module)
+            for argument in (*node.args[1:], *(keyword.value for keyword in node.keywords))
         ]
-        flags = sum(one for one in further if isinstance(one, re.RegexFlag))
+        flags = sum(value for value in further if isinstance(value, re.RegexFlag))
         pattern = re.compile(value_of(node.args[0], module), flags)
         methods = {called} if called != "compile" else methods_of(parent, module, tree)
-        for method in sorted({"finditer" if one in SEARCHING else one for one in methods}):
+        for method in sorted({"finditer" if method in SEARCHING else method for method in methods}):
             yield Use(f"{module}:{node.lineno}", pattern, method)
 
 
@@ -105,32 +106,33 @@ def methods_of(parent: ast.AST, module: str, own: ast.Module) -> set[str]:
     """The methods of a compiled pattern that are called; all of them if that can't be seen."""
     if isinstance(parent, ast.Attribute):
         return {parent.attr}
-    found = set()
+    methods = set()
     if isinstance(parent, ast.Assign):
         name = ast.unparse(parent.targets[0])
         others = (
             []
             if name.startswith("_")
-            else [one for one, text in SOURCES.items() if f"{name}." in text]
+            else [other for other, text in SOURCES.items() if f"{name}." in text]
         )
-        found = {
+        methods = {
             node.attr
-            for where in (own, *(tree(one) for one in others if one != module))
+            for where in (own, *(tree(other) for other in others if other != module))
             for node in ast.walk(where)
             if isinstance(node, ast.Attribute)
             and ast.unparse(node.value).rpartition(".")[2] == name
         } & METHODS
-    return found or {"finditer", "fullmatch"}
+    return methods or {"finditer", "fullmatch"}
 
 
 def slow_text(use: Use) -> str | None:
     """The attack, in words, for which the time of this pattern grows faster than the text."""
-    pattern, method = use.pattern, use.method
+    pattern = use.pattern
+    method = use.method
 
     def text(attack: tuple[str, str, str], size: int) -> Any:
         before, repeated, behind = attack
-        made = before + repeated * (size // len(repeated)) + behind
-        return made.encode("latin-1") if isinstance(pattern.pattern, bytes) else made
+        string = before + repeated * (size // len(repeated)) + behind
+        return string.encode("latin-1") if isinstance(pattern.pattern, bytes) else string
 
     def match(text: Any) -> None:
         if method == "finditer":
@@ -139,21 +141,22 @@ def slow_text(use: Use) -> str | None:
         else:
             getattr(pattern, method)(text)
 
-    def too_fast(attack: tuple[str, str, str], least: int = SHORT) -> bool:
-        return grows_too_fast(lambda size: text(attack, size), match, least)
+    def too_fast(attack: tuple[str, str, str], size_min: int = SHORT) -> bool:
+        return grows_too_fast(lambda size: text(attack, size), match, size_min)
 
-    words, times = "{!r} + {!r} * n + {!r}", []
+    template = "{!r} + {!r} * n + {!r}"
+    times = []
     for attack in attacks(pattern):
         short = text(attack, SHORT)
         times.append((cpu_s(lambda short=short: match(short)), attack))
         # `search` may not stop for a signal
         if times[-1][0] > VERY_SLOW_S and too_fast(attack, SHORT // 8):
-            return words.format(*attack)
+            return template.format(*attack)
         if times[-1][0] > 100 * SLOW_S:
             break
     for taken_s, attack in sorted(times, reverse=True)[:SUSPECTS]:
         if taken_s > SLOW_S and too_fast(attack):
-            return words.format(*attack)
+            return template.format(*attack)
     return None
 
 
@@ -197,13 +200,13 @@ def test_patterns_take_linear_time(module: str) -> None:
         (r'_X = re.compile("(?:[a-z]+[.])*[a-z]+@").search', "addresses"),
         (r'_X = re.compile("(.*,){20}P").match', "many stars"),
     ],
-    ids=lambda one: one if one[0].islower() else "",
+    ids=lambda value: value if value[0].islower() else "",
 )
 def test_slow_patterns_are_found(line: str, name: str) -> None:
     """The first four were ours."""
-    [*found] = uses("gslb.http.request", ast.parse(line))
-    assert found
-    assert any(slow_text(use) for use in found), name
+    [*pattern_uses] = uses("gslb.http.request", ast.parse(line))
+    assert pattern_uses
+    assert any(slow_text(use) for use in pattern_uses), name
 
 
 def test_a_pattern_of_a_user_is_found() -> None:

@@ -36,8 +36,8 @@ from gslb.cli.main import main
 """
 
 
-def on_macos(*words: str, program: str = "main()") -> subprocess.CompletedProcess[str]:
-    command = [sys.executable, "-c", AS_ON_MACOS + program, *words]
+def on_macos(*args: str, program: str = "main()") -> subprocess.CompletedProcess[str]:
+    command = [sys.executable, "-c", AS_ON_MACOS + program, *args]
     return subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
 
 
@@ -46,7 +46,7 @@ def test_nothing_is_used_that_some_builds_of_python_lack() -> None:
         Path(linux.__file__)
     }
     assert [
-        f"{file}: {found[0]}" for file in files for found in OPTIONAL.finditer(file.read_text())
+        f"{file}: {match[0]}" for file in files for match in OPTIONAL.finditer(file.read_text())
     ] == []
 
 

@@ -34,7 +34,7 @@ def test_slow():
 # The sample must not find this machine's programs in /usr/sbin.
 CONFTEST = "import os, tests.support.needs as needs\nneeds.FULL_PATH = os.environ['PATH']\n"
 WAYS = pytest.mark.parametrize(
-    "way", [(), ("-p", "xdist.plugin", "-n", "1")], ids=["alone", "xdist"]
+    "options", [(), ("-p", "xdist.plugin", "-n", "1")], ids=["alone", "xdist"]
 )
 
 
@@ -63,15 +63,15 @@ def run(tmp_path):
 
 
 @WAYS
-def test_the_basic_set_announces_the_others_before_it_runs(run, way):
+def test_the_basic_set_announces_the_others_before_it_runs(run, options):
     assert re.search(
-        r"(?s)\n3 more tests .*`make test-all`.*100%.*\n1 passed", run("--basic", *way)
+        r"(?s)\n3 more tests .*`make test-all`.*100%.*\n1 passed", run("--basic", *options)
     )
 
 
 @WAYS
-def test_what_is_missing_is_skipped_and_listed(run, way):
-    *_, count, install, closing = run(*way).splitlines()
+def test_what_is_missing_is_skipped_and_listed(run, options):
+    *_, count, install, closing = run(*options).splitlines()
     assert count.split() == ["1", "need", "knotd"]
     assert install.endswith("apt-get install knot")
     assert closing.startswith("3 passed, 1 skipped")
@@ -88,7 +88,7 @@ def test_no_test_looks_for_programs_or_root_by_itself():
     own_way = re.compile(
         r"skipif\(.*(which|geteuid)\(|[\"':]/(?:usr/s?bin|sbin)\b(?!/env)|[\"']/bin/([\w-]+)"
     )
-    found = [
+    matches = [
         f"{path.relative_to(ROOT)}: {match[0]}"
         for pattern in ("**/test_*.py", "**/conftest.py", "support/*.py")
         for path in (ROOT / "tests").glob(pattern)
@@ -96,4 +96,4 @@ def test_no_test_looks_for_programs_or_root_by_itself():
         for match in own_way.finditer(path.read_text())
         if match[2] not in {*BASIC_PROGRAMS, "kill"}  # a line of a systemd unit
     ]
-    assert found == []
+    assert matches == []

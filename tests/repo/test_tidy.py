@@ -150,11 +150,11 @@ def catches_all(node: ast.AST) -> bool:
     match node:
         case ast.ExceptHandler(type=kind, body=[*_, last]):
             broad = kind is None or any(
-                isinstance(one, ast.Name) and one.id in ALL_ERRORS for one in ast.walk(kind)
+                isinstance(child, ast.Name) and child.id in ALL_ERRORS for child in ast.walk(kind)
             )
             return broad and not (isinstance(last, ast.Raise) and last.exc is None)
         case ast.Call(func=ast.Name("suppress") | ast.Attribute(attr="suppress"), args=kinds):
-            return any(isinstance(one, ast.Name) and one.id in ALL_ERRORS for one in kinds)
+            return any(isinstance(child, ast.Name) and child.id in ALL_ERRORS for child in kinds)
     return False
 
 
@@ -201,7 +201,7 @@ def repeats_late(function: Function) -> bool:
         for node in ast.walk(function)
         if isinstance(node, ast.Call)
         and ast.unparse(node.func).endswith(("call_later", "call_at"))
-        and any(ast.unparse(each) == f"self.{function.name}" for each in node.args)
+        and any(ast.unparse(argument) == f"self.{function.name}" for argument in node.args)
     ]
     return bool(again) and again[0] > function.body[-1].lineno - 1 and len(function.body) > 2
 
@@ -274,9 +274,9 @@ def test_a_wrong_name_is_recognised(name: str) -> None:
 def test_a_public_class_name_stands_for_one_thing() -> None:
     homes: dict[str, list[str]] = {}
     for name in MODULES:
-        for each in public_classes(name):
-            homes.setdefault(each, []).append(name)
-    assert {each: names for each, names in homes.items() if len(names) > 1} == {}
+        for class_name in public_classes(name):
+            homes.setdefault(class_name, []).append(name)
+    assert {class_name: names for class_name, names in homes.items() if len(names) > 1} == {}
 
 
 # Modules
@@ -327,18 +327,18 @@ def lacks_unit_test(name: str) -> str:
     wanted = [f"{folder}/test_{path.stem}.py"]
     if str(path.parent) in PLUGINS:
         wanted.append(f"{folder}/test_{path.parent.name}.py")
-    found = [file for file in wanted if (ROOT / file).exists()]
-    if not found:
+    existing = [file for file in wanted if (ROOT / file).exists()]
+    if not existing:
         return f"no {wanted[0]}"
-    named = dotted(name)
-    package, _, module = named.rpartition(".")
+    module_name = dotted(name)
+    package, _, module = module_name.rpartition(".")
     importing = re.compile(
-        rf"(from|import) {re.escape(named)}\b|from {re.escape(package)} import .*\b{module}\b"
+        rf"(from|import) {re.escape(module_name)}\b|from {re.escape(package)} import .*\b{module}\b"
     )
     return (
         ""
-        if any(importing.search(source(file)) for file in found)
-        else f"{found} do not import {named}"
+        if any(importing.search(source(file)) for file in existing)
+        else f"{existing} do not import {module_name}"
     )
 
 
@@ -461,12 +461,12 @@ JUDGING = re.compile(r"_?(assert|check|expect|until|stays|wait|timeout|raises|wa
 
 
 def judges(node: Function, helpers: dict[str, Function]) -> bool:
-    if any(isinstance(one, ast.Assert) for one in ast.walk(node)):
+    if any(isinstance(child, ast.Assert) for child in ast.walk(node)):
         return True
     used = {
-        one.id if isinstance(one, ast.Name) else one.attr
-        for one in ast.walk(node)
-        if isinstance(one, NAMES)
+        child.id if isinstance(child, ast.Name) else child.attr
+        for child in ast.walk(node)
+        if isinstance(child, NAMES)
     }
     if any(map(JUDGING.match, used)) or any(map(checks, ast.walk(node))):
         return True

@@ -71,7 +71,8 @@ class Checkout:
     """A copy of `.ci` that pins our wheel, and a Python without ensurepip."""
 
     def __init__(self, folder: Path) -> None:
-        self.folder, self.venv = folder, folder / ".venv"
+        self.folder = folder
+        self.venv = folder / ".venv"
         shutil.copytree(ROOT / ".ci", folder / ".ci")
         self.pin("WHEEL", WHEEL)
         self.pin("SHA256", hashlib.sha256(wheel()).hexdigest())
@@ -175,4 +176,4 @@ def test_a_second_installation_leaves_the_first_alone(checkout):
         done.stderr
         == "Another installation into .venv is running: try again when it has finished.\n"
     )
-    assert [one.name for one in checkout.venv.iterdir()] == [".unfinished"]
+    assert [path.name for path in checkout.venv.iterdir()] == [".unfinished"]

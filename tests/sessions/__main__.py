@@ -37,21 +37,20 @@ def main() -> int:
     parser.add_argument(
         "--docs", action="store_true", help="renew the table in docs/sessions.md, too"
     )
-    asked = parser.parse_args()
-    keys = asked.only.split(",")
-    if asked.docs and (asked.http2 or asked.redis != "both" or len(keys) < len(EVENTS)):
+    args = parser.parse_args()
+    keys = args.only.split(",")
+    if args.docs and (args.http2 or args.redis != "both" or len(keys) < len(EVENTS)):
         parser.error("--docs needs all events, with Redis and without, over HTTP/1.1")
     if unknown := set(keys) - EVENTS.keys():
         parser.error(f"unknown: {', '.join(sorted(unknown))}; known: {', '.join(EVENTS)}")
     started = time.monotonic()
-    rows = list(play(keys, asked.customers, REDIS[asked.redis], http2=asked.http2))
+    rows = list(play(keys, args.customers, REDIS[args.redis], http2=args.http2))
     say(f"took {time.monotonic() - started:.0f} s")
     sys.stdout.write(
-        (report.as_json(rows) if asked.json else report.as_markdown(rows, 2 * asked.customers))
-        + "\n"
+        (report.as_json(rows) if args.json else report.as_markdown(rows, 2 * args.customers)) + "\n"
     )
-    if asked.docs:
-        report.renew_page(rows, 2 * asked.customers)
+    if args.docs:
+        report.renew_page(rows, 2 * args.customers)
     return int(any(row.broken() for row in rows))
 
 

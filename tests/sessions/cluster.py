@@ -83,12 +83,12 @@ class ShopCluster:
     def new_key(self, name: str) -> None:
         (self.box.config / f"{name}.key").write_text(secrets.token_hex(32))
 
-    def gslb(self, *words: str, node: str = "") -> None:
+    def gslb(self, *args: str, node: str = "") -> None:
         """Runs a command of gslb, which must succeed; `node`: the one with this sample admin port."""
         done = self.box.gslb(
-            *words, *(("--node", f"http://127.0.0.1:{self.box.ports[node]}") if node else ())
+            *args, *(("--node", f"http://127.0.0.1:{self.box.ports[node]}") if node else ())
         )
-        assert done.returncode == 0, f"gslb {' '.join(words)}: {done.stderr or done.stdout}"
+        assert done.returncode == 0, f"gslb {' '.join(args)}: {done.stderr or done.stdout}"
 
     # Servers of the shop
 
@@ -96,7 +96,8 @@ class ShopCluster:
         """Returns its port. It remembers nothing of an earlier life."""
         sample = f"{SAMPLE_PORTS[region][1]}{number}"
         port = self.box.ports[sample] = self.box.ports.get(sample) or free_port()
-        name, store = f"{region}/{number}", str(self.stores["shop"].port)
+        name = f"{region}/{number}"
+        store = str(self.stores["shop"].port)
         self._servers[name] = subprocess.Popen(
             [sys.executable, "-m", "tests.sessions.shop", name, str(port), store], cwd=ROOT
         )
@@ -155,8 +156,10 @@ class ShopCluster:
                 f"http://{REGIONS[region]}:{self.port}/cookie/memory/account",
                 host="www.example.com",
             )
-            known = self.box.status()["regions"][region]
-            takes_all = known["state"] == "up" and "of its clients" not in known["reason"]
+            region_status = self.box.status()["regions"][region]
+            takes_all = (
+                region_status["state"] == "up" and "of its clients" not in region_status["reason"]
+            )
             return page.status == 401 and takes_all and self.region_near(region) == region
         return False
 
@@ -181,7 +184,7 @@ class ShopCluster:
         ConfigFile(file).update(
             "balancer", listen=[self._listener(address)], admin=f"127.0.0.1:{free_port()}"
         )
-        words = [
+        command = [
             "gslb",
             "region",
             "--name",
@@ -194,8 +197,8 @@ class ShopCluster:
             str(self.box.folder / "run/state"),
         ]
         for url in self.nodes.redis:
-            words += ["--redis", url]
-        self.nodes.members["second"] = ProcessGroup("second", [sys.executable, "-m", *words])
+            command += ["--redis", url]
+        self.nodes.members["second"] = ProcessGroup("second", [sys.executable, "-m", *command])
         self.nodes.start("second")
         path = f"http://{SECOND_NODE}:{self.port}/cookie/memory/account"
         try:
@@ -212,22 +215,22 @@ class ShopCluster:
 
     def late_lookups(self) -> int:
         """How many sessions by a key Redis has not named within 20 ms, so that the algorithm chose a server."""
-        found = 0
+        total = 0
         for admin, _ in SAMPLE_PORTS.values():
             for result in ("late", "skipped"):
                 with contextlib.suppress(NoAnswer, StopIteration):
-                    found += int(
+                    total += int(
                         self.box.metric(f'gslb_session_lookups_total{{result="{result}"}}', admin)
                     )
-        return found
+        return total
 
     def workers(self, region: str) -> dict[int, int]:
         """The ids of the processes of a region's workers, by index."""
         processes = self.box.status(SAMPLE_PORTS[region][0])["processes"]
         return {
-            one["index"]: one["pid"]
-            for one in processes
-            if one["role"] == "worker" and one["ready"]
+            process["index"]: process["pid"]
+            for process in processes
+            if process["role"] == "worker" and process["ready"]
         }
 
     def kill_workers(self, region: str) -> None:

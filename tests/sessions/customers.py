@@ -80,10 +80,8 @@ class Http2:
         asking = asyncio.wait_for(
             channel.request("GET", host, target, tuple(fields.items())), TIMEOUT_S
         )
-        response, headers = (
-            asyncio.run_coroutine_threadsafe(asking, self._loop).result(),
-            http.client.HTTPMessage(),
-        )
+        response = asyncio.run_coroutine_threadsafe(asking, self._loop).result()
+        headers = http.client.HTTPMessage()
         for name, value in response.fields:
             headers[name] = value
         return Page(response.status, headers, response.body.decode())
@@ -106,7 +104,9 @@ class Internet:
 
     def __init__(self, dns: tuple[str, int], front: int, port: int, *, http2: bool = False) -> None:
         """`front`: the port of the front door; `port`: that of all regions."""
-        self.dns, self.front, self.port = dns, front, port
+        self.dns = dns
+        self.front = front
+        self.port = port
         self.http = Http2() if http2 else Http1()
         # the address of a region that has a second node, and the address of that node
         self.second = "", ""
@@ -119,13 +119,19 @@ class Customer:
         self, number: int, kind: str, state: str, door: str, subnet: str, internet: Internet
     ) -> None:
         """`kind` and `state` choose the pool and the memory of the shop; `door`: "dns" or "front"."""
-        self.kind, self.state, self.door, self._number = kind, state, door, number
-        self.subnet, self._internet = subnet, internet
-        self.clicks, self._life = 0, 0
+        self.kind = kind
+        self.state = state
+        self.door = door
+        self._number = number
+        self.subnet = subnet
+        self._internet = internet
+        self.clicks = 0
+        self._life = 0
         self._begin()
 
     def _begin(self) -> None:
-        self.is_new, self._life = False, self._life + 1
+        self.is_new = False
+        self._life = self._life + 1
         self.name = f"{self.kind}-{self.state}-{self.door}-{self._number}-{self._life}"
         self.server = ""  # where they are logged in
         self.losses: list[str] = []
@@ -174,17 +180,16 @@ class Customer:
         raise NoAnswer("too many redirects")
 
     def _get(self, url: str) -> Page:
-        parts, request = urlsplit(url), Request(url)  # noqa: S310 - always http
+        parts = urlsplit(url)
+        request = Request(url)  # noqa: S310 - always http
         fields = {"X-Forwarded-For": self.subnet.replace(".0/24", ".9")}  # as from a CDN
         if self.kind == "header":
             fields["X-Device"] = self.name
         else:
             self._cookies.add_cookie_header(request)
             fields.update(request.header_items())
-        address, target = (
-            self._address(parts.hostname or "", parts.port),
-            f"{parts.path}?{parts.query}".rstrip("?"),
-        )
+        address = self._address(parts.hostname or "", parts.port)
+        target = f"{parts.path}?{parts.query}".rstrip("?")
         response = self._internet.http.get(address, parts.netloc, target, fields)
         self._connections[address] = self._internet.http.connection(address)
         if self.kind != "header":
@@ -230,16 +235,18 @@ class Customers:
     def click(self, times: int = 1, at_least_s: float = 0.0) -> None:
         """Waits until each customer has clicked so often from now on, and for `at_least_s`."""
         self._stop.wait(at_least_s)
-        least = {one: one.clicks + times + 1 for one in self.all}  # a click may be under way
-        while any(one.clicks < count for one, count in least.items()):
+        clicks_min = {
+            customer: customer.clicks + times + 1 for customer in self.all
+        }  # a click may be under way
+        while any(customer.clicks < count for customer, count in clicks_min.items()):
             if self._stop.wait(0.05):
                 return
 
-    def _run(self, mine: Sequence[Customer]) -> None:
+    def _run(self, customers: Sequence[Customer]) -> None:
         while not self._stop.is_set():
             started = time.monotonic()
-            for one in mine:
+            for customer in customers:
                 if self._stop.is_set():
                     return
-                one.click()
+                customer.click()
             self._stop.wait(started + CLICK_S - time.monotonic())

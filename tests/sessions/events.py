@@ -80,7 +80,8 @@ def _(shop: ShopCluster, customers: Customers) -> Iterator[None]:
 def _(shop: ShopCluster, customers: Customers) -> Iterator[None]:
     shop.new_key("new")
     file = shop.box.file("gslb.yaml")
-    old, new = {"file": "cookie.key"}, {"file": "new.key"}
+    old = {"file": "cookie.key"}
+    new = {"file": "new.key"}
     for keys, lasts_s in (([old, new], 0), ([new, old], TTL_S), ([new], 0)):
         file.set("secrets/cookie", keys)
         shop.gslb("reload")
@@ -146,7 +147,7 @@ def _(shop: ShopCluster, customers: Customers) -> Iterator[None]:
 
 def _up(shop: ShopCluster, server: str) -> bool:
     rows = get(f"http://127.0.0.1:{shop.box.ports['9471']}/v1/servers").json()["servers"]
-    return all(one["state"] == "up" for one in rows if one["server_id"] == server)
+    return all(row["state"] == "up" for row in rows if row["server_id"] == server)
 
 
 # Regions
@@ -181,13 +182,15 @@ def _(shop: ShopCluster, customers: Customers) -> Iterator[None]:
 
 @event("resolver", "customers come from another continent by their resolver")
 def _(shop: ShopCluster, customers: Customers) -> Iterator[None]:
-    before = {one: one.subnet for one in customers.all}
-    for one in customers.all:
+    before = {customer: customer.subnet for customer in customers.all}
+    for customer in customers.all:
         near = next(
-            region for region, subnet in SUBNETS.items() if one.subnet.startswith(subnet[:7])
+            region for region, subnet in SUBNETS.items() if customer.subnet.startswith(subnet[:7])
         )
-        one.move(SUBNETS[THERE if near == HERE else HERE].format(one.subnet.split(".")[2]))
+        customer.move(
+            SUBNETS[THERE if near == HERE else HERE].format(customer.subnet.split(".")[2])
+        )
     customers.click(3)
     yield
-    for one, subnet in before.items():
-        one.move(subnet)
+    for customer, subnet in before.items():
+        customer.move(subnet)

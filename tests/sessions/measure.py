@@ -31,7 +31,7 @@ def play(
     """The events with these keys, with gslb's Redis and without, as `redis` says; `number` as in `_groups`."""
     with tempfile.TemporaryDirectory() as folder, ShopCluster(Path(folder), http2=http2) as shop:
         groups = _groups(shop, number)
-        with Customers([one for group in groups.values() for one in group]) as customers:
+        with Customers([customer for group in groups.values() for customer in group]) as customers:
             for key, is_up in ((key, is_up) for is_up in redis for key in keys):
                 say(EVENTS[key].name + ("" if is_up else ", without Redis"))
                 _log_all_in(shop, customers)
@@ -46,7 +46,7 @@ def play(
                     counts = shop.internet.http.counts.copy()
                     say(
                         "  HTTP/2 so far: "
-                        + ", ".join(f"{count:,} {what}" for what, count in counts.items())
+                        + ", ".join(f"{count:,} {label}" for label, count in counts.items())
                     )
                 yield Row(key, is_up, losses, late)
 
@@ -55,11 +55,11 @@ def _log_all_in(shop: ShopCluster, customers: Customers) -> None:
     """New customers log in, in peace: on a machine that is too busy, servers seem to be lost that are not."""
     for _ in range(TRIES):
         shop.settle()
-        for one in customers.all:
-            one.is_new = True
+        for customer in customers.all:
+            customer.is_new = True
         customers.click(2)
         _spread(customers)
-        early = Counter(loss for one in customers.all for loss in one.losses)
+        early = Counter(loss for customer in customers.all for loss in customer.losses)
         if not early:
             return
     raise AssertionError(f"log-ins are lost though nothing happens: {early}")
@@ -69,12 +69,14 @@ def _spread(customers: Customers) -> None:
     """New customers come until each pool has one at the server that events take away: few may all miss it."""
     for _ in range(SPREAD_TRIES):
         reached = {
-            one.kind for one in customers.all if one.state == "memory" and one.server == f"{HERE}/1"
+            customer.kind
+            for customer in customers.all
+            if customer.state == "memory" and customer.server == f"{HERE}/1"
         }
         if reached == set(POOLS):
             return
-        for one in customers.all:
-            one.is_new = one.kind not in reached
+        for customer in customers.all:
+            customer.is_new = customer.kind not in reached
         customers.click()
     raise AssertionError(f"only these pools have a customer at {HERE}/1: {reached}")
 
@@ -101,11 +103,13 @@ def _groups(shop: ShopCluster, number: int) -> dict[str, list[Customer]]:
 
 
 def _count(column: str, group: Sequence[Customer]) -> Losses:
-    doors = [sum(len(one.losses) for one in group if one.door == door) for door in DOORS]
-    lost = Counter(way for one in group for way in one.losses)
-    errors = Counter(error for one in group for error in one.errors)
-    for what, counted in (("log-ins lost", lost), ("clicks without an account", errors)):
+    doors = [
+        sum(len(customer.losses) for customer in group if customer.door == door) for door in DOORS
+    ]
+    lost = Counter(loss for customer in group for loss in customer.losses)
+    errors = Counter(error for customer in group for error in customer.errors)
+    for label, counted in (("log-ins lost", lost), ("clicks without an account", errors)):
         if counted:
-            examples = ", ".join(f"{count} {one}" for one, count in counted.most_common(6))
-            say(f"  {column}: {counted.total()} {what}: {examples}")
-    return Losses(*doors, max(len(one.losses) for one in group), errors.total())
+            examples = ", ".join(f"{count} {example}" for example, count in counted.most_common(6))
+            say(f"  {column}: {counted.total()} {label}: {examples}")
+    return Losses(*doors, max(len(customer.losses) for customer in group), errors.total())

@@ -75,8 +75,8 @@ class Row:
         bars = {column: self.bar(column) for column in self.losses}
         return [
             column
-            for column, one in self.losses.items()
-            if (bar := bars[column]) is not None and one.most > bar
+            for column, losses in self.losses.items()
+            if (bar := bars[column]) is not None and losses.most > bar
         ]
 
 
@@ -90,7 +90,7 @@ def as_markdown(rows: Sequence[Row], customers: int) -> str:
             "header": f" ({row.late} late)" if row.late else "",
             **dict.fromkeys(broken, " (!)"),
         }
-        cells = [f"{one.total}{notes.get(column, '')}" for column, one in row.losses.items()]
+        cells = [f"{losses.total}{notes.get(column, '')}" for column, losses in row.losses.items()]
         lines.append((name, *cells))
     return _table(lines)
 
@@ -105,13 +105,14 @@ def _table(lines: Sequence[Sequence[str]]) -> str:
 
 def renew_page(rows: Iterable[Row], customers: int) -> None:
     """Writes the log-ins lost into docs/sessions.md; `rows` has each event with Redis and without."""
-    found = {
-        (row.event, row.redis): {column: one.total for column, one in row.losses.items()}
+    totals = {
+        (row.event, row.redis): {column: losses.total for column, losses in row.losses.items()}
         for row in rows
     }
     lines = [("", *(title for _, title in PAGE_COLUMNS))]
     for key, event in EVENTS.items():
-        up, gone = found[key, True], found[key, False]
+        up = totals[key, True]
+        gone = totals[key, False]
         worse = {column: max(up[column], gone[column]) for column in up}
         shown = worse | {"header": up["header"], "without Redis": gone["header"]}
         lines.append((event.name, *(str(shown[column]) for column, _ in PAGE_COLUMNS)))

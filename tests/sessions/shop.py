@@ -18,7 +18,8 @@ DOMAIN = "example.com"
 class Shop(ThreadingHTTPServer):
     """One server, with the log-ins that it remembers."""
 
-    daemon_threads, request_queue_size = True, 128
+    daemon_threads = True
+    request_queue_size = 128
 
     def __init__(self, name: str, port: int, store: int) -> None:
         super().__init__(("127.0.0.1", port), Request)
@@ -33,11 +34,13 @@ class Shop(ThreadingHTTPServer):
 class Request(BaseHTTPRequestHandler):
     """`/KIND/STATE/login?NAME` logs a customer in; `/KIND/STATE/account` answers with the name, or 401."""
 
-    protocol_version, server = "HTTP/1.1", Shop
+    protocol_version = "HTTP/1.1"
+    server = Shop
 
     def do_GET(self) -> None:
         path, _, name = self.path.partition("?")
-        shared, page = "/store/" in path, path.rpartition("/")[2]
+        shared = "/store/" in path
+        page = path.rpartition("/")[2]
         if page == "health":
             self._answer(200, "ok")
         elif page == "login":
@@ -52,11 +55,13 @@ class Request(BaseHTTPRequestHandler):
             )
         else:
             key = self.headers["X-Device"] or self._cookie("SID")
-            known = self.server.store.get(key) if shared else self.server.log_ins.get(key)
-            self._answer(200 if known else 401, known or "please log in")
+            user = self.server.store.get(key) if shared else self.server.log_ins.get(key)
+            self._answer(200 if user else 401, user or "please log in")
 
     def _cookie(self, name: str) -> str:
-        pairs = [one.strip().partition("=") for one in self.headers.get("Cookie", "").split(";")]
+        pairs = [
+            cookie.strip().partition("=") for cookie in self.headers.get("Cookie", "").split(";")
+        ]
         return next((value for key, _, value in pairs if key == name), "")
 
     def _answer(self, status: int, text: str, cookie: str = "") -> None:

@@ -20,7 +20,7 @@ def test_a_log_in_is_lost_only_with_its_server(monkeypatch):
     assert all(dead.losses[column].total for column in ("cookie", "learned", "header", "immediate"))
 
 
-def test_the_page_has_a_row_for_each_event(monkeypatch, tmp_path):
+def test_the_document_has_a_row_for_each_event(monkeypatch, tmp_path):
     """`make sessions SESSIONS=--docs` renews it."""
     table = report.PAGE.read_text().partition(report.MEASURED)[2]
     assert [line for line in EVENTS.values() if f"\n| {line.name} " not in table] == []

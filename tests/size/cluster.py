@@ -20,10 +20,15 @@ from tests.support.reference_proxies import nginx_of
 from tests.support.sandbox import FORK_SERVER, free_port, until
 from tests.support.small_geo import small_geo
 
-REGIONS, SERVICES, RECORDS, SERVERS = 24, 300, 50_000, 5_000
+REGIONS = 24
+SERVICES = 300
+RECORDS = 50_000
+SERVERS = 5_000
 NAMES = [f"region-{number}" for number in range(REGIONS)]
 BERLIN = "141.20.0.0/24"
-HERE, NEXT = 0, 1  # the regions that are nearest to Berlin; HERE runs
+# the regions that are nearest to Berlin; HERE runs
+HERE = 0
+NEXT = 1
 PLACES = {HERE: (52.5, 13.4), NEXT: (52.2, 21.0)}
 
 # Every fourth service has the same chain, and the regions that answer a client in Berlin before and after HERE drains.
@@ -54,10 +59,14 @@ class LargeCluster:
     """The files of the cluster in `folder`, its ports, and its nodes, which aren't started yet."""
 
     def __init__(self, folder: Path) -> None:
-        self.folder, self.config = folder, folder / "config"
+        self.folder = folder
+        self.config = folder / "config"
         self.config.mkdir()
-        self.servers, self.proxy, self.proxy_admin = free_port(), free_port(), free_port()
-        self.dns_port, self.admin_port = free_port(), free_port()
+        self.servers = free_port()
+        self.proxy = free_port()
+        self.proxy_admin = free_port()
+        self.dns_port = free_port()
+        self.admin_port = free_port()
         self.dns = ("127.0.0.1", self.dns_port)
         rng = random.Random(1)
         for number, name in enumerate(NAMES):

@@ -37,32 +37,36 @@ def box(tmp_path, monkeypatch):
 
 def status(port):
     """Also of a control that is starting: on a busy machine, it may close a connection that has waited for long."""
-    found = {}
+    document = {}
 
     def answers():
         with contextlib.suppress(client.NodeUnreachable):
-            found.update(client.request_json(f"http://127.0.0.1:{port}", "/status", timeout_s=60))
-        return bool(found)
+            document.update(
+                client.request_json(f"http://127.0.0.1:{port}", "/status", timeout_s=60)
+            )
+        return bool(document)
 
     until(answers, 60, "the status")
-    return found
+    return document
 
 
 def pids(port, title):
     """The processes whose title begins so, by index."""
-    found = [
-        one for one in status(port)["processes"] if one["title"].startswith(title) and one["ready"]
+    processes = [
+        process
+        for process in status(port)["processes"]
+        if process["title"].startswith(title) and process["ready"]
     ]
-    return {one["index"]: one["pid"] for one in found}
+    return {process["index"]: process["pid"] for process in processes}
 
 
 def check(box, drained=False, version=0):
     """One query for each kind of chain, one for a record, and a request to the region."""
     for number, (_, _, before, after) in enumerate(size.CHAINS):
-        found = query_dns(
+        addresses = query_dns(
             box.dns, f"s{size.SERVICES - len(size.CHAINS) + number}.example.com", "A", size.BERLIN
         )[0]
-        assert found == [size.address(after if drained else before)], (number, found)
+        assert addresses == [size.address(after if drained else before)], (number, addresses)
     assert query_dns(box.dns, f"h{LAST}.example.com", "A")[0] == [size.record(LAST, version)]
     assert get(f"http://127.0.0.1:{box.proxy}/", host="s0.example.com").status == 200
 

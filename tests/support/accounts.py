@@ -20,13 +20,14 @@ def as_account(uid: int, gid: int, call: Callable[[], object]) -> tuple[int, str
     reader, writer = os.pipe()
     pid = os.fork()
     if pid == 0:
-        code, said = 99, io.StringIO()
+        code = 99
+        output = io.StringIO()
         try:
             os.close(reader)
             os.setgroups([])
             os.setresgid(gid, gid, gid)
             os.setresuid(uid, uid, uid)
-            with contextlib.redirect_stdout(said), contextlib.redirect_stderr(said):
+            with contextlib.redirect_stdout(output), contextlib.redirect_stderr(output):
                 try:
                     call()
                     code = 0
@@ -35,7 +36,7 @@ def as_account(uid: int, gid: int, call: Callable[[], object]) -> tuple[int, str
                 except BaseException as error:  # noqa: BLE001 - the test reads it
                     print(repr(error))
         finally:
-            os.write(writer, said.getvalue().encode()[:60_000])
+            os.write(writer, output.getvalue().encode()[:60_000])
             os._exit(code)
     os.close(writer)
     with os.fdopen(reader, "rb") as file:
@@ -43,6 +44,6 @@ def as_account(uid: int, gid: int, call: Callable[[], object]) -> tuple[int, str
     return os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]), text
 
 
-def gslb_as(uid: int, gid: int, *words: str) -> tuple[int, str]:
+def gslb_as(uid: int, gid: int, *args: str) -> tuple[int, str]:
     """Runs a gslb command as this account."""
-    return as_account(uid, gid, lambda: cli(words, prog_name="gslb"))
+    return as_account(uid, gid, lambda: cli(args, prog_name="gslb"))

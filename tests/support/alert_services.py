@@ -42,7 +42,9 @@ class Slack:
     path = "/services/T00000000/B00000000/XXXXXXXXXXXXXXXXXXXXXXXX"
 
     def __init__(self):
-        self.shown, self.sequences, self.refusals = [], [], []
+        self.shown = []
+        self.sequences = []
+        self.refusals = []
 
     async def take(self, request):
         if self.refusals:
@@ -72,7 +74,9 @@ class PagerDuty:
     path = "/v2/enqueue"
 
     def __init__(self):
-        self.incidents, self.events, self.refusals = {}, [], []
+        self.incidents = {}
+        self.events = []
+        self.refusals = []
 
     async def take(self, request):
         if self.refusals:
@@ -100,7 +104,7 @@ class PagerDuty:
     @staticmethod
     def errors(event):
         payload = event.get("payload", {})
-        wrong = {
+        conditions = {
             "Length of 'routing_key' is incorrect (should be 32 characters)": len(
                 event.get("routing_key", "")
             )
@@ -115,7 +119,7 @@ class PagerDuty:
             "'payload.source' is missing or blank": not payload.get("source", "").strip(),
             "unknown fields": not event.keys() <= EVENT_KEYS or not payload.keys() <= PAYLOAD_KEYS,
         }
-        return [text for text, is_wrong in wrong.items() if is_wrong]
+        return [text for text, is_wrong in conditions.items() if is_wrong]
 
 
 @contextlib.asynccontextmanager
@@ -169,6 +173,6 @@ class Alertmanager:
         """Those that fire, by (alertname, subject)."""
         with urlopen(f"{self.url}/api/v2/alerts", timeout=5) as answer:  # noqa: S310 - http
             return {
-                (one["labels"]["alertname"], one["labels"]["subject"]): one
-                for one in json.load(answer)
+                (alert["labels"]["alertname"], alert["labels"]["subject"]): alert
+                for alert in json.load(answer)
             }

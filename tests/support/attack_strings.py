@@ -17,7 +17,8 @@ GROUPS = {codes.ATOMIC_GROUP: slice(None), codes.SUBPATTERN: 3, codes.ASSERT: 1}
 TRIES = 12  # texts for each repeat
 MANY = 8  # a repeat with a higher limit counts as one without
 ALPHABET = "".join(map(chr, range(256)))
-SPACE, WORD = re.compile(r"\s"), re.compile(r"\w")
+SPACE = re.compile(r"\s")
+WORD = re.compile(r"\w")
 
 Item = tuple[Any, Any]
 
@@ -27,15 +28,23 @@ def attacks(pattern: re.Pattern[Any]) -> Iterator[tuple[str, str, str]]:
     items = list(_parser.parse(pattern.pattern, pattern.flags))
     rng = random.Random(pattern.pattern)
     kinds = representatives(items)
-    rare = sorted(kinds, key=lambda one: sum(accepts(item, one) for item in character_items(items)))
+    rare = sorted(
+        kinds,
+        key=lambda character: sum(accepts(item, character) for item in character_items(items)),
+    )
     ends = sorted({"", "\0", *rare[:3]})
-    found = {("", one) for one in kinds}
+    candidates = {("", character) for character in kinds}
     for before, body in repeats(items, []):
         for _ in range(TRIES):
-            start, piece = text(before, kinds, rng), text(body, kinds, rng)
-            found |= {(start, piece), (start, piece + text(body, kinds, rng)), ("", start + piece)}
-        found |= {(start, one) for one in kinds}
-    return ((start, piece, end) for start, piece in sorted(found) if piece for end in ends)
+            start = text(before, kinds, rng)
+            piece = text(body, kinds, rng)
+            candidates |= {
+                (start, piece),
+                (start, piece + text(body, kinds, rng)),
+                ("", start + piece),
+            }
+        candidates |= {(start, character) for character in kinds}
+    return ((start, piece, end) for start, piece in sorted(candidates) if piece for end in ends)
 
 
 def repeats(items: list[Item], before: list[Item]) -> Iterator[tuple[list[Item], list[Item]]]:
@@ -74,55 +83,55 @@ def text(items: list[Item], kinds: list[str], rng: random.Random) -> str:
             parts.append(text(list(rng.choice(value[1])), kinds, rng))
         elif code in (codes.SUBPATTERN, codes.ATOMIC_GROUP):
             parts.append(text(inside(code, value), kinds, rng))
-        elif fitting := [one for one in kinds if accepts((code, value), one)]:
+        elif fitting := [character for character in kinds if accepts((code, value), character)]:
             parts.append(rng.choice(fitting))
     return "".join(parts)
 
 
 def character_items(items: list[Item]) -> list[Item]:
     """All the items that match one character, at any depth."""
-    found = []
+    result = []
     for code, value in items:
         if code in REPEATS:
-            found += character_items(list(value[2]))
+            result += character_items(list(value[2]))
         elif code is codes.BRANCH:
-            found += [one for branch in value[1] for one in character_items(list(branch))]
+            result += [item for branch in value[1] for item in character_items(list(branch))]
         elif code in GROUPS:
-            found += character_items(inside(code, value))
+            result += character_items(inside(code, value))
         else:
-            found.append((code, value))
-    return found
+            result.append((code, value))
+    return result
 
 
 def representatives(items: list[Item]) -> list[str]:
     """One character of each kind that the pattern tells apart."""
     singles = character_items(items)
     kinds: dict[tuple[bool, ...], str] = {}
-    for one in ALPHABET:
-        kinds.setdefault(tuple(accepts(item, one) for item in singles), one)
+    for character in ALPHABET:
+        kinds.setdefault(tuple(accepts(item, character) for item in singles), character)
     return list(kinds.values())
 
 
-def accepts(item: Item, one: str) -> bool:
+def accepts(item: Item, character: str) -> bool:
     """Whether an item matches this character."""
     match item:
         case codes.LITERAL, value:
-            return ord(one) == value
+            return ord(character) == value
         case codes.NOT_LITERAL, value:
-            return ord(one) != value
+            return ord(character) != value
         case codes.ANY, _:
-            return one != "\n"
+            return character != "\n"
         case codes.RANGE, (low, high):
-            return low <= ord(one) <= high
+            return low <= ord(character) <= high
         case codes.CATEGORY, category:
             name = str(category)
-            found = (
-                one.isdigit()
+            matches = (
+                character.isdigit()
                 if "DIGIT" in name
-                else (SPACE if "SPACE" in name else WORD).match(one) is not None
+                else (SPACE if "SPACE" in name else WORD).match(character) is not None
             )
-            return found != ("NOT" in name)
+            return matches != ("NOT" in name)
         case codes.IN, parts:
             negated = parts[0][0] is codes.NEGATE
-            return any(accepts(part, one) for part in parts[negated:]) != negated
+            return any(accepts(part, character) for part in parts[negated:]) != negated
     return False

@@ -22,8 +22,8 @@ def axe_core() -> str:
         folder.mkdir(parents=True, exist_ok=True)
         # see tests/conftest.py
         trusting = dict(os.environ.items() - {("SSL_CERT_FILE", os.devnull)})
-        words = ["npm", "pack", "--silent", f"axe-core@{VERSION}"]
-        subprocess.run(words, cwd=folder, env=trusting, check=True, capture_output=True)
+        command = ["npm", "pack", "--silent", f"axe-core@{VERSION}"]
+        subprocess.run(command, cwd=folder, env=trusting, check=True, capture_output=True)
     with tarfile.open(package) as archive:
         script = archive.extractfile("package/axe.min.js")
         assert script is not None

@@ -11,7 +11,10 @@ class Load:
     """Asks DNS and a region over and over from a thread; counts what failed, and when."""
 
     def __init__(self, ask, pause_s=0.02):
-        self.ask, self.done, self.failed, self._stop = ask, 0, [], threading.Event()
+        self.ask = ask
+        self.done = 0
+        self.failed = []
+        self._stop = threading.Event()
         self._pause_s = pause_s
         self._thread = threading.Thread(target=self._run, daemon=True)
 

@@ -25,12 +25,12 @@ def region(sandbox, **settings):
     west.set("balancer/pools/web/health/fall", 20)
     port = sandbox.ports["8101"]
     with (
-        faulty_servers(*(sandbox.ports[one] for one in SERVERS)) as servers,
+        faulty_servers(*(sandbox.ports[name] for name in SERVERS)) as servers,
         running(sandbox.cluster(), "eu-west"),
     ):
         until(lambda: get(f"http://127.0.0.1:{port}/", host=HOST).status == 200, 20, "eu-west")
         until(
-            lambda: all(one["ready"] for one in sandbox.status("9471")["processes"]),
+            lambda: all(process["ready"] for process in sandbox.status("9471")["processes"]),
             20,
             "two workers",
         )
@@ -50,9 +50,10 @@ class Traffic:
     """Every client asks all the time, each in a thread of its own."""
 
     def __init__(self, clients):
-        self._stop, self.statuses = threading.Event(), []
+        self._stop = threading.Event()
+        self.statuses = []
         self._threads = [
-            threading.Thread(target=self._run, args=(one,), daemon=True) for one in clients
+            threading.Thread(target=self._run, args=(client,), daemon=True) for client in clients
         ]
 
     def _run(self, client):

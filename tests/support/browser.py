@@ -43,7 +43,9 @@ class Browser:
 
     def __init__(self, folder: Path, dns: str = "", flags: tuple[str, ...] = ()) -> None:
         """`folder`: for its profile; `dns`: the address of a DNS server on port 53; "" is that of this machine."""
-        self._folder, self._messages, self.errors = folder, 0, list[str]()
+        self._folder = folder
+        self._messages = 0
+        self.errors = list[str]()
         self._flags = flags
         self._own_names = (
             ["unshare", "--mount", "sh", "-c", _START, str(folder / "resolv.conf")] if dns else []
@@ -78,13 +80,14 @@ class Browser:
                 env=os.environ | {"TMPDIR": self._scratch.name},
             )
         hurry(self._process.pid)
-        self._session, self._socket = aiohttp.ClientSession(), None
+        self._session = aiohttp.ClientSession()
+        self._socket = None
         try:
             async with asyncio.timeout(START_S):
                 self._tabs = f"http://127.0.0.1:{await self._port()}/json"
                 async with self._session.get(self._tabs) as reply:
                     await self._attach(
-                        next(one for one in await reply.json() if one["type"] == "page")
+                        next(target for target in await reply.json() if target["type"] == "page")
                     )
         except BaseException:
             await self.__aexit__(None, None, None)

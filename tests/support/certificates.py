@@ -52,7 +52,8 @@ class Authority:
 
     def __init__(self, folder: Path, name: str = "gslb test authority") -> None:
         folder.mkdir(parents=True, exist_ok=True)
-        self._folder, self._name = folder, _name(name)
+        self._folder = folder
+        self._name = _name(name)
         self._key = ec.generate_private_key(ec.SECP256R1())
         self._made = 0
         self.certificate = self._sign(self._name, self._key.public_key(), authority=True)
@@ -120,7 +121,7 @@ class Authority:
             )
             builder = builder.add_extension(usage, critical=True)
         if names:
-            others = x509.SubjectAlternativeName([_general(one) for one in names])
+            others = x509.SubjectAlternativeName([_general(name) for name in names])
             builder = builder.add_extension(others, critical=False)
         return builder.sign(self._key, SHA256())
 

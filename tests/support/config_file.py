@@ -77,7 +77,8 @@ class ConfigFile:
 
     def write(self, settings: dict[str, Any]) -> None:
         """Replaces or creates the whole file."""
-        settings, stream = _plain(settings), io.StringIO()
+        settings = _plain(settings)
+        stream = io.StringIO()
         yaml = YAML(typ="safe")
         yaml.default_flow_style = False
         yaml.representer.sort_base_mapping_type_on_output = False

@@ -99,11 +99,11 @@ def problems(
     try:
         loaded(folder, changes, **environment)
     except ConfigError as error:
-        found = list(error.problems)
+        errors = list(error.problems)
     else:
         return []
-    assert found, "a ConfigError without a problem"
-    return found
+    assert errors, "a ConfigError without a problem"
+    return errors
 
 
 def changed(file: str, old: str, new: str) -> str:

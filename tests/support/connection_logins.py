@@ -57,7 +57,8 @@ async def authenticate_connections(
     backend: Backend, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
 ) -> None:
     """Answers with the user of the connection; `/public` is for everybody."""
-    user, nonce = "", b""
+    user = ""
+    nonce = b""
     while True:
         head = await read_head(reader)
         backend.heads.append(head)
@@ -68,7 +69,8 @@ async def authenticate_connections(
         if scheme == "Negotiate":
             user = message.decode()
         elif scheme == "NTLM" and message[8] == 1:
-            user, nonce = "", os.urandom(8)
+            user = ""
+            nonce = os.urandom(8)
             challenge += b" " + base64.b64encode(_challenge(nonce))
         elif scheme == "NTLM":
             user = _proven_user(message, nonce)

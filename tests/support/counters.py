@@ -11,7 +11,8 @@ from gslb.model import Plan
 
 def local_counters(plan: Plan) -> Counters:
     """Counters for `plan` and its servers, as a worker has them in shared memory."""
-    table, pools = SeriesTable(), plan.balancer.pools.values() if plan.balancer is not None else ()
+    table = SeriesTable()
+    pools = plan.balancer.pools.values() if plan.balancer is not None else ()
     table.assign_servers(
         [f"{pool.name}/{server.id}" for pool in pools for server in pool.servers], 1, 0
     )

@@ -37,7 +37,8 @@ def own_clock_s() -> float:
         return int(waits.read_text().split()[1]) / 1e9 if waits.exists() else 0.0
 
     while True:
-        before, now = waited_s(), time.monotonic()
+        before = waited_s()
+        now = time.monotonic()
         if waited_s() == before:  # else it has waited between the two readings
             return now - before
 
@@ -78,7 +79,8 @@ def slowness() -> float:
 
 def grows_too_fast(make: Callable[[int], T], function: Callable[[T], object], size: int) -> bool:
     """Whether the time for an input of `make` grows faster than its size, from `size` on."""
-    short, long = make(size), make(FACTOR * size)
+    short = make(size)
+    long = make(FACTOR * size)
     # both again: the speed of a virtual machine changes severalfold between readings
     for _ in range(REPEATS):
         few_s = min(cpu_s(lambda: function(short)) for _ in range(REPEATS))

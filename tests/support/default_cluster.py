@@ -26,7 +26,9 @@ from tests.support.sandbox import ROOT, free_port, until
 
 SERVICE = "www.example.com"
 ALIAS = "direct.example.com"
-EDGE, PRIMARY, SECONDARY = "edge-1", "eu-west", "us-east"
+EDGE = "edge-1"
+PRIMARY = "eu-west"
+SECONDARY = "us-east"
 START_S = 60.0
 
 
@@ -49,7 +51,8 @@ class Site:
     """What the clusters of one run share: addresses, a certificate for all nodes, and a folder."""
 
     def __init__(self, folder: Path, addresses: Addresses) -> None:
-        self.folder, self.addresses = folder, addresses
+        self.folder = folder
+        self.addresses = addresses
         self.hosts = {
             EDGE: addresses.host(2),
             PRIMARY: addresses.host(3),
@@ -132,7 +135,8 @@ class DefaultCluster:
         self._nodes = Cluster(load(config, environment={}), config, self.folder)
 
     def _listen(self, name: str) -> list[dict[str, Any]]:
-        node, issued = self.listeners[name], self._site.issued
+        node = self.listeners[name]
+        issued = self._site.issued
         tls = {"certificates": [{"certificate": str(issued.certificate), "key": str(issued.key)}]}
         return [
             {"address": f"{node.host}:{node.http}"},

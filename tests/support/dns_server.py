@@ -29,7 +29,8 @@ class DnsServer:
     def __enter__(self) -> Self:
         self._bind()
         self._threads = [
-            threading.Thread(target=one, daemon=True) for one in (self._serve_udp, self._serve_tcp)
+            threading.Thread(target=serve, daemon=True)
+            for serve in (self._serve_udp, self._serve_tcp)
         ]
         for thread in self._threads:
             thread.start()
@@ -62,7 +63,8 @@ class DnsServer:
     def _answer(self, wire: bytes, transport: str) -> bytes | None:
         query = dns.message.from_wire(wire)
         question = query.question[0]
-        name, kind = str(question.name).rstrip(".").lower(), dns.rdatatype.to_text(question.rdtype)
+        name = str(question.name).rstrip(".").lower()
+        kind = dns.rdatatype.to_text(question.rdtype)
         self.queries.append((name, kind, transport))
         if self.silent:
             return None

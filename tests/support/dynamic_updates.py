@@ -46,12 +46,12 @@ def nsupdate(
 ) -> str:
     """Sends one update; returns what nsupdate prints, "" for success."""
     text = "\n".join((f"server {host} {port or box.dns[1]}", *lines, "send\n"))
-    words = [program, "-y", key, "-r", "14", *(["-v"] if tcp else [])]
+    command = [program, "-y", key, "-r", "14", *(["-v"] if tcp else [])]
     if program == "knsupdate":
         # it divides this time among all tries, and warns of each that times out
-        words += ["-t", "600"]
+        command += ["-t", "600"]
     done = subprocess.run(
-        words, input=text, text=True, capture_output=True, timeout=50, check=False
+        command, input=text, text=True, capture_output=True, timeout=50, check=False
     )
     return (done.stdout + done.stderr).strip()
 
@@ -61,10 +61,11 @@ def texts(
 ) -> list[str]:
     """The TXT records of a name."""
     resolver = dns.resolver.Resolver(configure=False)
-    resolver.nameservers, resolver.port = [host], port
+    resolver.nameservers = [host]
+    resolver.port = port
     resolver.lifetime = 20.0
     try:
         answer = resolver.resolve(name, dns.rdatatype.TXT, search=False)
     except (dns.resolver.NXDOMAIN, dns.resolver.NoAnswer):
         return []
-    return sorted(b"".join(one.strings).decode() for one in answer)
+    return sorted(b"".join(record.strings).decode() for record in answer)

@@ -16,7 +16,8 @@ from tests.support.reports import region_report
 
 LOST = "r1"  # the largest region, if they are unequal
 MOVED_S = 3.0  # in which a region that is lost leaves the answers
-REPORT_S, TICK_S = 0.5, 0.25
+REPORT_S = 0.5
+TICK_S = 0.25
 
 
 @dataclass(frozen=True)
@@ -88,7 +89,8 @@ class Simulation:
         if self.observers[node] in self.lost:  # the observer is down; it may come back
             self.at(self.now + 1.0, lambda: self.probe(node, name))
             return
-        options, started = self.health[node].options, self.now
+        options = self.health[node].options
+        started = self.now
         ok = self.answers_probe(node, name)
         took_s = (
             0.05 if ok else options.timeout_s if self.setup.silent or node in self.lost else 0.01
@@ -164,11 +166,13 @@ class Simulation:
         """The regions that an edge answers with, as the steering engine finds them."""
         health = self.health[node]
         status = Status(regions=health.evaluate(self.now, self.forced))
-        found = last_resort([self.services[mode]], status, health, self.now).get("www.test")
+        fallback = last_resort([self.services[mode]], status, health, self.now).get("www.test")
         up = tuple(
-            name for name, one in status.regions.items() if one.state in {State.UP, State.UNKNOWN}
+            name
+            for name, region in status.regions.items()
+            if region.state in {State.UP, State.UNKNOWN}
         )
-        return found or up or tuple(self.regions)
+        return fallback or up or tuple(self.regions)
 
     def lose(self, event: str) -> None:
         self.lost |= {

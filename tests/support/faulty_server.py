@@ -26,7 +26,10 @@ class FaultyServer:
     """One server. It answers with `status`, and not at all while `silent` is set. `/health` always gives 200."""
 
     def __init__(self, port: int) -> None:
-        self.status, self.requests, self.active, self.active_max = 200, [], 0, 0
+        self.status = 200
+        self.requests = []
+        self.active = 0
+        self.active_max = 0
         self.silent = threading.Event()
         self._lock = threading.Lock()
         faulty = self
@@ -103,17 +106,18 @@ class KeepAliveClient:
 
 def client_per_worker(port: int, host: str, servers: list[FaultyServer]) -> list[KeepAliveClient]:
     """One client for each of two workers. The kernel chooses a connection's worker, so this tries until it has both."""
-    found: dict[str, KeepAliveClient] = {}
+    clients: dict[str, KeepAliveClient] = {}
     deadline = time.monotonic() + 20
-    while len(found) < 2:
+    while len(clients) < 2:
         assert time.monotonic() < deadline, "no connection came to the second worker"
         client = KeepAliveClient(port, host)
         assert client.get().status == 200
         client.worker = max(
-            (one for server in servers for one in server.requests), key=lambda one: one.at
+            (request for server in servers for request in server.requests),
+            key=lambda request: request.at,
         ).worker
-        if client.worker in found:
+        if client.worker in clients:
             client.close()
         else:
-            found[client.worker] = client
-    return list(found.values())
+            clients[client.worker] = client
+    return list(clients.values())

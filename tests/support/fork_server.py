@@ -69,10 +69,12 @@ _LOADED = (
 # in the environment: a checkout, and the abstract Unix socket of its shared fork server
 SHARED = "GSLB_FORK_SERVER"
 _MESSAGE_MAX_BYTES = 1 << 17
-_CLONE_NEWNET, _PR_SET_PDEATHSIG = 0x40000000, 1
+_CLONE_NEWNET = 0x40000000
+_PR_SET_PDEATHSIG = 1
 _LIBC = ctypes.CDLL(None, use_errno=True)
 # on all architectures; the Pythons of conda-forge lack these functions
-_PIDFD_SEND_SIGNAL, _PIDFD_OPEN = 424, 434
+_PIDFD_SEND_SIGNAL = 424
+_PIDFD_OPEN = 434
 
 
 def _system_call(*arguments: int) -> int:
@@ -91,7 +93,8 @@ class ForkedProcess:
     """A process that the fork server started; has the methods of `subprocess.Popen`."""
 
     def __init__(self, server: ForkServer, pid: int) -> None:
-        self._server, self.pid = server, pid
+        self._server = server
+        self.pid = pid
         self.returncode: int | None = None
         self._descriptor = _system_call(_PIDFD_OPEN, pid, 0)
 
@@ -275,8 +278,8 @@ def _become(request: dict[str, Any], descriptors: Sequence[int]) -> None:
     if request["network"]:
         with Path("/run/netns", request["network"]).open() as namespace:
             join_network(namespace.fileno())
-    if most := request["descriptors_max"]:
-        resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
+    if descriptors_max := request["descriptors_max"]:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (descriptors_max, descriptors_max))
     os.chdir(request["cwd"])
     nothing = os.open(os.devnull, os.O_RDONLY)
     for descriptor, target in zip((nothing, *descriptors), range(3), strict=True):

@@ -32,7 +32,7 @@ class _Command(socketserver.BaseRequestHandler):
 
     def handle(self) -> None:
         message, (out, err), _, _ = socket.recv_fds(self.request, 1 << 17, 2)
-        words, environment, folder = json.loads(message)
+        args, environment, folder = json.loads(message)
         with (
             os.fdopen(out, "wb") as stdout,
             os.fdopen(err, "wb") as stderr,
@@ -40,7 +40,7 @@ class _Command(socketserver.BaseRequestHandler):
             contextlib.chdir(folder),
         ):
             process = FORK_SERVER.popen(
-                [sys.executable, "-m", "gslb", *words],
+                [sys.executable, "-m", "gslb", *args],
                 stdin=subprocess.DEVNULL,
                 stdout=stdout,
                 stderr=stderr,

@@ -16,7 +16,9 @@ from tests.support.counters import local_counters
 from tests.support.proxy_harness import OK, answer_ok, one_response
 from tests.support.steady_loop import now_s
 
-WWW, NAMES, CLIENT = "www.example.com", ("eu", "us", "ap"), "127.0.0.77"
+WWW = "www.example.com"
+NAMES = ("eu", "us", "ap")
+CLIENT = "127.0.0.77"
 ORDER = ["eu", "ap", "us"]  # of steering: not that of the pool
 
 
@@ -35,18 +37,22 @@ def abort(writer):
     writer.transport.abort()
 
 
-def states(generation=1, **named):
-    return Status(generation, {name: RegionStatus(named.get(name, State.UP)) for name in NAMES})
+def states(generation=1, **overrides):
+    return Status(generation, {name: RegionStatus(overrides.get(name, State.UP)) for name in NAMES})
 
 
 class Cluster:
     """Each region has one server, which answers with the region's name."""
 
     def __init__(self, folder, backend):
-        self.folder, self.backend, self.stops = folder, backend, []
+        self.folder = folder
+        self.backend = backend
+        self.stops = []
         self.sockets = {name: socket.create_server(("127.0.0.1", 0)) for name in (*NAMES, "edge")}
         self.ports = {name: sock.getsockname()[1] for name, sock in self.sockets.items()}
-        self.servers, self.regions, self.listeners = {}, {}, {}
+        self.servers = {}
+        self.regions = {}
+        self.listeners = {}
 
     def plan(
         self,
@@ -136,12 +142,12 @@ class Cluster:
         self.stops.append(partial(abort, writer))
         return reader, writer
 
-    async def ask(self, *words, **options):
+    async def ask(self, *args, **options):
         reader, writer = await self.connect()
-        writer.write(request(*words, **options))
+        writer.write(request(*args, **options))
         return await one_response(reader)
 
-    async def who(self, *words, **options):
+    async def who(self, *args, **options):
         """The region that has served a request, or the status if none has."""
-        status, _, body = await self.ask(*words, **options)
+        status, _, body = await self.ask(*args, **options)
         return body.decode() if status == 200 else status

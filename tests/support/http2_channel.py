@@ -92,7 +92,9 @@ class _Connection(asyncio.Protocol):
             if isinstance(event, GoAwayFrame):
                 self._counts["GOAWAYs"] += self.takes_streams
                 self.takes_streams = False
-                for later in [one for one in self._responses if one > event.last_stream_id]:
+                for later in [
+                    stream_id for stream_id in self._responses if stream_id > event.last_stream_id
+                ]:
                     self._end(later, NotProcessedError("GOAWAY"))
             elif isinstance(event, DataReceived):
                 self._h2.acknowledge_received_data(event.flow_controlled_length, stream)
@@ -117,20 +119,22 @@ class _Connection(asyncio.Protocol):
             self._end(stream, kind(f"RST_STREAM {int(event.error_code)}"))
 
     def _end(self, stream: int, error: Exception | None) -> None:
-        whole = self._responses.pop(stream).whole
-        if whole.cancelled():
+        completed = self._responses.pop(stream).whole
+        if completed.cancelled():
             return
         if error is None:
-            whole.set_result(None)
+            completed.set_result(None)
         else:
-            whole.set_exception(error)
+            completed.set_exception(error)
 
 
 class Channel:
     """The way to one address. `counts` says what has happened on it; channels may share it."""
 
     def __init__(self, address: tuple[str, int], counts: Counter[str], source: str = "") -> None:
-        self._address, self._counts, self._source = address, counts, (source, 0) if source else None
+        self._address = address
+        self._counts = counts
+        self._source = (source, 0) if source else None
         self._connection: _Connection | None = None
         self._connecting = asyncio.Lock()
 

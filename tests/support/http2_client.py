@@ -47,7 +47,8 @@ class Http2Client:
 
     def __init__(self, port: int, *, reads: bool = True) -> None:
         """`reads`: whether it lets the server send more than the first window."""
-        self._port, self._reads = port, reads
+        self._port = port
+        self._reads = reads
         config = H2Configuration(validate_outbound_headers=False, normalize_outbound_headers=False)
         self.h2 = H2Connection(config)
         # h2 doesn't know that the streams go on after a GOAWAY
@@ -99,7 +100,8 @@ class Http2Client:
             reply.interim.append(int(dict(event.headers)[b":status"]))
         elif isinstance(event, ResponseReceived):
             headers = [(name.decode(), value.decode("latin-1")) for name, value in event.headers]
-            reply.status, reply.fields = int(headers[0][1]), dict(headers[1:])
+            reply.status = int(headers[0][1])
+            reply.fields = dict(headers[1:])
             reply.ended_with_head = event.stream_ended is not None
         elif isinstance(event, DataReceived):
             reply.body += event.data

@@ -89,21 +89,21 @@ def serving(
         h2.decoder.max_header_list_size = 100_000
         h2.initiate_connection()
         writer.write(h2.data_to_send())
-        known: dict[int, Call] = {}
+        call_by_stream: dict[int, Call] = {}
         tasks = []
         try:
             while data := await reader.read(65_536):
                 for event in h2.receive_data(data):
                     if isinstance(event, RequestReceived):
-                        call = known[event.stream_id] = Call(
+                        call = call_by_stream[event.stream_id] = Call(
                             h2, writer, event.stream_id, dict(event.headers)
                         )
                         call.reads = reads
                         if calls is not None:
                             calls.append(call)
                         tasks.append(asyncio.create_task(run(call)))
-                    elif getattr(event, "stream_id", 0) in known:
-                        _take(known[event.stream_id], event)
+                    elif getattr(event, "stream_id", 0) in call_by_stream:
+                        _take(call_by_stream[event.stream_id], event)
                 if not writer.is_closing():
                     writer.write(h2.data_to_send())
         except ProtocolError:

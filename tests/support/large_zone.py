@@ -59,16 +59,17 @@ wild.lab    IN A 192.0.2.206
 
 def write(folder: Path, seed: int = 1987) -> str:
     """Writes the zone example.com and the files that it includes. Returns the name of its file."""
-    rng, lines = random.Random(seed), []
+    rng = random.Random(seed)
+    lines = []
     for number in range(1, 2800):
         host = f"{rng.choice(['db', 'mw', 'cp', 'lvs', 'ps1-a', 'Mgmt', 'wtp'])}{number}"
         blank = rng.choice(["\t", "  ", "\t\t", " "])
-        words = [host, *rng.choice([[], ["IN"], ["1H", "IN"], ["IN", "5M"]])]
+        fields = [host, *rng.choice([[], ["IN"], ["1H", "IN"], ["IN", "5M"]])]
         kind = rng.randrange(20)
         if kind < 11:
             lines.append(
                 blank.join(
-                    [*words, "A", f"10.{number % 250}.{number >> 8}.{rng.randrange(1, 250)}"]
+                    [*fields, "A", f"10.{number % 250}.{number >> 8}.{rng.randrange(1, 250)}"]
                 )
             )
         elif kind < 14:
@@ -76,7 +77,7 @@ def write(folder: Path, seed: int = 1987) -> str:
             lines.append(f"{blank}AAAA{blank}2620:0:861:{number:x}::1")
         elif kind < 18:
             target = rng.choice(["lab", "www.example.net.", "deep.er.name.of.some.thing"])
-            lines.append(blank.join([*words, "CNAME", target]))
+            lines.append(blank.join([*fields, "CNAME", target]))
         elif kind == 18:
             lines.append(rng.choice(["", f"; -- {host} --", f"{blank}; {host} is spare", ";;;;;"]))
         else:

@@ -26,7 +26,8 @@ class LiveDemo:
 
     def __init__(self, box: SmallSandbox, name: str = "demo", *, forked: bool = True) -> None:
         """`forked`: by the fork server, which is cheaper; but then the nodes are not the demo's own children."""
-        self.box, self._output = box, box.folder / f"{name}.out"
+        self.box = box
+        self._output = box.folder / f"{name}.out"
         self.temporary = box.folder / "tmp"
         self.temporary.mkdir(exist_ok=True)
         env = os.environ | {"TMPDIR": str(self.temporary), "PATH": str(box.folder / "no-programs")}
@@ -73,18 +74,18 @@ class LiveDemo:
 
     def processes(self, log: str = "") -> list[int]:
         """Those that write to a log in a demo's folder, as all of its processes do; or only to this log."""
-        found = []
+        pids = []
         for process in Path("/proc").glob("[0-9]*"):
             with contextlib.suppress(OSError):  # it has ended meanwhile
                 file = str((process / "fd/2").readlink())
                 if file.startswith(f"{self.temporary}/") and file.endswith(log):
-                    found.append(int(process.name))
-        return found
+                    pids.append(int(process.name))
+        return pids
 
     def region(self, name: str) -> dict[str, Any]:
         """What the dashboard shows beside the region's button."""
         _, state = request(self.box.ports["9470"], "GET", "/v1/demo")
-        return next(one for one in state["regions"] if one["name"] == name)
+        return next(region for region in state["regions"] if region["name"] == name)
 
     def click(self, region: str, action: str) -> tuple[int, dict[str, Any]]:
         headers = {"Authorization": f"Bearer {self.token}"}

@@ -20,7 +20,10 @@ import time
 # virtio's header, Ethernet's, and what one segmentation offload can hold
 FRAME_MAX_BYTES = 10 + 14 + 65_536
 QUEUE_MAX = 10_000  # delayed frames; more are dropped, as in a real switch
-ETH_P_ALL, SOL_PACKET, PACKET_VNET_HDR, PACKET_IGNORE_OUTGOING = 3, 263, 15, 23
+ETH_P_ALL = 3
+SOL_PACKET = 263
+PACKET_VNET_HDR = 15
+PACKET_IGNORE_OUTGOING = 23
 
 
 def _open(interface: str) -> socket.socket:
@@ -37,7 +40,8 @@ class LossySwitch:
     """Learns the port of each MAC address, applies the rules, and queues delayed frames."""
 
     def __init__(self, ports: dict[str, socket.socket], seed: int) -> None:
-        self._ports, self._random = ports, random.Random(seed)
+        self._ports = ports
+        self._random = random.Random(seed)
         self._port_of: dict[bytes, str] = {}
         self._rules: dict[tuple[str, str], tuple[float, float, int]] = {}
         self._delayed: list[tuple[float, int, str, bytes]] = []
@@ -56,10 +60,13 @@ class LossySwitch:
                 frame = self._ports[source].recv(FRAME_MAX_BYTES)
             except OSError:  # no more, or the interface is down
                 return
-            target, sender = frame[10:16], frame[16:22]
+            target = frame[10:16]
+            sender = frame[16:22]
             self._port_of[sender] = source
-            known = self._port_of.get(target)
-            for port in [known] if known else [port for port in self._ports if port != source]:
+            target_port = self._port_of.get(target)
+            for port in (
+                [target_port] if target_port else [port for port in self._ports if port != source]
+            ):
                 loss, delay_s, larger_than = self._rules.get((source, port), (0.0, 0.0, 0))
                 if (self._random.random() < loss and len(frame) > larger_than) or len(
                     self._delayed

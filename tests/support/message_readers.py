@@ -284,7 +284,9 @@ def options(option: bytes) -> Callable[[int], bytes]:
     return make
 
 
-def pointers(size: int, count_at: int, head: bytes, record: bytes, most: int = 65_000) -> bytes:
+def pointers(
+    size: int, count_at: int, head: bytes, record: bytes, count_max: int = 65_000
+) -> bytes:
     """A message whose records share a name behind a chain of pointers, as long as may be."""
     links = min(size // 8, 126)
     chain = b"".join(
@@ -293,7 +295,7 @@ def pointers(size: int, count_at: int, head: bytes, record: bytes, most: int = 6
     )
     last = (0xC000 | (len(head) + 9 + len(chain))).to_bytes(2)
     first = b"\0\0\x0a\0\1\0\0\0\0" + len(chain).to_bytes(2) + chain
-    count = min((size - len(head) - len(first)) // (len(record) + 2), most)
+    count = min((size - len(head) - len(first)) // (len(record) + 2), count_max)
     return (
         head[:count_at]
         + (count + 1).to_bytes(2)

@@ -21,8 +21,8 @@ from tests.support.sandbox import FORK_SERVER, until
 PATH = f"{Path(sys.executable).parent}:{FULL_PATH}"
 
 
-def ip(*words: str) -> None:
-    subprocess.run(["ip", *words], check=True, capture_output=True)
+def ip(*args: str) -> None:
+    subprocess.run(["ip", *args], check=True, capture_output=True)
 
 
 @contextlib.contextmanager
@@ -52,7 +52,7 @@ def end_group(
         os.killpg(process.pid, number)
     process.wait(60)
     until(
-        lambda: not any(runs(one.name) for one in Path("/proc").glob("[0-9]*")),
+        lambda: not any(runs(process.name) for process in Path("/proc").glob("[0-9]*")),
         20,
         "its processes have ended",
     )
@@ -65,7 +65,9 @@ class Network:
         self, folder: Path, addresses: Mapping[str, str], resolvers: Mapping[str, str]
     ) -> None:
         """`resolvers`: by host the address that its /etc/resolv.conf has."""
-        self.folder, self.addresses, self.resolvers = folder, addresses, resolvers
+        self.folder = folder
+        self.addresses = addresses
+        self.resolvers = resolvers
         self._tag = f"gn{os.getpid() % 100_000}"
         self.running: dict[str, subprocess.Popen[bytes] | ForkedProcess] = {}
 
@@ -85,7 +87,8 @@ class Network:
         ip("-n", switch, "link", "add", "switch", "type", "bridge")
         ip("-n", switch, "link", "set", "switch", "up")
         for number, (host, address) in enumerate(self.addresses.items()):
-            space, port = self.namespace(host), f"port{number}"
+            space = self.namespace(host)
+            port = f"port{number}"
             files = Path("/etc/netns", space)  # `ip netns exec` mounts these over /etc
             files.mkdir(parents=True)
             (files / "resolv.conf").write_text(
@@ -124,14 +127,14 @@ class Network:
     def namespace(self, host: str) -> str:
         return f"{self._tag}-{host.replace(' ', '-')}"
 
-    def _command(self, host: str, words: tuple[str, ...]) -> list[str]:
-        return ["ip", "netns", "exec", self.namespace(host), *words]
+    def _command(self, host: str, args: tuple[str, ...]) -> list[str]:
+        return ["ip", "netns", "exec", self.namespace(host), *args]
 
     def start(
         self,
         name: str,
         host: str,
-        *words: str,
+        *args: str,
         folder: Path | None = None,
         env: Mapping[str, str] | None = None,
     ) -> None:
@@ -143,14 +146,14 @@ class Network:
         options = {"stdin": subprocess.DEVNULL, "start_new_session": True, "env": env}
         with (self.folder / f"{name}.log").open("ab") as log:
             options |= {"stdout": log, "stderr": log}
-            if words[:3] == (sys.executable, "-m", "gslb"):
+            if args[:3] == (sys.executable, "-m", "gslb"):
                 with contextlib.chdir(folder or self.folder):
                     self.running[name] = FORK_SERVER.popen(
-                        words, network=self.namespace(host), **options
+                        args, network=self.namespace(host), **options
                     )
             else:
                 self.running[name] = subprocess.Popen(
-                    self._command(host, words), cwd=folder or self.folder, **options
+                    self._command(host, args), cwd=folder or self.folder, **options
                 )
 
     def stop(self, name: str, number: signal.Signals = signal.SIGKILL) -> None:
@@ -158,11 +161,11 @@ class Network:
         end_group(self.running.pop(name), number)
 
     def run(
-        self, host: str, *words: str, folder: Path | None = None
+        self, host: str, *args: str, folder: Path | None = None
     ) -> subprocess.CompletedProcess[str]:
         """Runs a command in `folder` to its end."""
         return subprocess.run(
-            self._command(host, words),
+            self._command(host, args),
             capture_output=True,
             text=True,
             check=False,

@@ -14,7 +14,9 @@ def alive(pid):
 def workers(box, port, serves="DNS"):
     """The process ids of the workers that serve by index: all of a region, or an edge's for DNS or HTTP."""
     titles = {"worker", f"{serves} worker"}
-    found = [
-        one for one in box.status(port)["processes"] if one["title"].rpartition(" ")[0] in titles
+    processes = [
+        process
+        for process in box.status(port)["processes"]
+        if process["title"].rpartition(" ")[0] in titles
     ]
-    return {one["index"]: one["pid"] for one in found if one["ready"]}
+    return {process["index"]: process["pid"] for process in processes if process["ready"]}

@@ -17,9 +17,13 @@ class Pebble:
 
     def __init__(self, folder: Path, dns: tuple[str, int]) -> None:
         authority = Authority(folder)
-        issued, port = authority.issue("localhost", "127.0.0.1"), free_port()
-        self.url, self.ca = f"https://127.0.0.1:{port}/dir", authority.file
-        self._config, self._log, self._dns = folder / "pebble.json", folder / "pebble.log", dns
+        issued = authority.issue("localhost", "127.0.0.1")
+        port = free_port()
+        self.url = f"https://127.0.0.1:{port}/dir"
+        self.ca = authority.file
+        self._config = folder / "pebble.json"
+        self._log = folder / "pebble.log"
+        self._dns = dns
         config = {
             "listenAddress": f"127.0.0.1:{port}",
             "managementListenAddress": f"127.0.0.1:{free_port()}",
@@ -32,13 +36,20 @@ class Pebble:
 
     def __enter__(self) -> Self:
         host, port = self._dns
-        words = ["pebble", "-strict", "-config", str(self._config), "-dnsserver", f"{host}:{port}"]
+        command = [
+            "pebble",
+            "-strict",
+            "-config",
+            str(self._config),
+            "-dnsserver",
+            f"{host}:{port}",
+        ]
         with self._log.open("w") as log:
-            known = {"PEBBLE_VA_NOSLEEP": "1", "PEBBLE_AUTHZREUSE": "0"}
+            settings = {"PEBBLE_VA_NOSLEEP": "1", "PEBBLE_AUTHZREUSE": "0"}
             # else certbot fails if two of its nonces are refused in a row
-            known["PEBBLE_WFE_NONCEREJECT"] = "0"
-            environment = {**os.environ, **known}
-            self._process = subprocess.Popen(words, stdout=log, stderr=log, env=environment)
+            settings["PEBBLE_WFE_NONCEREJECT"] = "0"
+            environment = {**os.environ, **settings}
+            self._process = subprocess.Popen(command, stdout=log, stderr=log, env=environment)
         return self
 
     def __exit__(self, *_: object) -> None:

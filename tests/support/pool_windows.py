@@ -11,7 +11,7 @@ def window(servers, ignored=(), status=5):
     """
     marks = [[[0, 0, 0, 0, 0] for _ in servers]]
     for third in range(3):
-        marks.append([list(one) for one in marks[-1]])
+        marks.append([list(mark) for mark in marks[-1]])
         for mark, (thirds, took_s) in zip(marks[-1], servers.values(), strict=True):
             requests, failed = thirds[third]
             errors = (failed, 0) if status == 5 else (0, failed)
@@ -24,4 +24,5 @@ def window(servers, ignored=(), status=5):
     )
 
 
-GOOD, BAD = [(100, 0)] * 3, [(100, 30)] * 3
+GOOD = [(100, 0)] * 3
+BAD = [(100, 30)] * 3

@@ -26,13 +26,13 @@ async def read_head(reader: asyncio.StreamReader) -> bytes:
 
 def fields_of(head: bytes) -> dict[str, str]:
     """The fields of a head by lower-case name; fields of the same name are joined."""
-    found: dict[str, str] = {}
+    fields: dict[str, str] = {}
     for line in head.decode("latin-1").split("\r\n")[1:]:
         name, colon, value = line.partition(":")
         if colon:
             key = name.lower()
-            found[key] = f"{found[key]}, {value.strip()}" if key in found else value.strip()
-    return found
+            fields[key] = f"{fields[key]}, {value.strip()}" if key in fields else value.strip()
+    return fields
 
 
 async def read_body(reader: asyncio.StreamReader, head: bytes) -> bytes:

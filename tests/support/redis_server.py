@@ -32,7 +32,8 @@ class RedisServer:
 
     def __init__(self, *options: str, password: str = "") -> None:
         """`options` as on the command line of redis-server."""
-        self.password, self._options = password, options
+        self.password = password
+        self._options = options
         self._folder = Path(tempfile.mkdtemp(prefix="gslb-redis-"))
         self._process: subprocess.Popen[bytes] | None = None
         self.port = 0
@@ -82,14 +83,14 @@ class RedisServer:
         assert self._process is not None
         self._process.send_signal(signal.SIGCONT)
 
-    def ask(self, *words: str) -> str:
+    def ask(self, *args: str) -> str:
         """The answer to a command, as `redis-cli` prints it. Tests poll with this, so it starts no process."""
         with Redis.from_url(self.url, socket_timeout=START_S) as client:
             client.response_callbacks.clear()
-            answer = client.execute_command(*words)
+            answer = client.execute_command(*args)
         lines = answer if isinstance(answer, list) else [] if answer is None else [answer]
         return "\n".join(
-            one.decode() if isinstance(one, bytes) else str(one) for one in lines
+            line.decode() if isinstance(line, bytes) else str(line) for line in lines
         ).strip()
 
     def _log(self) -> str:

@@ -56,9 +56,9 @@ class RedisServers:
         for name in list(self._running):
             self.kill(name)
 
-    def ask(self, port: int, *words: str) -> str:
+    def ask(self, port: int, *args: str) -> str:
         """Runs a command with redis-cli; returns its output."""
-        command = ["redis-cli", "-p", str(port), *words]
+        command = ["redis-cli", "-p", str(port), *args]
         return subprocess.run(
             command, capture_output=True, text=True, timeout=START_S, check=True
         ).stdout.strip()
@@ -69,7 +69,7 @@ def sentinels(folder: Path) -> Iterator[tuple[RedisServers, str]]:
     """A master ("one"), a replica ("two") and three Sentinels that call the master `gslb`; yields the URL."""
     servers = RedisServers(folder)
     try:
-        one = servers.start(
+        first_port = servers.start(
             "one",
             free_port(),
             "requirepass secret",
@@ -79,14 +79,14 @@ def sentinels(folder: Path) -> Iterator[tuple[RedisServers, str]]:
         servers.start(
             "two",
             free_port(),
-            f"replicaof 127.0.0.1 {one}",
+            f"replicaof 127.0.0.1 {first_port}",
             "requirepass secret",
             "masterauth secret",
         )
         ports = []
         for number in range(3):
             lines = (
-                f"sentinel monitor gslb 127.0.0.1 {one} 2",
+                f"sentinel monitor gslb 127.0.0.1 {first_port} 2",
                 "sentinel auth-pass gslb secret",
                 "sentinel down-after-milliseconds gslb 1500",
                 "sentinel failover-timeout gslb 2000",
@@ -94,12 +94,15 @@ def sentinels(folder: Path) -> Iterator[tuple[RedisServers, str]]:
             ports.append(servers.start(f"sentinel-{number}", free_port(), *lines, sentinel=True))
         deadline = time.monotonic() + START_S
         while time.monotonic() < deadline:
-            known = [servers.ask(port, "sentinel", "master", "gslb") for port in ports]
-            if all("num-slaves\n1" in text and "num-other-sentinels\n2" in text for text in known):
+            sentinel_views = [servers.ask(port, "sentinel", "master", "gslb") for port in ports]
+            if all(
+                "num-slaves\n1" in text and "num-other-sentinels\n2" in text
+                for text in sentinel_views
+            ):
                 break
             time.sleep(0.05)
         else:
-            raise AssertionError(f"the Sentinels do not know each other: {known}")
+            raise AssertionError(f"the Sentinels do not know each other: {sentinel_views}")
         yield (
             servers,
             f"redis+sentinel://:secret@{','.join(f'127.0.0.1:{port}' for port in ports)}/gslb/0",

@@ -31,7 +31,7 @@ def region_plan(
     plan = plan_of(pool or pool_of(backends), session_secret=SECRET, **balancer)
     rule = compile_region_failover(mode, here, {service.name: service})
     built = replace(plan.balancer, region=name, region_failover=rule)
-    regions = {one.name: one for one in (here, *others)}
+    regions = {entry.name: entry for entry in (here, *others)}
     aliases = dict.fromkeys(service.aliases or (service.name,), service.name)
     return replace(
         plan, regions=regions, services={service.name: service}, aliases=aliases, balancer=built

@@ -30,13 +30,13 @@ class Region:
             reply = connection.getresponse()
             return reply.status, json.load(reply)
 
-    def register(self, server_id="extra", port=None, **words):
+    def register(self, server_id="extra", port=None, **options):
         new = {
             "pool": "web",
             "server_id": server_id,
             "host": "127.0.0.1",
             "port": port or self.spare,
-            **words,
+            **options,
         }
         return self.ask("POST", "/v1/servers", new)
 
@@ -84,7 +84,8 @@ class Region:
 
 @contextlib.contextmanager
 def serving(box):
-    region, cluster = Region(box), box.cluster()
+    region = Region(box)
+    cluster = box.cluster()
     # a server to register
     cluster.members["eu-west-backends"].command.append(f"127.0.0.1:{region.spare}")
     with running(cluster, "eu-west", "eu-west-backends"):

@@ -10,19 +10,22 @@ class Scrapes:
 
     def __init__(self, box):
         self.admin = f"http://127.0.0.1:{box.ports['9471']}"
-        self.last, self.fallen, self.count, self._stop = {}, [], 0, threading.Event()
+        self.last = {}
+        self.fallen = []
+        self.count = 0
+        self._stop = threading.Event()
         self._thread = threading.Thread(target=self._run, daemon=True)
 
     def read(self):
         """Every total in `/metrics`, `/v1/servers` and `/v1/summary`, by name."""
         lines = str(get(f"{self.admin}/metrics").body, "utf-8").splitlines()
         series = (line.rpartition(" ") for line in lines if not line.startswith("#"))
-        found = {
+        totals = {
             name: float(value) for name, _, value in series if "_total" in name or "_bucket" in name
         }
-        for one in get(f"{self.admin}/v1/servers").json()["servers"]:
-            found[one["server_id"]] = one["total_requests"]
-        return found | {"summary": get(f"{self.admin}/v1/summary").json()["total_requests"]}
+        for server in get(f"{self.admin}/v1/servers").json()["servers"]:
+            totals[server["server_id"]] = server["total_requests"]
+        return totals | {"summary": get(f"{self.admin}/v1/summary").json()["total_requests"]}
 
     def _run(self):
         while not self._stop.wait(0.05):

@@ -25,12 +25,14 @@ CLIENTS = {
     "Delhi": Client("AS", "IN", "DL", (28.6, 77.2)),
     "unknown": Client(),
 }
-UNITS_MIN, UNITS_MAX = 12, 5000  # clients that are tried where a hash decides
+# clients that are tried where a hash decides
+UNITS_MIN = 12
+UNITS_MAX = 5000
 
 
 def record(name, *values, kind="A", check=None, **policy):
     """A record set. `policy`: as Weight=3."""
-    data = {"TTL": 60, "ResourceRecords": [{"Value": one} for one in values]} if values else {}
+    data = {"TTL": 60, "ResourceRecords": [{"Value": value} for value in values]} if values else {}
     identifier = (
         {"SetIdentifier": "-".join(map(str, (*values[:1], *policy.values())))} if policy else {}
     )
@@ -64,8 +66,8 @@ def run_import(folder, records, checks=(), *options, zone=ZONE):
     if checks is not None:
         (folder / "checks.json").write_text(json.dumps({"HealthChecks": list(checks)}))
         options = ("--health-checks", str(folder / "checks.json"), *options)
-    words = ["import", str(folder / "export.json"), "--into", str(folder / "regions"), *options]
-    return CliRunner().invoke(cli, words, catch_exceptions=False)
+    args = ["import", str(folder / "export.json"), "--into", str(folder / "regions"), *options]
+    return CliRunner().invoke(cli, args, catch_exceptions=False)
 
 
 class Imported:
@@ -80,53 +82,56 @@ class Imported:
 
         def state(rule, targets):
             checked = [rule.address] if rule.address else targets
-            passes = rule.check.name == "exec" or any(one not in dead for one in checked)
+            passes = rule.check.name == "exec" or any(address not in dead for address in checked)
             return RegionStatus(State.UP if passes != rule.invert else State.DOWN)
 
         regions = self.config.regions
         return Status(
-            regions={name: state(one.check, one.targets) for name, one in regions.items()},
+            regions={name: state(region.check, region.targets) for name, region in regions.items()},
             services={
-                f"{name}@{region}": state(one.check, one.addresses[region])
-                for name, one in self.config.services.items()
-                if one.check
-                for region in one.regions
+                f"{name}@{region}": state(service.check, service.addresses[region])
+                for name, service in self.config.services.items()
+                if service.check
+                for region in service.regions
             },
             addresses={
-                name: RegionAddresses(*([address] for address in HOSTS[one.targets[0]]))
-                for name, one in regions.items()
-                if one.named_targets
+                name: RegionAddresses(*([address] for address in HOSTS[region.targets[0]]))
+                for name, region in regions.items()
+                if region.named_targets
             },
         )
 
     def answers(self, name, kind, client, status, expected=frozenset()):
         """The possible answers. Where a hash decides, more clients are tried until all `expected` ones were seen."""
-        service, family = self.plan.services[name], 4 if kind == "A" else 6
+        service = self.plan.services[name]
+        family = 4 if kind == "A" else 6
         location = client.point and Location(
             *client.point, client.country, client.continent, client.subdivision
         )
-        seen, found = views(service, ClientNetwork(location)), set()
+        seen = views(service, ClientNetwork(location))
+        answers = set()
         for unit in range(UNITS_MAX):
             decision = decide(service, seen, GslbClient(unit), family, status, 0.0)
             for order in decision.alternatives or [decision.regions]:
-                found.add(frozenset(shared_addresses(order, family, decision.address_limit)))
-            if not decision.hashed or (unit >= UNITS_MIN and found >= expected):
+                answers.add(frozenset(shared_addresses(order, family, decision.address_limit)))
+            if not decision.hashed or (unit >= UNITS_MIN and answers >= expected):
                 break
-        return found
+        return answers
 
 
 def assert_same_answers(directory, records, checks, names=(WWW,)):
     """Compares these names for all CLIENTS, both families and every combination of failures."""
-    ours, theirs = Imported(directory), Route53(records, checks, HOSTS)
-    used = {one.get("HealthCheckId") for one in records}
-    configs = [one["HealthCheckConfig"] for one in checks if one["Id"] in used]
-    can_fail = {one.get("IPAddress") or one["FullyQualifiedDomainName"] for one in configs}
-    aliases = [one["AliasTarget"] for one in records if "AliasTarget" in one]
+    ours = Imported(directory)
+    theirs = Route53(records, checks, HOSTS)
+    used = {record.get("HealthCheckId") for record in records}
+    configs = [check["HealthCheckConfig"] for check in checks if check["Id"] in used]
+    can_fail = {config.get("IPAddress") or config["FullyQualifiedDomainName"] for config in configs}
+    aliases = [record["AliasTarget"] for record in records if "AliasTarget" in record]
     can_fail |= HOSTS.keys() & {
-        one["DNSName"].rstrip(".") for one in aliases if one["EvaluateTargetHealth"]
+        alias["DNSName"].rstrip(".") for alias in aliases if alias["EvaluateTargetHealth"]
     }
-    by_distance = any("Region" in one or "GeoProximityLocation" in one for one in records)
-    by_location = by_distance or any("GeoLocation" in one for one in records)
+    by_distance = any("Region" in record or "GeoProximityLocation" in record for record in records)
+    by_location = by_distance or any("GeoLocation" in record for record in records)
     clients = CLIENTS if by_location else {"unknown": CLIENTS["unknown"]}
     for count in range(len(can_fail) + 1):
         for dead in map(frozenset, itertools.combinations(sorted(can_fail), count)):

@@ -38,7 +38,7 @@ class Route53:
     """A hosted zone. `hosts`: the addresses of names outside it."""
 
     def __init__(self, record_sets, health_checks, hosts):
-        self._checks = {one["Id"]: one["HealthCheckConfig"] for one in health_checks}
+        self._checks = {check["Id"]: check["HealthCheckConfig"] for check in health_checks}
         self._hosts = hosts
         self._names = {}
         for record in record_sets:
@@ -49,7 +49,9 @@ class Route53:
         if name not in self._names:
             return {
                 frozenset(
-                    one for one in self._hosts[name] if (":" in one) == (query.type == "AAAA")
+                    address
+                    for address in self._hosts[name]
+                    if (":" in address) == (query.type == "AAAA")
                 )
             }
         group = self._group(name, query)
@@ -76,11 +78,13 @@ class Route53:
 
     def _group(self, name, query):
         """The records of a name that can answer the query."""
-        records = [one for one in self._names[name] if one["Type"] in {query.type, "CNAME"}]
+        records = [
+            record for record in self._names[name] if record["Type"] in {query.type, "CNAME"}
+        ]
         return [
-            one
-            for one in records
-            if "GeoLocation" not in one or _geo_rank(one, query.client) is not None
+            record
+            for record in records
+            if "GeoLocation" not in record or _geo_rank(record, query.client) is not None
         ]
 
     def _is_healthy(self, record, query):
@@ -95,7 +99,7 @@ class Route53:
         target = alias["DNSName"].rstrip(".")
         if target not in self._names:
             return target not in query.dead
-        return any(self._is_healthy(one, query) for one in self._group(target, query))
+        return any(self._is_healthy(record, query) for record in self._group(target, query))
 
     @staticmethod
     def _passes(check, query):
@@ -109,14 +113,14 @@ def _chosen(healthy, client):
     """The records that the routing policy may choose."""
     first = healthy[0]
     if "Failover" in first:
-        return [one for one in healthy if one["Failover"] == "PRIMARY"] or healthy
+        return [record for record in healthy if record["Failover"] == "PRIMARY"] or healthy
     if "Weight" in first:  # those with the weight 0 count only if no other is healthy
-        return [one for one in healthy if one["Weight"]] or healthy
+        return [record for record in healthy if record["Weight"]] or healthy
     # "Values specific for geolocation records": the smallest region that is healthy
     if "GeoLocation" in first:
-        return [min(healthy, key=lambda one: _geo_rank(one, client))]
+        return [min(healthy, key=lambda record: _geo_rank(record, client))]
     if ("Region" in first or "GeoProximityLocation" in first) and client.point:
-        return [min(healthy, key=lambda one: _distance(one, client.point))]
+        return [min(healthy, key=lambda record: _distance(record, client.point))]
     return healthy
 
 
@@ -146,4 +150,4 @@ def _distance(record, point):
 
 
 def _values(record):
-    return [one["Value"] for one in record["ResourceRecords"]]
+    return [entry["Value"] for entry in record["ResourceRecords"]]

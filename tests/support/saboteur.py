@@ -30,7 +30,11 @@ def running():
 
 def count(name):
     """How often tasks of this name have failed."""
-    return sum(one.count for one in tasks.current_tasks.get().failures.recent() if one.task == name)
+    return sum(
+        failure.count
+        for failure in tasks.current_tasks.get().failures.recent()
+        if failure.task == name
+    )
 
 
 async def throw_into(name, hit):
@@ -39,9 +43,10 @@ async def throw_into(name, hit):
     If its owner has just failed, too, it is soon there again. What is being sent may fail without its task: then the
     task gets another exception.
     """
-    before, seen = count(name), time.monotonic()
+    before = count(name)
+    seen = time.monotonic()
     while count(name) == before:
-        waits = task = next((one for one in running() - hit if one.get_name() == name), None)
+        waits = task = next((task for task in running() - hit if task.get_name() == name), None)
         if task is not None:
             seen = time.monotonic()
         elif time.monotonic() - seen > GONE_S:
@@ -65,20 +70,21 @@ async def spoil(file):
     ]
     await asyncio.sleep(4 * tasks.PAUSE_MIN_S + 1.0)
     failed = {
-        one.task
-        for one in tasks.current_tasks.get().failures.recent()
-        if one.error == "Sabotage: boo"
+        failure.task
+        for failure in tasks.current_tasks.get().failures.recent()
+        if failure.error == "Sabotage: boo"
     }
     alive = Counter([*(task.get_name() for task in running()), FINITE])
-    found = {
+    results = {
         name: name in failed and alive[name] >= count for name, count in Counter(victims).items()
     }
-    Path(f"{file}.new").write_text(json.dumps(found))
+    Path(f"{file}.new").write_text(json.dumps(results))
     Path(f"{file}.new").replace(file)
 
 
 if __name__ == "__main__":
-    file, serve = sys.argv.pop(1), single_process.serve
+    file = sys.argv.pop(1)
+    serve = single_process.serve
 
     async def serve_badly(context, stop, on_ready=None):
         sabotage = asyncio.create_task(spoil(file))

@@ -28,7 +28,8 @@ def alert_rule(box: Sandbox, rule: str, options: dict[str, str]) -> None:
 def sees_all_up(box: Sandbox, *ports: str) -> bool:
     """Whether the nodes with these sample admin ports see all regions up."""
     return all(
-        {one["state"] for one in box.status(port)["regions"].values()} == {"up"} for port in ports
+        {region["state"] for region in box.status(port)["regions"].values()} == {"up"}
+        for port in ports
     )
 
 

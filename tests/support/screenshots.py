@@ -35,7 +35,9 @@ HEIGHT_MAX = 2400
 TRAFFIC_S = 40  # how long visitors come before the first picture
 ANIMATION_SIZE = 1280, 900
 # the animation before and after the click, and between two frames
-BEFORE_S, AFTER_S, FRAME_S = 2.5, 12.0, 0.3
+BEFORE_S = 2.5
+AFTER_S = 12.0
+FRAME_S = 0.3
 PORT = re.compile(r"(?<=127\.0\.0\.1:)\d{4,5}|(?<=port: )\d{4,5}")
 KILL = "document.querySelector('.demo-panel [data-region=eu-west] button')"
 
@@ -115,7 +117,8 @@ async def _look(folder: Path, address: str, scratch: Path) -> None:
 
 def _sample_with_free_ports(scratch: Path) -> Path:
     """A copy of regions/, so that another demo may run at the same time."""
-    config, new_port = scratch / "regions", cache(lambda _old: str(free_port()))
+    config = scratch / "regions"
+    new_port = cache(lambda _old: str(free_port()))
     config.mkdir()
     (scratch / "data").symlink_to(ROOT / "data")
     for source in (ROOT / "regions").glob("*.yaml"):
@@ -125,11 +128,11 @@ def _sample_with_free_ports(scratch: Path) -> Path:
 
 
 def _printed_address(demo: subprocess.Popen[bytes], out: Path) -> str:
-    while not (found := re.search(r"http://\S+#token=\S+", out.read_text())):
+    while not (match := re.search(r"http://\S+#token=\S+", out.read_text())):
         if demo.poll() is not None:
             sys.exit(f"The demo has ended: {out.read_text()}")
         time.sleep(0.2)
-    return found[0]
+    return match[0]
 
 
 def main(folder: Path) -> None:
@@ -139,7 +142,7 @@ def main(folder: Path) -> None:
         scratch = Path(name)
         out = scratch / "out"
         with out.open("w") as log:
-            words = [
+            command = [
                 sys.executable,
                 "-m",
                 "gslb",
@@ -147,7 +150,7 @@ def main(folder: Path) -> None:
                 "--config",
                 str(_sample_with_free_ports(scratch)),
             ]
-            demo = subprocess.Popen(words, stdout=log, stderr=log, start_new_session=True)
+            demo = subprocess.Popen(command, stdout=log, stderr=log, start_new_session=True)
         try:
             asyncio.run(_look(folder, _printed_address(demo, out), scratch))
         finally:

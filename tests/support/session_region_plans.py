@@ -9,7 +9,8 @@ from tests.support.proxy_harness import plan_of, pool_of
 
 SECRET = b"one secret for the whole cluster"
 NAMES = ("eu-west", "us-east", "ap-south")
-HOST, ALIAS = "www.example.com", "www.shop.test"
+HOST = "www.example.com"
+ALIAS = "www.shop.test"
 
 
 def status(other=State.UP, **more):
@@ -20,17 +21,21 @@ def region_plan(name, servers, ports, scheme="http", forward=True, ca="", **stic
     """The plan of one region; `ports`: where the others are."""
     regions = [
         Region(
-            one, Location(50, 0), ("192.0.2.1",), (), f"{scheme}://127.0.0.1:{ports.get(one, 1)}"
+            region_name,
+            Location(50, 0),
+            ("192.0.2.1",),
+            (),
+            f"{scheme}://127.0.0.1:{ports.get(region_name, 1)}",
         )
-        for one in NAMES
+        for region_name in NAMES
     ]
     service = Service(HOST, tuple(regions), (POLICIES.get("failover")(),), aliases=(ALIAS,))
     pool = replace(pool_of(servers), sticky=Sticky(forward=forward, **sticky))
     plan = plan_of(pool, session_secret=SECRET)
-    here = next(one for one in regions if one.name == name)
+    here = next(region for region in regions if region.name == name)
     rule = compile_region_failover("proxy", here, {HOST: service}, sessions=forward, ca=ca)
     built = replace(plan.balancer, region=name, region_failover=rule)
-    found = {one.name: one for one in regions}
+    by_name = {region.name: region for region in regions}
     return replace(
-        plan, regions=found, services={HOST: service}, aliases={ALIAS: HOST}, balancer=built
+        plan, regions=by_name, services={HOST: service}, aliases={ALIAS: HOST}, balancer=built
     )

@@ -9,7 +9,8 @@ class Site:
     """The servers of one region: each host has its own status."""
 
     def __init__(self, address, port):
-        self.status, self.hosts = {}, set()  # hosts: of which it was asked for a page
+        self.status = {}
+        self.hosts = set()  # from which a page was requested
         site = self
 
         class Handler(BaseHTTPRequestHandler):
@@ -26,7 +27,8 @@ class Site:
                 pass
 
         self._server = ThreadingHTTPServer((address, port), Handler)
-        self._server.daemon_threads, self.port = True, port
+        self._server.daemon_threads = True
+        self.port = port
         threading.Thread(target=self._server.serve_forever, args=(0.1,), daemon=True).start()
 
     def close(self):

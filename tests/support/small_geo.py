@@ -18,7 +18,7 @@ from gslb.tools.geoip.mmdb import ABSENT, MmdbHeader, Tree, Value, graft, serial
 
 BITS = {4: 16, 6: 24}  # the longest prefix, but around these:
 _EXACT = "8.8.8.0 81.2.69.142 103.21.124.0 192.0.2.0 198.51.100.0 203.0.113.0 2001:db8::"
-EXACT = [int(ipaddress.ip_address(one)) for one in _EXACT.split()]
+EXACT = [int(ipaddress.ip_address(address)) for address in _EXACT.split()]
 
 
 @cache
@@ -36,7 +36,8 @@ def small_geo() -> Path:
 
 def _own_folder() -> str:
     """A folder that is removed when this process ends; its forks leave it alone."""
-    folder, owner = tempfile.mkdtemp(prefix="gslb-geo-"), os.getpid()
+    folder = tempfile.mkdtemp(prefix="gslb-geo-")
+    owner = os.getpid()
     atexit.register(lambda: os.getpid() == owner and shutil.rmtree(folder, ignore_errors=True))
     return folder
 
@@ -50,9 +51,10 @@ def _content() -> bytes:
         place, length = reader.get_with_prefix_len(address)
         half = 1 << address.max_prefixlen >> (depth + 1)
         if length > depth and (
-            depth < BITS[family] or any(first <= one < first + 2 * half for one in EXACT)
+            depth < BITS[family] or any(first <= address < first + 2 * half for address in EXACT)
         ):
-            left, right = tree(family, first, depth + 1), tree(family, first + half, depth + 1)
+            left = tree(family, first, depth + 1)
+            right = tree(family, first + half, depth + 1)
             return left if left == right and isinstance(left, int) else (left, right)
         if place is None:
             return ABSENT
@@ -62,7 +64,7 @@ def _content() -> bytes:
         return records[key]
 
     with maxminddb.open_database(geo_database()) as reader:
-        whole = graft(tree(4, 0, 0), tree(6, 0, 0))
+        root = graft(tree(4, 0, 0), tree(6, 0, 0))
         return serialize(
-            whole, values, MmdbHeader("City", "a test", reader.metadata().build_epoch)
+            root, values, MmdbHeader("City", "a test", reader.metadata().build_epoch)
         ).content

@@ -24,14 +24,14 @@ def held_as_core() -> list[str]:
     """The modules under the import contract "the core does no I/O", without the shells that it excepts."""
     contracts = tomllib.loads(source("pyproject.toml"))["tool"]["importlinter"]["contracts"]
     [core] = [contract for contract in contracts if contract["name"] == "the core does no I/O"]
-    inside = tuple(f"{one}." for one in core["source_modules"])
+    inside = tuple(f"{module}." for module in core["source_modules"])
     shells = tuple(
         line.partition(" -> ")[0].removesuffix(".*") + "." for line in core["ignore_imports"]
     )
-    named = {name: f"{dotted(name)}." for name in MODULES}
+    prefixes = {name: f"{dotted(name)}." for name in MODULES}
     return [
         name
-        for name, path in named.items()
+        for name, path in prefixes.items()
         if path.startswith(inside) and not path.startswith(shells)
     ]
 

@@ -50,10 +50,10 @@ class SteadyLoop(uvloop.Loop):
 
     def close(self) -> None:
         """Warns of what was left open only afterwards: if the warning is an error, uvloop waits for it for ever."""
-        with warnings.catch_warnings(record=True, action="always") as found:
+        with warnings.catch_warnings(record=True, action="always") as caught:
             super().close()
-        for one in found:
-            warnings.warn(one.message, stacklevel=1)
+        for warning in caught:
+            warnings.warn(warning.message, stacklevel=1)
 
     def _timer_handle_cancelled(self, _timer: asyncio.TimerHandle) -> None:
         """It stays in the heap until it is due."""
@@ -61,7 +61,8 @@ class SteadyLoop(uvloop.Loop):
     def _begin_step(self) -> None:
         if self._step is not None:
             self._step.cancel()
-        self._begin, self._real_begin = self.time(), time.monotonic()
+        self._begin = self.time()
+        self._real_begin = time.monotonic()
         self._end = min([self._begin + STEP_S, *(timer.when() for timer in self._timers[:1])])
         wait_ms = math.ceil(1000 * (self._end - self._begin) / self.speed)
         self._step = super().call_later(wait_ms / 1000, self._end_step, TURNS)

@@ -13,8 +13,8 @@ SECRET = b"one secret for every node"
 
 
 def plan(servers, region="eu-west", **sticky):
-    made = plan_of(replace(pool_of(servers), sticky=Sticky(**sticky)), session_secret=SECRET)
-    return replace(made, balancer=replace(made.balancer, region=region))
+    base_plan = plan_of(replace(pool_of(servers), sticky=Sticky(**sticky)), session_secret=SECRET)
+    return replace(base_plan, balancer=replace(base_plan.balancer, region=region))
 
 
 def sending(cookies: dict[str, str]) -> bytes:
@@ -43,11 +43,13 @@ class Browser:
             self._writer.write(
                 b"GET / HTTP/1.1\r\nHost: www.example.com\r\n%b%b\r\n%b" % (fields, more, body)
             )
-            status, told, self.body = await one_response(self._reader)
+            status, response_fields, self.body = await one_response(self._reader)
             assert status == 200
         return {
-            name: one.value
-            for name, one in http.cookies.SimpleCookie(told.get("set-cookie", "")).items()
+            name: morsel.value
+            for name, morsel in http.cookies.SimpleCookie(
+                response_fields.get("set-cookie", "")
+            ).items()
         }
 
     def close(self) -> None:

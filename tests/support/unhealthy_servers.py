@@ -24,7 +24,8 @@ def answer(status: str, *fields: str) -> bytes:
 
 class UnhealthyServer:
     def __init__(self, fault: str) -> None:
-        self._fault, self._count = fault, itertools.count(1)
+        self._fault = fault
+        self._count = itertools.count(1)
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with contextlib.suppress(OSError, asyncio.IncompleteReadError):
@@ -51,11 +52,11 @@ class UnhealthyServer:
         writer.close()
 
 
-async def main(*words: str) -> None:
+async def main(*args: str) -> None:
     servers = []
-    for word in words:
-        port, _, what = word.partition("=")
-        fault, *files = what.split(",")
+    for word in args:
+        port, _, spec = word.partition("=")
+        fault, *files = spec.split(",")
         context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH) if files else None
         if context is not None:
             context.load_cert_chain(*files)
@@ -64,7 +65,7 @@ async def main(*words: str) -> None:
                 UnhealthyServer(fault).serve, "127.0.0.1", int(port), ssl=context
             )
         )
-    await asyncio.gather(*(one.serve_forever() for one in servers))
+    await asyncio.gather(*(server.serve_forever() for server in servers))
 
 
 if __name__ == "__main__":

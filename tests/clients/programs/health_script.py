@@ -9,7 +9,10 @@ import time
 import urllib.request
 from pathlib import Path
 
-INTERVAL_S, TIMEOUT_S, FALL = 1.0, 0.8, 3  # as gslb's defaults
+# as gslb's defaults
+INTERVAL_S = 1.0
+TIMEOUT_S = 0.8
+FALL = 3
 
 
 def is_well(address: str) -> bool:
@@ -21,13 +24,15 @@ def is_well(address: str) -> bool:
 
 
 def main(addresses: list[str], template: str, file: Path, reload: list[str]) -> None:
-    failures, answered = dict.fromkeys(addresses, 0), addresses[0]
+    failures = dict.fromkeys(addresses, 0)
+    answered = addresses[0]
     while True:
         for address in addresses:
             failures[address] = 0 if is_well(address) else failures[address] + 1
-        best = next((one for one in addresses if failures[one] < FALL), answered)
+        best = next((address for address in addresses if failures[address] < FALL), answered)
         if best != answered:
-            answered, new = best, file.with_suffix(".new")
+            answered = best
+            new = file.with_suffix(".new")
             new.write_text(
                 template.replace("ADDRESS", best).replace("SERIAL", str(int(time.time())))
             )

@@ -28,7 +28,8 @@ from tests.support.browser import Browser
 
 PAUSE_S = 3.0
 LOOK_S = 0.5
-THERE, ENOUGH = "us-east", 5
+THERE = "us-east"
+ENOUGH = 5
 CURL = ("curl", "--silent", "--fail", "--location")
 BROWSER_FLAGS = (
     "--disable-web-security",  # one page plays the users of many sites, and reads their responses
@@ -133,9 +134,9 @@ async def curl_kept(clients: Clients, limit_s: float) -> None:
 
     async def client(name: str, start: float) -> None:
         await asyncio.sleep(start - time.time())
-        words = (*CURL, "--max-time", str(limit_s), *pace, f"http://{name}/?[1-9999]")
+        command = (*CURL, "--max-time", str(limit_s), *pace, f"http://{name}/?[1-9999]")
         process = await asyncio.create_subprocess_exec(
-            *words, stdout=subprocess.PIPE, stderr=subprocess.STDOUT
+            *command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT
         )
         assert process.stdout is not None
         while line := await process.stdout.readline():

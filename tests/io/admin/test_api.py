@@ -47,7 +47,10 @@ class Node:
     name = "edge-1"
 
     def __init__(self):
-        self.ok, self.reloads, self.gate, self.problem = True, 0, None, None
+        self.ok = True
+        self.reloads = 0
+        self.gate = None
+        self.problem = None
         self.samples = 0
         self.orders = 0  # of every kind
 
@@ -108,14 +111,17 @@ class Served:
     """A node on one socket: TCP, or Unix (`path`)."""
 
     def __init__(self, node, port, client, path):
-        self.node, self.port, self.client, self.path = node, port, client, path
+        self.node = node
+        self.port = port
+        self.client = client
+        self.path = path
 
-    async def ask(self, path, method="GET", **words):
-        headers = words.pop("headers", {})
+    async def ask(self, path, method="GET", **options):
+        headers = options.pop("headers", {})
         async with self.client.request(
-            method, f"http://127.0.0.1:{self.port}{path}", headers=headers, **words
-        ) as got:
-            return got.status, await got.json(), got.headers
+            method, f"http://127.0.0.1:{self.port}{path}", headers=headers, **options
+        ) as response:
+            return response.status, await response.json(), response.headers
 
 
 @contextlib.asynccontextmanager
@@ -131,7 +137,8 @@ async def serve(tmp_path):
     async with contextlib.AsyncExitStack() as stack:
 
         async def start(token=None, *, trusted=False, access=AdminAccess):
-            node, path = Node(), str(tmp_path / f"{unix_socket.PREFIX}{next(numbers)}.sock")
+            node = Node()
+            path = str(tmp_path / f"{unix_socket.PREFIX}{next(numbers)}.sock")
             sock = open_unix(path, unix_socket.MODE)
             if not trusted:
                 sock.close()  # its file is still there
@@ -200,8 +207,8 @@ async def test_only_health_metrics_and_version_have_paths_without_v1(own):
     assert (await said(own, "/reload", method="POST"))[0] == 404
 
 
-async def said(api, path, **words):
-    status, body, _ = await api.ask(path, **words)
+async def said(api, path, **options):
+    status, body, _ = await api.ask(path, **options)
     return status, body
 
 
@@ -209,10 +216,10 @@ async def said(api, path, **words):
 async def test_curl_gets_the_metrics_and_health(serve):
     api = await serve("sesame")
 
-    async def curl(path, *words):
+    async def curl(path, *args):
         url = f"http://127.0.0.1:{api.port}{path}"
         process = await asyncio.create_subprocess_exec(
-            "curl", "-sS", "--noproxy", "*", "-D-", *words, url, stdout=subprocess.PIPE
+            "curl", "-sS", "--noproxy", "*", "-D-", *args, url, stdout=subprocess.PIPE
         )
         head, _, body = (await process.communicate())[0].decode().partition("\r\n\r\n")
         return head, body
@@ -233,7 +240,7 @@ async def test_curl_gets_the_metrics_and_health(serve):
 
 
 @pytest.mark.parametrize(
-    ("method", "path", "status", "says"),
+    ("method", "path", "status", "message"),
     [
         ("GET", "/nothing", 404, "/nothing was not found"),
         ("GET", "/nothing/../../etc/passwd", 404, "was not found"),
@@ -247,10 +254,12 @@ async def test_curl_gets_the_metrics_and_health(serve):
         ("GET", "/%ff%00", 404, "was not found"),
     ],
 )
-async def test_a_wrong_question_is_told_what_is_right(own, method, path, status, says):
-    got, body, headers = await own.ask(path, method=method)
-    assert got == status
-    assert says in body["error"]
+async def test_an_invalid_query_gets_an_error_that_says_what_is_valid(
+    own, method, path, status, message
+):
+    actual_status, body, headers = await own.ask(path, method=method)
+    assert actual_status == status
+    assert message in body["error"]
     assert ("Allow" in headers) == (status == 405)
 
 
@@ -274,7 +283,7 @@ async def test_a_refused_configuration_lists_every_problem_and_changes_nothing(o
     assert (await said(own, "/v1/reload", method="POST"))[0] == 200
 
 
-async def test_an_order_for_a_reload_has_its_author(serve):
+async def test_a_reload_request_has_its_author(serve):
     api = await serve("sesame")
     assert (await said(api, "/v1/reload", method="POST", headers=TOKEN))[0] == 200
     assert api.node.order == (False, False, "")
@@ -286,7 +295,7 @@ async def test_an_order_for_a_reload_has_its_author(serve):
     assert api.node.order == (True, True, "ada")
 
 
-async def test_requests_that_wait_for_a_reload_are_bounded(own, monkeypatch):
+async def test_requests_that_wait_for_a_reload_are_limited(own, monkeypatch):
     monkeypatch.setattr(admin, "RELOADS_MAX", 2)
     own.node.gate = asyncio.Event()
     waiting = [asyncio.create_task(said(own, "/v1/reload", method="POST")) for _ in range(2)]
@@ -304,18 +313,18 @@ async def test_requests_that_wait_for_a_reload_are_bounded(own, monkeypatch):
 
 async def test_whoever_asks_for_answers_often_does_not_keep_a_reload_waiting(api):
     api.node.gate = asyncio.Event()
-    asked = [asyncio.create_task(said(api, "/v1/answers")) for _ in range(20)]
+    requests = [asyncio.create_task(said(api, "/v1/answers")) for _ in range(20)]
     while not api.node.samples:
         await asyncio.sleep(0.005)
-    await asyncio.wait(asked, timeout=0.3 * patience())  # until all of them have come
+    await asyncio.wait(requests, timeout=0.3 * patience())  # until all of them have come
     assert api.node.samples == 1
     api.node.gate.set()
-    assert all(one == (200, {"services": {}}) for one in await asyncio.gather(*asked))
+    assert all(reply == (200, {"services": {}}) for reply in await asyncio.gather(*requests))
     await said(api, "/v1/answers")
     assert api.node.samples == 2
 
 
-async def test_requests_at_one_time_are_bounded(own, monkeypatch):
+async def test_requests_at_one_time_are_limited(own, monkeypatch):
     monkeypatch.setattr(admin, "REQUESTS_MAX", 1)
     own.node.gate = asyncio.Event()
     first = asyncio.create_task(said(own, "/v1/reload", method="POST"))
@@ -371,9 +380,9 @@ async def test_junk_is_survived(api, junk):
 )
 async def test_a_strange_token_signs_nobody_in(serve, body, status):
     api = await serve("sesame")
-    got, said, headers = await api.ask("/v1/session", method="POST", data=body)
-    assert (got, "Set-Cookie" in headers) == (status, False)
-    assert "ud800" not in said["error"]
+    actual_status, document, headers = await api.ask("/v1/session", method="POST", data=body)
+    assert (actual_status, "Set-Cookie" in headers) == (status, False)
+    assert "ud800" not in document["error"]
     for cookie in (
         "__Host-gslb=%ff%00%",
         "__Host-gslb=" + "%" * 7000,
@@ -387,10 +396,10 @@ async def test_who_guesses_a_short_token_is_refused_with_the_right_one_too(serve
     api = await serve("sesame")
     assert (await api.ask("/v1/session", method="POST", json={"token": "sesame"}))[0] == 200
     for _ in range(operators.WRONG_MAX):
-        wrong = await said(
+        refusal = await said(
             api, "/v1/reload", method="POST", headers={"Authorization": "Bearer wrong"}
         )
-    assert await said(api, "/v1/reload", method="POST", headers=TOKEN) == wrong
+    assert await said(api, "/v1/reload", method="POST", headers=TOKEN) == refusal
     assert api.node.reloads == 0
 
 
@@ -433,11 +442,11 @@ QUERIES = (
     "?dry_run=YES",
 )
 REWRITES = {
-    "encode": lambda one: f"%{ord(one):02x}",
-    "twice": lambda one: f"%25{ord(one):02x}",
-    "slash": lambda one: f"{one}/",
+    "encode": lambda character: f"%{ord(character):02x}",
+    "twice": lambda character: f"%25{ord(character):02x}",
+    "slash": lambda character: f"{character}/",
     "case": str.swapcase,
-    "point": lambda one: f"{one}/./",
+    "point": lambda character: f"{character}/./",
 }
 
 
@@ -452,8 +461,8 @@ REWRITES = {
     suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow],
 )
 async def test_however_a_path_is_written_nobody_may_more(guarded, path, changes, method, query):
-    for at, how in changes:
-        path = path[:at] + REWRITES[how](path[at : at + 1] or "x") + path[at + 1 :]
+    for at, rewrite in changes:
+        path = path[:at] + REWRITES[rewrite](path[at : at + 1] or "x") + path[at + 1 :]
     url = URL(f"http://127.0.0.1:{guarded.port}{path}{query}", encoded=True)
     async with guarded.client.request(
         method, url, headers={"X-Forwarded-For": "192.0.2.1"}
@@ -520,8 +529,8 @@ async def test_a_request_through_a_proxy_is_not_from_here(serve):
     ):
         assert (await api.ask("/v1/status", headers=fields))[0] == 403
         assert (await api.ask("/healthz", headers=fields))[0] == 200
-    status, said, _ = await api.ask("/healthz", headers={"Via": "1.1 other, 1.1 gslb"})
-    assert (status, said["error"]) == (
+    status, document, _ = await api.ask("/healthz", headers={"Via": "1.1 other, 1.1 gslb"})
+    assert (status, document["error"]) == (
         403,
         "this is the admin address of a node: it can't be a server of a pool",
     )
@@ -658,7 +667,7 @@ async def test_pages_without_a_token_leave_room_for_those_of_operators(monkeypat
     url = f"http://127.0.0.1:{sock.getsockname()[1]}/v1/stream"
     async with serving(app, sock), aiohttp.ClientSession() as client:
         pages = [await client.get(url, headers=headers) for headers in ({}, {}, TOKEN)]
-        assert [one.status for one in pages] == [200, 503, 200]
+        assert [page.status for page in pages] == [200, 503, 200]
         for page in pages:
             page.close()
 
@@ -689,7 +698,7 @@ async def test_requests_that_never_send_their_body_lock_nobody_out(guarded, capl
         assert (await said(guarded, "/v1/status"))[0] == 200
         assert (await said(guarded, "/v1/reload", method="POST", headers=TOKEN))[0] == 200
     assert await metrics_status(guarded) == 200
-    assert not [one for one in caplog.records if one.exc_info]
+    assert not [record for record in caplog.records if record.exc_info]
 
 
 @pytest.mark.quick_clock
@@ -717,7 +726,8 @@ async def test_slow_requests_of_others_lock_out_neither_operators_nor_metrics(
 
 
 async def test_an_operator_waits_for_one_dry_run_of_others_at_most(guarded, monkeypatch):
-    running, gate = [], asyncio.Event()
+    running = []
+    gate = asyncio.Event()
 
     async def preview_reload(*, accept):
         running.append(accept)
@@ -725,12 +735,12 @@ async def test_an_operator_waits_for_one_dry_run_of_others_at_most(guarded, monk
         return ReloadPreview(allowed=True)
 
     monkeypatch.setattr(guarded.node, "preview_reload", preview_reload)
-    asked = [
+    requests = [
         asyncio.create_task(said(guarded, "/v1/reload?dry_run=yes", method="POST"))
         for _ in range(10)
     ]
     await until(lambda: running)
-    asked.append(
+    requests.append(
         asyncio.create_task(
             said(guarded, "/v1/reload?dry_run=yes&accept=yes", method="POST", headers=TOKEN)
         )
@@ -738,19 +748,19 @@ async def test_an_operator_waits_for_one_dry_run_of_others_at_most(guarded, monk
     await until(lambda: True in running)
     assert running == [False, True]
     gate.set()
-    assert [status for status, _ in await asyncio.gather(*asked)] == [200] * 11
+    assert [status for status, _ in await asyncio.gather(*requests)] == [200] * 11
 
 
 @pytest.mark.parametrize("revoked", [True, False])
 async def test_a_token_must_still_be_valid_when_the_body_is_complete(serve, revoked):
-    known = {"ada": Operator(operators.fingerprint("ada's"), "operate")}
-    api = await serve("sesame", access=lambda: AdminAccess(dict(known)))
+    accounts = {"ada": Operator(operators.fingerprint("ada's"), "operate")}
+    api = await serve("sesame", access=lambda: AdminAccess(dict(accounts)))
     async with begun(api, b"POST /v1/reload HTTP/1.1\r\nAuthorization: Bearer ada's", 2) as (
         reader,
         writer,
     ):
         if revoked:
-            known.clear()
+            accounts.clear()
         writer.write(b"{}")
         assert (await reader.readline()).startswith(
             b"HTTP/1.1 401 " if revoked else b"HTTP/1.1 200 "
@@ -761,7 +771,8 @@ async def test_a_token_must_still_be_valid_when_the_body_is_complete(serve, revo
 async def test_no_body_is_decompressed(guarded, monkeypatch):
     decompressors = []
     monkeypatch.setattr(zlib, "decompressobj", lambda *_, **__: decompressors.append(1))
-    body, fields = gzip.compress(b'{"token": "sesame"}'), {"Content-Encoding": "gzip"}
+    body = gzip.compress(b'{"token": "sesame"}')
+    fields = {"Content-Encoding": "gzip"}
     assert (await said(guarded, "/v1/session", method="POST", data=body, headers=fields))[0] == 415
     assert (await said(guarded, "/nothing", method="POST", data=body, headers=fields))[0] == 401
     assert not decompressors

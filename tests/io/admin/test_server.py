@@ -1,4 +1,7 @@
-"""The connections of the admin API are bounded: whoever holds many keeps nobody out, and control has descriptors."""
+"""The connection limits of the admin API.
+
+A client that holds many connections neither locks others out nor uses up control's descriptors.
+"""
 
 import asyncio
 import contextlib
@@ -62,8 +65,8 @@ async def hurried(monkeypatch):
     await server.close()
 
 
-async def connected(address, data=b"", **words):
-    reader, writer = await asyncio.open_connection(*address, **words)
+async def connected(address, data=b"", **options):
+    reader, writer = await asyncio.open_connection(*address, **options)
     writer.write(data)
     return reader, writer
 
@@ -75,7 +78,7 @@ async def answered(address):
     return line == b"HTTP/1.1 200 OK\r\n"
 
 
-async def left(held):
+async def left(connections):
     """A task for each connection that is still open, after a moment for the others to end. It ends with it."""
 
     async def read(reader):
@@ -83,7 +86,9 @@ async def left(held):
             await reader.read()
 
     return (
-        await asyncio.wait([asyncio.create_task(read(reader)) for reader, _ in held], timeout=0.3)
+        await asyncio.wait(
+            [asyncio.create_task(read(reader)) for reader, _ in connections], timeout=0.3
+        )
     )[1]
 
 
@@ -92,10 +97,10 @@ async def left(held):
 )
 async def test_who_holds_many_connections_keeps_nobody_out(served, data):
     address, _ = served
-    held = [await connected(address, data) for _ in range(3 * admin.CONNECTIONS_MAX)]
+    connections = [await connected(address, data) for _ in range(3 * admin.CONNECTIONS_MAX)]
     assert await answered(address)
-    assert len(await left(held)) <= admin.CONNECTIONS_MAX
-    for _, writer in held:
+    assert len(await left(connections)) <= admin.CONNECTIONS_MAX
+    for _, writer in connections:
         writer.close()
 
 
@@ -103,13 +108,13 @@ async def test_who_holds_the_most_connections_loses_them_first(served):
     """The request of a distant operator takes longer than an attacker needs for many connections."""
     address, _ = served
     reader, writer = await connected(address, HALF, local_addr=("127.0.0.2", 0))
-    held = [await connected(address) for _ in range(3 * admin.CONNECTIONS_MAX)]
-    await left(held)
+    connections = [await connected(address) for _ in range(3 * admin.CONNECTIONS_MAX)]
+    await left(connections)
     assert await answered(address)
     writer.write(b"\r\n")
     assert (await asyncio.wait_for(reader.readline(), 60)) == b"HTTP/1.1 200 OK\r\n"
-    for _, one in [*held, (reader, writer)]:
-        one.close()
+    for _, open_writer in [*connections, (reader, writer)]:
+        open_writer.close()
 
 
 @contextlib.asynccontextmanager
@@ -171,21 +176,21 @@ async def test_a_burst_beyond_the_accept_queue_gets_503_and_leaves_room_for_anot
 async def test_a_request_that_is_served_is_not_closed_for_a_new_one(served):
     address, gate = served
     reader, writer = await connected(address, WHOLE.replace(b"/", b"/slow", 1))
-    held = [await connected(address) for _ in range(100)]
+    connections = [await connected(address) for _ in range(100)]
     assert await answered(address)
     gate.set()
     assert (await asyncio.wait_for(reader.readline(), 60)) == b"HTTP/1.1 200 OK\r\n"
-    for _, one in [*held, (reader, writer)]:
-        one.close()
+    for _, open_writer in [*connections, (reader, writer)]:
+        open_writer.close()
 
 
 async def test_requests_that_are_served_keep_nobody_out(served):
     address, gate = served
     slow = WHOLE.replace(b"/", b"/slow", 1)
-    held = [await connected(address, slow) for _ in range(admin.CONNECTIONS_MAX)]
+    connections = [await connected(address, slow) for _ in range(admin.CONNECTIONS_MAX)]
     assert await answered(address)
     gate.set()
-    for reader, writer in held:
+    for reader, writer in connections:
         assert (await asyncio.wait_for(reader.readline(), 60)) == b"HTTP/1.1 200 OK\r\n"
         writer.close()
 
@@ -194,7 +199,7 @@ async def test_many_open_pages_close_no_connection_of_a_new_one(served):
     """Each of them has a stream. A browser loads the files of a new page on several connections."""
     address, gate = served
     slow = WHOLE.replace(b"/", b"/slow", 1)
-    held = [await connected(address, slow) for _ in range(2 * admin.CONNECTIONS_MAX)]
+    connections = [await connected(address, slow) for _ in range(2 * admin.CONNECTIONS_MAX)]
     new = [await connected(address) for _ in range(6)]
     for _ in range(2):
         await asyncio.sleep(2 * admin.GRACE_S)
@@ -205,7 +210,7 @@ async def test_many_open_pages_close_no_connection_of_a_new_one(served):
                 b"HTTP/1.1 200 OK\r\n"
             )
     gate.set()
-    for _, writer in [*held, *new]:
+    for _, writer in [*connections, *new]:
         writer.close()
 
 
@@ -219,7 +224,7 @@ async def test_an_idle_connection_ends_by_itself(hurried, data):
 
 async def test_who_does_not_read_the_response_is_disconnected(hurried):
     def sockets():
-        return sum(one.is_socket() for one in Path("/proc/self/fd").iterdir())
+        return sum(descriptor.is_socket() for descriptor in Path("/proc/self/fd").iterdir())
 
     with socket.create_connection(hurried) as client:
         before = sockets()
@@ -249,7 +254,8 @@ async def test_a_connection_that_is_still_opening_ends_with_the_server():
 @pytest.fixture(params=["http", "https"])
 async def serve(request, tmp_path):
     """Starts a server with one handler. Returns a function that connects to it and sends data."""
-    context, options = None, {}
+    context = None
+    options = {}
     if request.param == "https":
         authority = Authority(tmp_path)
         issued = authority.issue("127.0.0.1")
@@ -354,10 +360,10 @@ async def test_further_requests_do_not_renew_the_grace_of_a_new_connection(serve
         return web.Response()
 
     connect = await serve(note)
-    held = [await connect(b"") for _ in range(2)]
+    connections = [await connect(b"") for _ in range(2)]
 
     async def ask_all():
-        for reader, writer in held:
+        for reader, writer in connections:
             writer.write(WHOLE)
             await asyncio.wait_for(reader.readuntil(b"\r\n\r\n"), 60)
 
@@ -365,7 +371,7 @@ async def test_further_requests_do_not_renew_the_grace_of_a_new_connection(serve
     grace_ends_at = loop.time() + 1.1 * admin.GRACE_S
     while loop.time() < grace_ends_at:
         await ask_all()
-    held = [await connect(b"")]
+    connections = [await connect(b"")]
     await ask_all()
     assert sum(handler.transport is not None for handler in handlers) == admin.CONNECTIONS_MAX
 
@@ -401,16 +407,16 @@ async def secure(tmp_path, monkeypatch):
 ELSEWHERE = {"local_addr": ("127.0.0.2", 0)}
 
 
-async def said(address, **words):
+async def said(address, **options):
     reader, writer = await connected(
-        address, WHOLE.replace(b"\r\n\r\n", b"\r\nConnection: close\r\n\r\n"), **words
+        address, WHOLE.replace(b"\r\n\r\n", b"\r\nConnection: close\r\n\r\n"), **options
     )
     answer = await asyncio.wait_for(reader.read(), 60)
     writer.close()
     return answer
 
 
-async def test_from_elsewhere_only_https_is_served_and_http_is_told_so(secure):
+async def test_from_elsewhere_only_https_is_served_and_http_gets_an_error_that_says_so(secure):
     address, trusting = secure
     assert (await said(address, ssl=trusting, **ELSEWHERE)).endswith(b"\r\n\r\nhttps")
     assert (await said(address, ssl=trusting)).endswith(b"\r\n\r\nhttps")
@@ -425,12 +431,12 @@ async def test_from_elsewhere_only_https_is_served_and_http_is_told_so(secure):
 @pytest.mark.quick_clock
 async def test_a_handshake_that_never_ends_keeps_nobody_out_and_is_closed(secure, data):
     address, trusting = secure
-    held = [
+    connections = [
         await connected(address, data, **ELSEWHERE) for _ in range(2 * admin.CONNECTIONS_MAX + 10)
     ]
     assert (await said(address, ssl=trusting, **ELSEWHERE)).endswith(b"https")
-    reading = await left(held)
+    reading = await left(connections)
     assert len(reading) <= admin.CONNECTIONS_MAX
     await asyncio.wait_for(asyncio.gather(*reading), 60)
-    for _, writer in held:
+    for _, writer in connections:
         writer.close()

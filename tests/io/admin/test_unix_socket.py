@@ -24,11 +24,12 @@ def socket_info(path):
 @pytest.fixture
 def listen():
     """Opens a socket as another account, in a new folder that belongs to it; returns its path."""
-    made, sockets = [], []
+    folders = []
+    sockets = []
 
     def start(parent, prefix, name=NAME):
         folder = Path(tempfile.mkdtemp(dir=parent, prefix=prefix))
-        made.append(folder)
+        folders.append(folder)
         os.chown(folder, NOBODY, NOBODY)
         os.seteuid(NOBODY)
         try:
@@ -40,7 +41,7 @@ def listen():
     yield start
     for sock in sockets:
         sock.close()
-    for folder in made:
+    for folder in folders:
         shutil.rmtree(folder)
 
 

@@ -14,11 +14,11 @@ from tests.support.config_files import FILES, write
 @pytest.fixture
 def region():
     """A node of the region west, at all addresses of this host: its port, and who asked."""
-    asked = []
+    requests = []
 
     class Node(BaseHTTPRequestHandler):
         def do_GET(self):
-            asked.append((self.connection.getsockname()[0], self.path))
+            requests.append((self.connection.getsockname()[0], self.path))
             self.send_response(200)
             self.end_headers()
             self.wfile.write(json.dumps({"region": "west", "state": "up"}).encode())
@@ -28,7 +28,7 @@ def region():
 
     server = ThreadingHTTPServer(("127.0.0.9", 0), Node)
     Thread(target=server.serve_forever, daemon=True).start()
-    yield server.server_port, asked
+    yield server.server_port, requests
     server.shutdown()
     server.server_close()
 
@@ -39,7 +39,7 @@ def plan(folder, *options):
 
 
 def test_a_mistyped_address(tmp_path, region):
-    port, asked = region
+    port, requests = region
     west = (
         FILES["west.yaml"]
         .replace("127.0.0.1:8101", f"127.0.0.9:{port}")
@@ -49,13 +49,13 @@ def test_a_mistyped_address(tmp_path, region):
         (tmp_path / name).mkdir()
         write(tmp_path / name, {**FILES, "west.yaml": west})
     same = plan(tmp_path)
-    assert (same.exit_code, asked) == (0, []), same.output
+    assert (same.exit_code, requests) == (0, []), same.output
 
     (tmp_path / "new/west.yaml").write_text(west.replace("192.0.2.10", "127.0.0.9"))
     right = plan(tmp_path)
     assert right.exit_code == 1 and "from here" not in right.output
     assert "west: its clients would get 127.0.0.9 instead of 192.0.2.10" in right.output
-    assert asked == [("127.0.0.9", "/.well-known/gslb")]
+    assert requests == [("127.0.0.9", "/.well-known/gslb")]
 
     (tmp_path / "new/west.yaml").write_text(west.replace("192.0.2.10", "127.0.0.8"))
     assert (
@@ -74,7 +74,8 @@ def test_a_mistyped_address(tmp_path, region):
         in plan(tmp_path).output
     )
 
-    shared, mistyped = FILES["gslb.yaml"], f"urls: {{west: 'http://127.0.0.8:{port}'}}"
+    shared = FILES["gslb.yaml"]
+    mistyped = f"urls: {{west: 'http://127.0.0.8:{port}'}}"
     (tmp_path / "new/west.yaml").write_text(west)
     (tmp_path / "new/gslb.yaml").write_text(
         shared.replace("    when_all_down: all", f"    {mistyped}")
@@ -99,8 +100,8 @@ def test_what_clients_lose_already(tmp_path):
         write(tmp_path / name, FILES)
     routes = "  routes: [{match: {host: www.exmaple.com}, pool: web}]\n  pools:"
     (tmp_path / "new/east.yaml").write_text(FILES["east.yaml"].replace("  pools:", routes))
-    told = plan(tmp_path)
-    assert told.exit_code == 1
-    assert "no route serves www.example.com" in told.output
+    result = plan(tmp_path)
+    assert result.exit_code == 1
+    assert "no route serves www.example.com" in result.output
     (tmp_path / "new/east.yaml").write_text("region: east\n")
     assert plan(tmp_path).exit_code == 2

@@ -1,4 +1,4 @@
-"""`gslb status` asks the node that answers first, follows it, and says by its exit code whether all is well."""
+"""`gslb status` queries the first node to answer, follows it, and reports health by exit code."""
 
 import contextlib
 import json

@@ -16,7 +16,9 @@ from tests.support.proxy_harness import until
 
 
 async def tasks_in_each_turn(count):
-    queue, turn, turns = RunQueue(), 0, []
+    queue = RunQueue()
+    turn = 0
+    turns = []
     for _ in range(count):
         queue.submit(lambda: turns.append(turn))
     while queue:
@@ -42,7 +44,8 @@ async def test_a_turn_ends_when_its_time_is_over(monkeypatch):
 
 
 async def test_a_task_that_fails_stops_no_other():
-    queue, done = RunQueue(), []
+    queue = RunQueue()
+    done = []
     for task in (partial(done.append, 1), partial(int, "x"), partial(done.append, 2)):
         queue.submit(task)
     await until(lambda: done == [1, 2])

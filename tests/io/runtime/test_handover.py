@@ -23,7 +23,8 @@ from gslb.runtime.sockets import open_group, open_socket, open_unix
 from gslb.store.directory import StateDirectory
 from tests.support.sandbox import until
 
-STREAM, DATAGRAM = socket.SOCK_STREAM, socket.SOCK_DGRAM
+STREAM = socket.SOCK_STREAM
+DATAGRAM = socket.SOCK_DGRAM
 
 
 @pytest.fixture
@@ -48,65 +49,69 @@ def context(tmp_path):
 
 def handed(context, old_workers=(7, 8)):
     """As after exec: the same sockets under other numbers, since here both programs are one process."""
-    words = json.loads(pack(context, old_workers, dry_run=False))
-    words["sockets"] = [os.dup(one) for one in words["sockets"]]
-    words["lock"][1] = os.dup(words["lock"][1])
-    words["old_worker_table"] = os.dup(words["old_worker_table"])
-    environment = {VARIABLE: json.dumps(words), "OTHER": "1"}
-    found = unpack(environment)
+    packed = json.loads(pack(context, old_workers, dry_run=False))
+    packed["sockets"] = [os.dup(descriptor) for descriptor in packed["sockets"]]
+    packed["lock"][1] = os.dup(packed["lock"][1])
+    packed["old_worker_table"] = os.dup(packed["old_worker_table"])
+    environment = {VARIABLE: json.dumps(packed), "OTHER": "1"}
+    inherited = unpack(environment)
     assert environment == {"OTHER": "1"}
-    return found
+    return inherited
 
 
 def test_the_same_sockets_come_out_in_the_order_of_the_workers(context):
-    found = handed(context)
+    inherited = handed(context)
     ports = [group[0].getsockname()[1] for group in context.sockets.http]
     for group, port in zip(context.sockets.http, ports, strict=True):
-        assert found.has(STREAM, "127.0.0.1", port)
-        with found.take(STREAM, "127.0.0.1", port) as sock:
+        assert inherited.has(STREAM, "127.0.0.1", port)
+        with inherited.take(STREAM, "127.0.0.1", port) as sock:
             assert os.path.sameopenfile(sock.fileno(), group[0].fileno())
             assert not sock.get_inheritable()
-    with found.take(DATAGRAM, "127.0.0.2", context.sockets.dns_udp[0][0].getsockname()[1]) as udp:
+    with inherited.take(
+        DATAGRAM, "127.0.0.2", context.sockets.dns_udp[0][0].getsockname()[1]
+    ) as udp:
         assert udp.type == DATAGRAM
-    with found.take_unix(context.path) as local:
+    with inherited.take_unix(context.path) as local:
         assert os.path.sameopenfile(local.fileno(), context.sockets.http[0][1].fileno())
-    assert found.take_unix(context.path) is None
-    assert found.old_workers == (7, 8)
-    again = StateDirectory(context.directory.path.parent, "node", found.lock_of)  # else StateLocked
+    assert inherited.take_unix(context.path) is None
+    assert inherited.old_workers == (7, 8)
+    again = StateDirectory(
+        context.directory.path.parent, "node", inherited.lock_of
+    )  # else StateLocked
     again.close()
-    found.drop()
+    inherited.drop()
 
 
 def test_what_nobody_takes_is_closed(context):
-    found = handed(context)
-    waiting = [sock for group in found.sockets.values() for sock in group]
-    found.drop()
+    inherited = handed(context)
+    waiting = [sock for group in inherited.sockets.values() for sock in group]
+    inherited.drop()
     assert len(waiting) == 4
     assert all(sock.fileno() == -1 for sock in waiting)
-    assert found.lock is None
+    assert inherited.lock is None
 
 
 def test_what_was_meant_for_another_process_is_not_believed(context):
-    words = json.loads(pack(context, (), dry_run=True)) | {"from": 1}
-    found = unpack({VARIABLE: json.dumps(words)})
-    assert not found.sockets
-    assert not found.dry_run
+    packed = json.loads(pack(context, (), dry_run=True)) | {"from": 1}
+    inherited = unpack({VARIABLE: json.dumps(packed)})
+    assert not inherited.sockets
+    assert not inherited.dry_run
 
 
 @pytest.mark.parametrize(
     "text", ["{", "[]", "{}", '{"from": %d}', '{"from": %d, "old_workers": 3, "dry_run": true}']
 )
-def test_nonsense_is_told(text):
+def test_nonsense_is_reported(text):
     with pytest.raises(NodeError, match=VARIABLE):
         unpack({VARIABLE: text.replace("%d", str(os.getpid()))})
 
 
-def test_a_descriptor_that_is_no_socket_is_told(context):
-    words = json.loads(pack(context, (), dry_run=True))
-    words["sockets"] = [os.dup(words["lock"][1])]
+def test_a_descriptor_that_is_no_socket_is_reported(context):
+    packed = json.loads(pack(context, (), dry_run=True))
+    packed["sockets"] = [os.dup(packed["lock"][1])]
     with pytest.raises(NodeError, match=VARIABLE):
-        unpack({VARIABLE: json.dumps(words)})
-    os.close(words["sockets"][0])
+        unpack({VARIABLE: json.dumps(packed)})
+    os.close(packed["sockets"][0])
 
 
 def test_a_shared_unix_socket_goes_once(context):
@@ -132,16 +137,16 @@ def predecessor():
     def listen(host, kind, *, dry_run, share=True):
         sock = open_socket(host, 0, kind, share=share)
         port = sock.getsockname()[1]
-        words = {
+        packed = {
             "from": os.getpid(),
             "sockets": [os.dup(sock.fileno())],
             "lock": ["", os.dup(0)],
             "old_workers": [],
             "old_worker_table": OldWorkerTable().descriptor,
         }
-        found = unpack({VARIABLE: json.dumps({**words, "dry_run": dry_run})})
-        opened.extend([sock, *found.sockets[kind, host_port(host, port)]])
-        return sock, port, found
+        inherited = unpack({VARIABLE: json.dumps({**packed, "dry_run": dry_run})})
+        opened.extend([sock, *inherited.sockets[kind, host_port(host, port)]])
+        return sock, port, inherited
 
     yield listen
     for sock in opened:
@@ -152,8 +157,8 @@ def predecessor():
 @pytest.mark.parametrize("kind", [STREAM, DATAGRAM])
 @pytest.mark.parametrize(("old", "new"), ADDRESSES)
 def test_the_predecessor_is_no_other_program(predecessor, old, new, kind, share):
-    _, port, found = predecessor(old, kind, dry_run=False, share=share)
-    groups = open_group([(new, port)], kind, 2, found)
+    _, port, inherited = predecessor(old, kind, dry_run=False, share=share)
+    groups = open_group([(new, port)], kind, 2, inherited)
     assert [sock.getsockname()[:2] for group in groups for sock in group] == [(new, port)] * 2
     for group in groups:
         group[0].close()
@@ -162,8 +167,8 @@ def test_the_predecessor_is_no_other_program(predecessor, old, new, kind, share)
 @pytest.mark.parametrize(("old", "new"), [*ADDRESSES, ("127.0.0.1", "127.0.0.1")])
 def test_a_dry_run_takes_no_clients(predecessor, old, new):
     """With another number of workers, too, a socket of its own would get some of them."""
-    sock, port, found = predecessor(old, STREAM, dry_run=True)
-    assert open_group([(new, port)], STREAM, 3, found) == [[], [], []]
+    sock, port, inherited = predecessor(old, STREAM, dry_run=True)
+    assert open_group([(new, port)], STREAM, 3, inherited) == [[], [], []]
     with socket.create_connection(("::1" if ":" in old else "127.0.0.1", port), timeout=5):
         sock.settimeout(5)
         sock.accept()[0].close()
@@ -171,22 +176,22 @@ def test_a_dry_run_takes_no_clients(predecessor, old, new):
 
 def test_a_dry_run_finds_an_address_that_the_machine_does_not_have(predecessor):
     """After it, it would be too late to go on as before."""
-    _, port, found = predecessor("0.0.0.0", STREAM, dry_run=True)
+    _, port, inherited = predecessor("0.0.0.0", STREAM, dry_run=True)
     with pytest.raises(NodeError, match="no such address"):
-        open_group([("192.0.2.77", port)], STREAM, 1, found, early=False)
+        open_group([("192.0.2.77", port)], STREAM, 1, inherited, early=False)
 
 
 @pytest.mark.parametrize("kind", [STREAM, DATAGRAM])
 def test_another_program_on_another_address_is_still_found(predecessor, kind):
-    _, port, found = predecessor("127.0.0.1", kind, dry_run=False)
-    address = next((one for one in local_addresses(4) if one != "127.0.0.1"), None)
+    _, port, inherited = predecessor("127.0.0.1", kind, dry_run=False)
+    address = next((address for address in local_addresses(4) if address != "127.0.0.1"), None)
     if address is None:
         pytest.skip("this machine has only one address")
     with (
         open_socket(address, port, kind),
         pytest.raises(NodeError, match=f"{address}:{port}: the address is in use"),
     ):
-        open_group([("0.0.0.0", port)], kind, 1, found)
+        open_group([("0.0.0.0", port)], kind, 1, inherited)
 
 
 # old_workers
@@ -218,15 +223,16 @@ def elder():
         process.stdout.close()
 
 
-def ended(old_workers, **words):
+def ended(old_workers, **options):
     deadline = time.monotonic() + 10
     while old_workers.pids and time.monotonic() < deadline:
-        old_workers.check(**words)
+        old_workers.check(**options)
         time.sleep(0.01)
     return not old_workers.pids
 
 
-GOES, STAYS = "lambda *_: sys.exit()", "signal.SIG_IGN"
+GOES = "lambda *_: sys.exit()"
+STAYS = "signal.SIG_IGN"
 
 
 def test_old_workers_serve_until_they_are_replaced(elder):
@@ -239,7 +245,8 @@ def test_old_workers_serve_until_they_are_replaced(elder):
 
 
 def test_an_elder_has_the_same_time_after_another_restart_and_is_killed_after_it(elder):
-    pid, table = elder(STAYS), OldWorkerTable()
+    pid = elder(STAYS)
+    table = OldWorkerTable()
     OldWorkers([pid], table, workers=1, serve_s=60.0).check(1.0, relieved=True)
     again = OldWorkers([pid], OldWorkerTable(os.dup(table.descriptor)), workers=1, serve_s=3600.0)
     again.check(60.0, relieved=True)
@@ -250,7 +257,8 @@ def test_an_elder_has_the_same_time_after_another_restart_and_is_killed_after_it
 
 
 def test_an_elder_that_hangs_is_killed_long_before_its_time(elder):
-    table, pids = OldWorkerTable(), [elder(STAYS), elder(STAYS)]
+    table = OldWorkerTable()
+    pids = [elder(STAYS), elder(STAYS)]
     old_workers = OldWorkers(pids, table, workers=1, serve_s=3600.0)
     for look in range(200):
         old_workers.check(look / 2, relieved=True)
@@ -264,7 +272,8 @@ def test_an_elder_that_hangs_is_killed_long_before_its_time(elder):
 
 def test_frequent_restarts_leave_a_limited_number_of_old_workers(elder):
     """Those of the last restart count as they are, even if there are fewer new workers now."""
-    table, pids = OldWorkerTable(), [elder(STAYS) for _ in range(6)]
+    table = OldWorkerTable()
+    pids = [elder(STAYS) for _ in range(6)]
     for count in (1, 6):
         old_workers = OldWorkers(pids[:count], table, workers=1, serve_s=3600.0)
         old_workers.check(1.0, relieved=True)

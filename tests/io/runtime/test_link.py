@@ -52,45 +52,45 @@ async def spread():
 
 async def joined(spread):
     ours, theirs = pair()
-    got = []
-    worker = Link(theirs, got.append, lambda: None)
+    received = []
+    worker = Link(theirs, received.append, lambda: None)
     spread.opened.append(worker)
     spread.join(1, ours)
     worker.send(Hello(0, 1))
-    return worker, got
+    return worker, received
 
 
-async def test_a_worker_is_told_all_and_then_changes_in_order(spread):
+async def test_a_worker_is_sent_everything_and_then_changes_in_order(spread):
     spread.renew(NewPlan(plan(), b"secret"))
-    worker, got = await joined(spread)
+    worker, received = await joined(spread)
     spread.publish(Status(1))
-    await seen(lambda: len(got) == 2)
-    assert got[0] == FullStatus(1, Status(1))
-    assert isinstance(got[1], NewPlan)
+    await seen(lambda: len(received) == 2)
+    assert received[0] == FullStatus(1, Status(1))
+    assert isinstance(received[1], NewPlan)
     spread.publish(Status(2, servers={"a/b": State.DOWN}))
-    await seen(lambda: len(got) == 3)
-    assert got[2] == StatusChange(2, 2, servers={"a/b": State.DOWN})
+    await seen(lambda: len(received) == 3)
+    assert received[2] == StatusChange(2, 2, servers={"a/b": State.DOWN})
     worker.close()
     await seen(lambda: spread.slots == [])
 
 
 async def test_nothing_goes_out_before_the_first_status(spread):
     spread.renew(NewPlan(plan(), b""))
-    _, got = await joined(spread)
+    _, received = await joined(spread)
     await asyncio.sleep(0.05)
-    assert got == []
+    assert received == []
     spread.publish(Status())
-    await seen(lambda: len(got) == 2)
+    await seen(lambda: len(received) == 2)
 
 
 async def test_a_gap_is_paid_with_a_full_copy(spread):
     spread.renew(NewPlan(plan(), b""))
     spread.publish(Status(1))
-    worker, got = await joined(spread)
-    await seen(lambda: len(got) == 2)
+    worker, received = await joined(spread)
+    await seen(lambda: len(received) == 2)
     worker.send(WantFull(0))
-    await seen(lambda: len(got) == 3)
-    assert got[2] == FullStatus(1, Status(1))
+    await seen(lambda: len(received) == 3)
+    assert received[2] == FullStatus(1, Status(1))
 
 
 async def greeted(spread):
@@ -111,12 +111,12 @@ async def test_a_worker_that_does_not_read_gets_what_it_missed_later(spread, mon
     for generation in range(2, 99):  # far more than the socket's buffers hold
         spread.publish(Status(generation, servers=servers if generation % 2 else {}))
     assert spread._peers[1].number < spread.number
-    got = []
-    spread.opened.append(Link(theirs, got.append, lambda: None))
+    received = []
+    spread.opened.append(Link(theirs, received.append, lambda: None))
 
     def paid():
         spread.settle()
-        return bool(got) and got[-1] == FullStatus(spread.number, spread.status)
+        return bool(received) and received[-1] == FullStatus(spread.number, spread.status)
 
     await seen(paid)
     assert spread._peers[1].number == spread.number
@@ -133,18 +133,26 @@ async def test_a_status_never_waits_behind_large_messages_and_nothing_is_sent_tw
         spread.publish(Status(generation))
         assert spread._peers[1].number == spread.number
     assert not spread._peers[1].link._waiting  # all of it is in the socket, whose buffer has 200 kB
-    got = []
-    spread.opened.append(Link(theirs, got.append, lambda: None))
-    await seen(lambda: len(got) == 31)
+    received = []
+    spread.opened.append(Link(theirs, received.append, lambda: None))
+    await seen(lambda: len(received) == 31)
     spread.settle()
     await asyncio.sleep(0.01)
-    assert [type(each) for each in got] == [FullStatus, NewPlan, NewTables, *[StatusChange] * 28]
-    assert len(got[2].image.data) == 50 << 20
+    assert [type(message) for message in received] == [
+        FullStatus,
+        NewPlan,
+        NewTables,
+        *[StatusChange] * 28,
+    ]
+    assert len(received[2].image.data) == 50 << 20
 
 
 async def test_workers_share_the_memory_of_a_large_message_and_give_it_back(spread):
     def open_files():
-        return sum("memfd:gslb" in os.path.realpath(one) for one in Path("/proc/self/fd").iterdir())
+        return sum(
+            "memfd:gslb" in os.path.realpath(descriptor)
+            for descriptor in Path("/proc/self/fd").iterdir()
+        )
 
     def maps():
         return [
@@ -156,29 +164,29 @@ async def test_workers_share_the_memory_of_a_large_message_and_give_it_back(spre
     gc.collect()  # what other tests have left
     before = open_files()
     spread.publish(Status(1))
-    got = []
+    received = []
     for slot in (1, 2):
         ours, theirs = pair()
-        spread.opened.append(Link(theirs, got.append, lambda: None))
+        spread.opened.append(Link(theirs, received.append, lambda: None))
         spread.join(slot, ours)
         spread.opened[-1].send(Hello(slot, 1))
-    await seen(lambda: len(got) == 2)
+    await seen(lambda: len(received) == 2)
     spread.renew(NewTables("stamp", SharedBytes(b"x" * 1_000_000)))
-    await seen(lambda: len(got) == 4)
-    views = [each.image.data for each in got[2:]]
+    await seen(lambda: len(received) == 4)
+    views = [message.image.data for message in received[2:]]
     assert all(view.readonly and bytes(view[-2:]) == b"xx" for view in views)
     assert len(maps()) == 2
     assert len(set(maps())) == 1  # one inode
     spread.renew(NewTables("stamp", SharedBytes(b"")))
     del views
-    got.clear()
-    await seen(lambda: len(got) == 2)
-    got.clear()
+    received.clear()
+    await seen(lambda: len(received) == 2)
+    received.clear()
     assert maps() == []
     assert open_files() == before + 1  # the newest one, for workers to come
 
 
-async def test_files_that_nobody_reads_are_bounded(spread):
+async def test_files_that_nobody_reads_are_limited(spread):
     ours, theirs = pair()
     link = Link(ours, print, lambda: None)
     spread.opened.append(link)
@@ -187,9 +195,9 @@ async def test_files_that_nobody_reads_are_bounded(spread):
         False
     ] * 2
     assert link.send(WantFull(1))
-    got = []
-    spread.opened.append(Link(theirs, got.append, lambda: None))
-    await seen(lambda: len(got) == UNREAD_FILES_MAX + 1)
+    received = []
+    spread.opened.append(Link(theirs, received.append, lambda: None))
+    await seen(lambda: len(received) == UNREAD_FILES_MAX + 1)
     assert link.send(large)
 
 
@@ -197,12 +205,12 @@ async def test_what_waits_is_sent_in_order_when_the_other_end_reads(spread):
     ours, theirs = pair()
     link = Link(ours, print, lambda: None)
     sent = [Hello(number, 1) for number in range(5000)]
-    assert all(link.send(each) for each in sent)
+    assert all(link.send(message) for message in sent)
     assert link._waiting
-    got = []
-    spread.opened += [link, Link(theirs, got.append, lambda: None)]
-    await seen(lambda: len(got) == len(sent))
-    assert got == sent
+    received = []
+    spread.opened += [link, Link(theirs, received.append, lambda: None)]
+    await seen(lambda: len(received) == len(sent))
+    assert received == sent
 
 
 async def test_the_supervisor_keeps_what_a_new_worker_needs(spread):
@@ -224,15 +232,15 @@ async def test_the_supervisor_keeps_what_a_new_worker_needs(spread):
 
 
 async def test_without_memory_publishing_is_tried_again(spread, monkeypatch):
-    _, got = await joined(spread)
+    _, received = await joined(spread)
     with monkeypatch.context() as patch:
         patch.setattr(linux, "memfd_create", lambda *_: os.open("/none", os.O_RDONLY))
         spread.renew(NewPlan(plan(), b""))
         spread.publish(Status(1))
-        await seen(lambda: len(got) == 1)
+        await seen(lambda: len(received) == 1)
     spread.settle()
-    await seen(lambda: len(got) == 2)
-    assert isinstance(got[1], NewPlan)
+    await seen(lambda: len(received) == 2)
+    assert isinstance(received[1], NewPlan)
 
 
 async def test_a_new_worker_is_not_sent_the_files_that_it_has(spread):
@@ -241,9 +249,9 @@ async def test_a_new_worker_is_not_sent_the_files_that_it_has(spread):
     has = frozenset({spread._bulk[NewPlan].file.number})
     spread.renew(NewTables("stamp", SharedBytes(b"")))
     ours, theirs = pair()
-    got = []
-    spread.opened.append(Link(theirs, got.append, lambda: None))
+    received = []
+    spread.opened.append(Link(theirs, received.append, lambda: None))
     spread.join(1, ours)
     spread.opened[0].send(Hello(0, 1, has))
-    await seen(lambda: len(got) == 2)
-    assert [type(each) for each in got] == [FullStatus, NewTables]
+    await seen(lambda: len(received) == 2)
+    assert [type(message) for message in received] == [FullStatus, NewTables]

@@ -34,8 +34,10 @@ from tests.support.counters import local_counters
 
 REGIONS = ("r1", "r2", "r3", "r4")
 ANYWHERE = (*REGIONS, "r99")  # the last one stands for the fallback address
-FENCED, OTHER = "shop.example.com", "www.example.com"
-SECRET, NOW = b"shared", 1_000_000
+FENCED = "shop.example.com"
+OTHER = "www.example.com"
+SECRET = b"shared"
+NOW = 1_000_000
 STATUSES = 6  # for each configuration
 CLIENTS = {  # the places of each client, the most specific first
     "10.1.0.1": (("countries", "DE"), ("continents", "EU")),
@@ -50,16 +52,16 @@ CORRECTIONS = {
 }
 
 
-def some(random, names=REGIONS, most=4):
-    return random.sample(names, random.randint(1, min(most, len(names))))
+def some(random, names=REGIONS, count_max=4):
+    return random.sample(names, random.randint(1, min(count_max, len(names))))
 
 
 def random_fence(random):
-    fence = {"countries": {"DE": some(random, most=2)}}
+    fence = {"countries": {"DE": some(random, count_max=2)}}
     for kind, code in (("continents", "EU"), ("countries", "US"), ("subdivisions", "US-CA")):
         if random.random() < 0.5:
-            fence.setdefault(kind, {})[code] = some(random, most=3)
-    return fence | ({"unknown": some(random, most=2)} if random.random() < 0.5 else {})
+            fence.setdefault(kind, {})[code] = some(random, count_max=3)
+    return fence | ({"unknown": some(random, count_max=2)} if random.random() < 0.5 else {})
 
 
 def random_chain(random):
@@ -172,7 +174,10 @@ def random_status(random, plan, generation):
         )
 
     pairs = [f"{service}@{region}" for service in plan.services for region in REGIONS]
-    groups = [*plan.services, *(group_key(name, some(random, most=2)) for name in plan.services)]
+    groups = [
+        *plan.services,
+        *(group_key(name, some(random, count_max=2)) for name in plan.services),
+    ]
     lost = plan.regions[random.choice(REGIONS)]
     all_down = random.random() < 0.2
     return Status(
@@ -192,30 +197,29 @@ def random_session(random):
 
 def dns_regions(responder, name, kind, client):
     """The regions in several answers, since answers may rotate. Each is named after the end of its address."""
-    found = set()
+    regions = set()
     for _ in range(3):
         reply = dns.message.from_wire(
             responder.respond(dns.message.make_query(name, kind).to_wire(), client, "tcp", 0)
         )
         assert reply.answer or reply.rcode() == dns.rcode.SERVFAIL
-        found |= {
-            f"r{str(one).replace(':', '.').rpartition('.')[2]}"
+        regions |= {
+            f"r{str(record).replace(':', '.').rpartition('.')[2]}"
             for rrset in reply.answer
-            for one in rrset
+            for record in rrset
         }
-    return found
+    return regions
 
 
 def check_edge(random, cluster, world, locator):
     counters = local_counters(world.plan)
-    responder, redirects = Responder(world, locator, counters), Redirects(world, locator, counters)
+    responder = Responder(world, locator, counters)
+    redirects = Redirects(world, locator, counters)
     (cookie,) = world.plan.session_cookies[FENCED]
     for client in CLIENTS:
-        permitted, address, kind = (
-            cluster.permitted(client),
-            ip_address(client),
-            random.choice(("A", "AAAA")),
-        )
+        permitted = cluster.permitted(client)
+        address = ip_address(client)
+        kind = random.choice(("A", "AAAA"))
         answered = dns_regions(responder, FENCED, kind, client)
         assert answered, "it gets an answer even if all its regions are down"
         assert answered <= permitted
@@ -230,9 +234,9 @@ def check_edge(random, cluster, world, locator):
         by_session = redirects.find_by_session(
             FENCED, Request(b"GET", FENCED, b"/", head, b""), address, NOW
         )
-        retried = redirects.find_without(some(random, most=2), FENCED, address, 0.0)
+        retried = redirects.find_without(some(random, count_max=2), FENCED, address, 0.0)
         assert {
-            one.region for one in (first, *first.rotation, by_session, retried) if one
+            choice.region for choice in (first, *first.rotation, by_session, retried) if choice
         } <= permitted
 
 
@@ -251,7 +255,8 @@ def destinations(decision):
 def check_region(random, cluster, failover):
     for client in CLIENTS:
         for host in (FENCED, *cluster.hosts.values(), "192.0.2.1"):
-            peer, extras = Peer(client.encode(), trusted=False), RequestExtras()
+            peer = Peer(client.encode(), trusted=False)
+            extras = RequestExtras()
             extras.original = b"GET / HTTP/1.1\r\nHost: %b\r\n\r\n" % host.encode()
             assert destinations(
                 failover.decide(host, extras.original, peer, None)
@@ -266,7 +271,8 @@ def check_region(random, cluster, failover):
 
 
 async def check_cluster(random, cluster):
-    edge, region = cluster.plan(), cluster.plan(random.choice(REGIONS))
+    edge = cluster.plan()
+    region = cluster.plan(random.choice(REGIONS))
     locator = Locator(None, edge.services, edge.corrections)
     proxy = Proxy(region, local_counters(region))
     try:

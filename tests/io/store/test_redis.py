@@ -51,17 +51,17 @@ def raw(shared, server):
 
 @pytest.fixture
 async def store(server):
-    made = RedisStore(server.url, SIGNER, timeout_s=10.0)  # a busy machine
-    yield made
-    await made.close()
+    redis_store = RedisStore(server.url, SIGNER, timeout_s=10.0)  # a busy machine
+    yield redis_store
+    await redis_store.close()
 
 
 @pytest.fixture
 async def unsigned(server):
     """A store of a cluster without a key, which reads whatever looks like a report."""
-    made = RedisStore(server.url, Signer("test"), timeout_s=10.0)
-    yield made
-    await made.close()
+    redis_store = RedisStore(server.url, Signer("test"), timeout_s=10.0)
+    yield redis_store
+    await redis_store.close()
 
 
 def report(sequence=1, node="edge-1", incarnation=1):
@@ -111,10 +111,10 @@ JUNK = [
 async def test_a_broken_value_is_skipped_counted_and_replaced(unsigned, raw, junk):
     await unsigned.publish(report(node="good"), 30)
     plant(raw, "bad", junk)
-    assert [one.node for one in await reports_in(unsigned, "view")] == ["good"]
+    assert [stored.node for stored in await reports_in(unsigned, "view")] == ["good"]
     assert unsigned.ignored.total() == (1 if junk else 0)
     assert await unsigned.publish(report(node="bad"), 30) == (1, 1)
-    assert [one.node for one in await reports_in(unsigned, "view")] == ["bad", "good"]
+    assert [stored.node for stored in await reports_in(unsigned, "view")] == ["bad", "good"]
 
 
 values = st.recursive(
@@ -138,11 +138,11 @@ almost = st.fixed_dictionaries(
 async def test_no_value_whatever_raises(unsigned, raw, data):
     raw.flushall()
     plant(raw, "bad", data)
-    for one in await reports_in(unsigned, "view"):
-        assert (one.kind, one.node) == ("view", "bad")
-    held = await unsigned.publish(report(node="bad"), 30)
-    assert held >= (1, 1)
-    assert [one.order for one in await reports_in(unsigned, "view")] in ([held], [])
+    for stored in await reports_in(unsigned, "view"):
+        assert (stored.kind, stored.node) == ("view", "bad")
+    existing = await unsigned.publish(report(node="bad"), 30)
+    assert existing >= (1, 1)
+    assert [stored.order for stored in await reports_in(unsigned, "view")] in ([existing], [])
 
 
 @pytest.mark.needs("redis-server")
@@ -159,7 +159,7 @@ async def test_keys_of_a_wrong_type_are_replaced(store, raw):
     assert await reports_in(store, "view") == ()
     assert store.ignored == {"type": 2}
     await store.publish(report(node="good", sequence=3), 30)
-    assert [one.sequence for one in await reports_in(store, "view")] == [3]
+    assert [stored.sequence for stored in await reports_in(store, "view")] == [3]
 
 
 @pytest.mark.needs("redis-server")
@@ -232,7 +232,7 @@ async def test_a_stopped_redis_is_unavailable_at_once_and_comes_back(store, serv
         assert own_clock_s() - started < 0.5
     server.start()
     assert await store.publish(report(3), 30) == (1, 3)
-    assert [one.sequence for one in await reports_in(store, "view")] == [3]
+    assert [stored.sequence for stored in await reports_in(store, "view")] == [3]
 
 
 @pytest.mark.needs("redis-server")
@@ -252,7 +252,7 @@ async def test_a_frozen_redis_does_not_hang_and_no_late_reply_is_mistaken(store,
     store._timeout_s = 10.0  # a busy machine
     for number in range(3, 20):
         assert await store.publish(report(number), 30) == (1, number)
-        assert [one.sequence for one in await reports_in(store, "view")] == [number]
+        assert [stored.sequence for stored in await reports_in(store, "view")] == [number]
 
 
 # Sync over real servers
@@ -278,8 +278,8 @@ class Node:
         self.task = None
 
     def hear(self, kind, reports, now):
-        for one in reports:
-            self.heard[one.node] = max(self.heard.get(one.node, (0, 0)), one.order)
+        for stored in reports:
+            self.heard[stored.node] = max(self.heard.get(stored.node, (0, 0)), stored.order)
 
     async def __aenter__(self):
         self.task = asyncio.create_task(self.sync.run())
@@ -292,10 +292,10 @@ class Node:
         await self.sync.close()
 
 
-async def until(seen, what, deadline_s=60.0):
+async def until(seen, description, deadline_s=60.0):
     deadline = time.monotonic() + deadline_s
     while not seen():
-        assert time.monotonic() < deadline, what
+        assert time.monotonic() < deadline, description
         await asyncio.sleep(0.01)
 
 
@@ -306,12 +306,14 @@ async def news(node, of):
 
 
 @pytest.mark.needs("redis-server")
-async def test_two_nodes_hear_each_other_and_a_leaver_is_soon_gone(server, store, monkeypatch):
+async def test_two_nodes_receive_each_others_reports_and_a_leaver_is_soon_gone(
+    server, store, monkeypatch
+):
     monkeypatch.setattr("gslb.control.sync.store_sync.FAREWELL_TTL_S", 0.2)
-    async with Node("edge-1", server.url) as one:
-        async with Node("edge-2", server.url) as two:
-            await news(one, "edge-2")
-            await news(two, "edge-1")
+    async with Node("edge-1", server.url) as first:
+        async with Node("edge-2", server.url) as second:
+            await news(first, "edge-2")
+            await news(second, "edge-1")
         # its last report says that it stops, and stays for a moment
         async with asyncio.timeout(60):
             while [left.node for left in await reports_in(store, "view")] != ["edge-1"]:
@@ -331,28 +333,32 @@ async def test_sync_outlives_the_loss_of_redis_and_says_it_once(server, loss, ca
 
     beating = asyncio.create_task(heart())
     async with (
-        Node("edge-1", server.url, timeout_s=0.3) as one,
-        Node("edge-2", server.url, timeout_s=0.3) as two,
+        Node("edge-1", server.url, timeout_s=0.3) as first,
+        Node("edge-2", server.url, timeout_s=0.3) as second,
     ):
-        await news(one, "edge-2")
+        await news(first, "edge-2")
         getattr(server, loss)()
-        await until(lambda: not any(node.sync.endpoints()[0].up for node in (one, two)), "noticing")
-        failures, before, started = one.sync.endpoints()[0].failures, ticks, own_clock_s()
-        await until(lambda: one.sync.endpoints()[0].failures >= failures + 2, "trying again")
+        await until(
+            lambda: not any(node.sync.endpoints()[0].up for node in (first, second)), "noticing"
+        )
+        failures = first.sync.endpoints()[0].failures
+        before = ticks
+        started = own_clock_s()
+        await until(lambda: first.sync.endpoints()[0].failures >= failures + 2, "trying again")
         waited = own_clock_s() - started
         assert waited < 2 * EXCHANGE_MAX_S + 1
         assert ticks - before > waited * 20  # the rest of the process goes on
         server.start() if loss == "stop" else server.resume()
-        await news(one, "edge-2")
+        await news(first, "edge-2")
         await until(
-            lambda: all(node.sync.endpoints()[0].up for node in (one, two)), "both nodes back"
+            lambda: all(node.sync.endpoints()[0].up for node in (first, second)), "both nodes back"
         )
-        assert one.sync.endpoints()[0].age_s < 5
-        failed = sum(node.sync.endpoints()[0].failures for node in (one, two))
+        assert first.sync.endpoints()[0].age_s < 5
+        failed = sum(node.sync.endpoints()[0].failures for node in (first, second))
     beating.cancel()
-    said = [record.message for record in caplog.records if record.name == "gslb.state"]
+    messages = [record.message for record in caplog.records if record.name == "gslb.state"]
     away, back = (
-        sum(word in line for line in said) for word in ("can't be used", "is available again")
+        sum(word in line for line in messages) for word in ("can't be used", "is available again")
     )
     # Once a loss, not once a try. A loss a node; on a busy machine a Redis that has just started may be lost again.
     assert 2 <= away == back < failed
@@ -362,45 +368,45 @@ async def test_sync_outlives_the_loss_of_redis_and_says_it_once(server, loss, ca
 async def test_one_store_alive_is_enough_and_a_frozen_one_slows_nobody(server):
     with RedisServer() as other:
         async with (
-            Node("edge-1", server.url, other.url) as one,
+            Node("edge-1", server.url, other.url) as first,
             Node("edge-2", other.url, server.url),
         ):
             await until(
-                lambda: all(endpoint.up for endpoint in one.sync.endpoints()), "both stores"
+                lambda: all(endpoint.up for endpoint in first.sync.endpoints()), "both stores"
             )
-            await news(one, "edge-2")
+            await news(first, "edge-2")
             server.pause()
             try:
-                await until(lambda: not one.sync.endpoints()[0].up, "noticing")
-                failures = one.sync.endpoints()[0].failures
+                await until(lambda: not first.sync.endpoints()[0].up, "noticing")
+                failures = first.sync.endpoints()[0].failures
                 for _ in range(5):
-                    await news(one, "edge-2")
-                assert one.sync.endpoints()[0].failures < failures + 3, (
+                    await news(first, "edge-2")
+                assert first.sync.endpoints()[0].failures < failures + 3, (
                     "the other store waits for this one"
                 )
-                assert [endpoint.up for endpoint in one.sync.endpoints()] == [False, True]
+                assert [endpoint.up for endpoint in first.sync.endpoints()] == [False, True]
             finally:
                 server.resume()
             other.stop()
-            await until(lambda: one.sync.endpoints()[0].up, "the other's return")
-            await news(one, "edge-2")
+            await until(lambda: first.sync.endpoints()[0].up, "the other's return")
+            await news(first, "edge-2")
 
 
 @pytest.mark.needs("redis-server")
 async def test_a_node_that_lost_its_directory_becomes_the_newer_one(server, store):
     await store.publish(report(node="edge-1", incarnation=7, sequence=900), 30)
-    async with Node("edge-1", server.url, incarnation=1) as one:
-        await until(lambda: one.heard.get("edge-1", (0, 0)) > (8, 0), "being heard again")
-        assert one.sync.incarnation == 8
+    async with Node("edge-1", server.url, incarnation=1) as first:
+        await until(lambda: first.heard.get("edge-1", (0, 0)) > (8, 0), "being heard again")
+        assert first.sync.incarnation == 8
 
 
 @pytest.mark.needs("redis-server")
 async def test_a_forged_greatest_incarnation_is_taken_away(server, store):
     await store.publish(report(node="edge-1", incarnation=NUMBER_MAX, sequence=NUMBER_MAX), 30)
-    async with Node("edge-1", server.url, incarnation=3) as one:
-        await until(lambda: one.heard.get("edge-1", (0, 0)) != (0, 0), "reading")
-        one.heard.clear()
-        await until(lambda: one.heard.get("edge-1", (0, 0))[0] == 3, "being heard again")
+    async with Node("edge-1", server.url, incarnation=3) as first:
+        await until(lambda: first.heard.get("edge-1", (0, 0)) != (0, 0), "reading")
+        first.heard.clear()
+        await until(lambda: first.heard.get("edge-1", (0, 0))[0] == 3, "being heard again")
 
 
 @pytest.mark.needs("redis-server")
@@ -424,12 +430,12 @@ async def test_a_cancellation_is_never_lost(server):
 
 @pytest.mark.needs("redis-server")
 async def test_closing_is_bounded_while_redis_is_frozen(server):
-    async with Node("edge-1", server.url) as one:
-        await news(one, "edge-1")
+    async with Node("edge-1", server.url) as first:
+        await news(first, "edge-1")
         server.pause()
         started = own_clock_s()
-        one.task.cancel()
-        await one.sync.close()
+        first.task.cancel()
+        await first.sync.close()
         assert own_clock_s() - started < 2
         server.resume()
 
@@ -437,31 +443,31 @@ async def test_closing_is_bounded_while_redis_is_frozen(server):
 @pytest.mark.needs("redis-server")
 async def test_a_wrong_clock_silences_nobody_and_is_known(server):
     async with (
-        Node("edge-1", server.url) as one,
-        Node("edge-2", server.url) as two,
-        Node("edge-3", server.url) as wrong,
+        Node("edge-1", server.url) as first,
+        Node("edge-2", server.url) as second,
+        Node("edge-3", server.url) as skewed,
     ):
-        wrong.sync.wall_clock = lambda: time.time() + 3600
+        skewed.sync.wall_clock = lambda: time.time() + 3600
         for reader, writer in (
-            (one, "edge-3"),
-            (two, "edge-3"),
-            (wrong, "edge-1"),
-            (wrong, "edge-2"),
+            (first, "edge-3"),
+            (second, "edge-3"),
+            (skewed, "edge-1"),
+            (skewed, "edge-2"),
         ):
             await news(reader, writer)
-        syncs = [node.sync for node in (one, two, wrong)]
+        syncs = [node.sync for node in (first, second, skewed)]
         ahead_s = [
             sync.replays.clock_ahead_s(time.monotonic(), sync.wall_clock()) for sync in syncs
         ]
-        for found, wanted in zip(ahead_s, (0, 0, 3600), strict=True):
-            assert found == pytest.approx((wanted, wanted), abs=10)
+        for measured, wanted in zip(ahead_s, (0, 0, 3600), strict=True):
+            assert measured == pytest.approx((wanted, wanted), abs=10)
 
 
 # Somebody else who can write there
 
 
 def forged(node, incarnation, payload):
-    words = {
+    document = {
         "schema": 1,
         "kind": "view",
         "node": node,
@@ -469,39 +475,39 @@ def forged(node, incarnation, payload):
         "sequence": 1,
         "payload": payload,
     }
-    return json.dumps(words).encode()
+    return json.dumps(document).encode()
 
 
 @pytest.mark.needs("redis-server")
 async def test_who_can_write_to_redis_can_at_most_take_redis_away(server, raw):
     """Forged, moved and replayed reports count for nothing, raise no incarnation, and silence nobody."""
     lie = {"regions": {"eu": "down"}}
-    async with Node("edge-1", server.url) as one:
-        async with Node("edge-2", server.url) as two:
-            await news(one, "edge-2")
+    async with Node("edge-1", server.url) as first:
+        async with Node("edge-2", server.url) as second:
+            await news(first, "edge-2")
             recorded = [raw.get(f"{PREFIX}view:edge-2")]
             while len(recorded) < 6:
-                if (found := raw.get(f"{PREFIX}view:edge-2")) not in {None, recorded[-1]}:
-                    recorded.append(found)
+                if (value := raw.get(f"{PREFIX}view:edge-2")) not in {None, recorded[-1]}:
+                    recorded.append(value)
                 await asyncio.sleep(0.005)
             for number in range(20):
                 for node in ("edge-1", "edge-2", "edge-9"):
                     plant(raw, node, forged(node, NUMBER_MAX - number, lie))
                 plant(raw, "edge-3", recorded[-1])
                 await asyncio.sleep(0.005)
-            await news(one, "edge-2")
-            await news(two, "edge-1")
-            assert (one.sync.incarnation, two.sync.incarnation) == (1, 1)
-        assert set(one.heard) == set(two.heard) == {"edge-1", "edge-2"}
-        assert one.sync.endpoints()[0].ignored["signature"]
-        assert one.sync.endpoints()[0].up
+            await news(first, "edge-2")
+            await news(second, "edge-1")
+            assert (first.sync.incarnation, second.sync.incarnation) == (1, 1)
+        assert set(first.heard) == set(second.heard) == {"edge-1", "edge-2"}
+        assert first.sync.endpoints()[0].ignored["signature"]
+        assert first.sync.endpoints()[0].up
     async with (
         Node("edge-1", server.url, incarnation=2) as again,
         Node("edge-4", server.url) as other,
     ):
         await news(again, "edge-4")
-        for found in recorded:
-            plant(raw, "edge-2", found)
+        for value in recorded:
+            plant(raw, "edge-2", value)
             before = again.sync.endpoints()[0].ignored["unproven"]
             await until(
                 lambda before=before: again.sync.endpoints()[0].ignored["unproven"] > before,
@@ -525,7 +531,9 @@ class OddServer:
     """A Redis that is fine until it is asked for something: then its answer is always the same."""
 
     def __init__(self, server, answer):
-        self.port, self.answer, self.talks = server.port, answer, []
+        self.port = server.port
+        self.answer = answer
+        self.talks = []
 
     async def __aenter__(self):
         self.server = await asyncio.start_server(self.talk, "127.0.0.1", 0)
@@ -537,13 +545,13 @@ class OddServer:
         with contextlib.closing(writer), contextlib.suppress(OSError):
             behind, to_redis = await asyncio.open_connection("127.0.0.1", self.port)
             with contextlib.closing(to_redis):
-                while asked := await reader.read(1 << 20):
+                while data := await reader.read(1 << 20):
                     if any(
-                        word in asked for word in (b"EVALSHA", b"SUBSCRIBE", b"PUBLISH", b"SCRIPT")
+                        word in data for word in (b"EVALSHA", b"SUBSCRIBE", b"PUBLISH", b"SCRIPT")
                     ):
                         writer.write(self.answer)
                     else:
-                        to_redis.write(asked)
+                        to_redis.write(data)
                         writer.write(await behind.read(1 << 20))
 
     async def __aexit__(self, *_):
@@ -569,15 +577,16 @@ async def test_an_odd_answer_makes_that_redis_unavailable_and_nothing_else(serve
     limit = RateLimit("api", "client_ip", 10, 1.0, 10)
     async with (
         OddServer(server, answer) as odd,
-        Node("edge-1", odd.url, server.url, timeout_s=0.3) as one,
+        Node("edge-1", odd.url, server.url, timeout_s=0.3) as first,
     ):
-        await news(one, "edge-1")
+        await news(first, "edge-1")
         await until(
-            lambda: one.sync.endpoints()[0].failures > 1 or one.sync.endpoints()[0].up,
+            lambda: first.sync.endpoints()[0].failures > 1 or first.sync.endpoints()[0].up,
             "an exchange",
         )
-        assert not one.task.done()
-        quotas, sessions = RedisQuotas(odd.url, "test", "eu"), RedisSessions(odd.url, SIGNER)
+        assert not first.task.done()
+        quotas = RedisQuotas(odd.url, "test", "eu")
+        sessions = RedisSessions(odd.url, SIGNER)
         with pytest.raises(StoreUnavailable):
             await quotas.grant([(limit, QuotaRequest("api", b"x", 1, 0, 0))])
         with contextlib.suppress(StoreUnavailable):
@@ -592,10 +601,8 @@ async def test_an_odd_answer_makes_that_redis_unavailable_and_nothing_else(serve
 async def test_a_reply_gets_no_memory_for_the_length_that_it_claims(server):
     """To free 800 MB would stop the process for half a second."""
     async with OddServer(server, b"*99999999\r\n") as odd:
-        quotas, limit = (
-            RedisQuotas(odd.url, "test", "eu"),
-            RateLimit("api", "client_ip", 10, 1.0, 10),
-        )
+        quotas = RedisQuotas(odd.url, "test", "eu")
+        limit = RateLimit("api", "client_ip", 10, 1.0, 10)
         tracemalloc.start()
         try:
             with pytest.raises(StoreUnavailable):
@@ -614,7 +621,7 @@ def session(number, size=0):
 
 
 @pytest.mark.needs("redis-server")
-async def test_session_records_are_bounded_and_signed_for_their_key(server, raw, patient_redis):
+async def test_session_records_are_limited_and_signed_for_their_key(server, raw, patient_redis):
     sessions = RedisSessions(server.url, SIGNER, records_max=100)
     for first in range(0, 300, 50):
         await sessions.write([session(number) for number in range(first, first + 50)])
@@ -649,10 +656,11 @@ async def test_sessions_of_an_outage_are_recorded_after_it(server, raw, patient_
 
 @pytest.mark.needs("redis-server")
 async def test_an_older_session_record_never_replaces_a_newer_one(server, raw, patient_redis):
-    sessions, new = RedisSessions(server.url, SIGNER), session(1)._replace(at=20, expires=3620)
+    sessions = RedisSessions(server.url, SIGNER)
+    new = session(1)._replace(at=20, expires=3620)
     raw.set(f"{PREFIX}session:web:1", b'{"at": "tomorrow"}')
-    for one in (new, session(1), new._replace(region="us", at=19)):
-        await sessions.write([one, session(2)])
+    for record in (new, session(1), new._replace(region="us", at=19)):
+        await sessions.write([record, session(2)])
         assert await sessions.read([("web", "1"), ("web", "2")], 21) == [new, session(2)]
     await sessions.write([new._replace(region="us")])
     assert (await sessions.read([("web", "1")], 21))[0].region == "us"
@@ -661,15 +669,11 @@ async def test_an_older_session_record_never_replaces_a_newer_one(server, raw, p
 
 @pytest.mark.needs("redis-server")
 async def test_only_valid_session_records_are_read(server, raw, patient_redis):
-    sessions, foreign = (
-        RedisSessions(server.url, SIGNER),
-        RedisSessions(server.url, Signer("test", ["another key"])),
-    )
+    sessions = RedisSessions(server.url, SIGNER)
+    foreign = RedisSessions(server.url, Signer("test", ["another key"]))
     await sessions.write([session(1), session(2)])
-    good, body = (
-        raw.get(f"{PREFIX}session:web:1"),
-        {"region": "eu", "server": "web-1", "at": 1, "expires": 3601},
-    )
+    good = raw.get(f"{PREFIX}session:web:1")
+    body = {"region": "eu", "server": "web-1", "at": 1, "expires": 3601}
     await foreign.write([session(3)])
 
     def put(key, value):
@@ -679,8 +683,8 @@ async def test_only_valid_session_records_are_read(server, raw, patient_redis):
     for number, value in enumerate(
         ({}, {"server": 7}, {"region": None}, {"expires": True}, {"expires": "3601"}), 5
     ):
-        made = {**body, **value} if value else ["web-1"]
-        put(number, SIGNER.sign(f"session:web:{number}", json.dumps(made).encode()))
+        document = {**body, **value} if value else ["web-1"]
+        put(number, SIGNER.sign(f"session:web:{number}", json.dumps(document).encode()))
     put("unsigned", json.dumps(body))
     put("long", good + b" " * 1_000_000)
     put("nested", b"[" * 1000)
@@ -689,28 +693,28 @@ async def test_only_valid_session_records_are_read(server, raw, patient_redis):
         "1",
         "2",
         "none",
-        *(one.rpartition(b":")[2].decode() for one in raw.keys(f"{PREFIX}session:web:*")),
+        *(key.rpartition(b":")[2].decode() for key in raw.keys(f"{PREFIX}session:web:*")),
     ]
-    found = await sessions.read([("web", key) for key in keys], 3600)
-    assert found[:3] == [session(1), session(2), None]
-    assert {one.key for one in found if one is not None} == {"1", "2"}
+    records = await sessions.read([("web", key) for key in keys], 3600)
+    assert records[:3] == [session(1), session(2), None]
+    assert {record.key for record in records if record is not None} == {"1", "2"}
     # expired; of another pool
     assert await sessions.read([("web", "1"), ("api", "1")], 3601) == [None, None]
     unsigned = RedisSessions(server.url, Signer("test"))
-    one, other = await unsigned.read([("web", "unsigned"), ("web", "nested")], 1)
-    assert one is not None
-    assert other is None
-    for each in (sessions, foreign, unsigned):
-        await each.close()
+    unsigned_record, nested_record = await unsigned.read(
+        [("web", "unsigned"), ("web", "nested")], 1
+    )
+    assert unsigned_record is not None
+    assert nested_record is None
+    for session_store in (sessions, foreign, unsigned):
+        await session_store.close()
 
 
 @pytest.mark.needs("redis-server")
 async def test_a_redis_that_is_full_of_sessions_has_room_for_health(patient_redis):
     with RedisServer("--maxmemory", "4mb") as full:
-        sessions, store = (
-            RedisSessions(full.url, SIGNER),
-            RedisStore(full.url, SIGNER, timeout_s=10.0),
-        )
+        sessions = RedisSessions(full.url, SIGNER)
+        store = RedisStore(full.url, SIGNER, timeout_s=10.0)
         refused = []
         for number in range(1000):
             try:
@@ -721,6 +725,6 @@ async def test_a_redis_that_is_full_of_sessions_has_room_for_health(patient_redi
                 break
         assert len([reason for reason in refused if "memory" in reason]) == 50
         assert await store.publish(report(), 30) == (1, 1)
-        assert [one.node for one in await reports_in(store, "view")] == ["edge-1"]
+        assert [stored.node for stored in await reports_in(store, "view")] == ["edge-1"]
         await sessions.close()
         await store.close()

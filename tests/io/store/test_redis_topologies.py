@@ -44,7 +44,7 @@ async def works(url):
     """A store, leases and sessions at this URL do what they should."""
     store = RedisStore(url, SIGNER, timeout_s=PATIENT_S)
     assert await store.publish(report(), 5.0) == (1, 1)
-    assert [one.node for one in await reports_in(store, "view")] == ["edge-1"]
+    assert [stored.node for stored in await reports_in(store, "view")] == ["edge-1"]
     assert await store.ping() >= 0
     await store.remove("view", "edge-1")
     assert await reports_in(store, "view") == ()
@@ -70,7 +70,7 @@ async def works(url):
 async def exchange(store, sequence):
     """Publishes a report and reads it."""
     await store.publish(report(sequence), 60.0)
-    assert [one.sequence for one in await reports_in(store, "view")] == [sequence]
+    assert [stored.sequence for stored in await reports_in(store, "view")] == [sequence]
 
 
 async def until_it_works(store, sequences):
@@ -126,7 +126,7 @@ async def is_told_of_the_loss_in_one_way(servers, url):
                 await sessions.write([SessionRecord("web", "a", "eu", "web-1", 1, 61)])
             # a Cluster's client has nothing to listen to
             with contextlib.suppress(StoreUnavailable):
-                assert [one async for one in store.hints()] == []
+                assert [hint async for hint in store.hints()] == []
         await store.close()
         await leases.close()
         await sessions.close()
@@ -138,7 +138,8 @@ async def test_the_master_of_sentinels_is_followed_through_a_failover_a_freeze_a
 ):
     with sentinels(tmp_path) as (servers, url):
         await works(url)
-        store, sequences = RedisStore(url, SIGNER), itertools.count(1)
+        store = RedisStore(url, SIGNER)
+        sequences = itertools.count(1)
         assert store.kind == "sentinel"
         assert "secret" not in store.endpoint
         await until_it_works(store, sequences)
@@ -153,11 +154,12 @@ async def test_the_master_of_sentinels_is_followed_through_a_failover_a_freeze_a
 async def test_a_cluster_keeps_our_keys_together_through_a_freeze_and_its_loss(tmp_path):
     with cluster(tmp_path) as (servers, url):
         await works(url)
-        store, sequences = RedisStore(url, SIGNER), itertools.count(1)
+        store = RedisStore(url, SIGNER)
+        sequences = itertools.count(1)
         assert store.kind == "cluster"
         await until_it_works(store, sequences)
         await store.hint()
-        assert [one async for one in store.hints()] == []
+        assert [hint async for hint in store.hints()] == []
         await outlives_a_freeze(servers, store, sequences)
         await store.close()
         await is_told_of_the_loss_in_one_way(servers, url)
@@ -176,8 +178,10 @@ ACL = (
 def secure(tmp_path):
     """A Redis that speaks TLS to whoever shows a certificate, with a user who may do what gslb does and no more."""
     authority = Authority(tmp_path)
-    server, client = authority.issue("127.0.0.1"), authority.issue("client")
-    servers, port = RedisServers(tmp_path), free_port()
+    server = authority.issue("127.0.0.1")
+    client = authority.issue("client")
+    servers = RedisServers(tmp_path)
+    port = free_port()
     servers.start(
         "tls",
         port,
@@ -203,12 +207,12 @@ async def test_over_tls_as_an_acl_user_who_may_do_just_what_is_needed(secure):
     await works(url)
     store = RedisStore(url, SIGNER, timeout_s=PATIENT_S)
     assert store.endpoint == f"rediss://{where}/0"
-    heard = asyncio.create_task(anext(aiter(store.hints())))
+    next_hint = asyncio.create_task(anext(aiter(store.hints())))
     await asyncio.sleep(0)
 
     async def hinted():
         await store.hint()
-        return heard.done()
+        return next_hint.done()
 
     deadline = time.monotonic() + 60
     while not await hinted():
@@ -218,14 +222,14 @@ async def test_over_tls_as_an_acl_user_who_may_do_just_what_is_needed(secure):
 
 
 @pytest.mark.needs("redis-server")
-async def test_without_the_authority_or_the_password_nothing_is_told(secure):
+async def test_without_the_authority_or_the_password_nothing_is_revealed(secure):
     url, where = secure
-    for wrong in (
+    for wrong_url in (
         f"rediss://gslb:pass%25word@{where}/0",
         url.replace("pass%25word", "guess"),
         f"redis://{where}/0",
     ):
-        store = RedisStore(wrong, SIGNER)
+        store = RedisStore(wrong_url, SIGNER)
         with pytest.raises(StoreUnavailable) as error:
             await store.publish(report(), 5.0)
         assert "word@" not in str(error.value)
@@ -241,9 +245,9 @@ def test_the_acl_in_the_docs_is_the_one_that_is_tested():
 # Hints
 
 
-async def syncing(store, node, said, heard):
+async def syncing(store, node, own_state, received):
     def hear(kind, reports, now):
-        heard.append((now, {one.node: one.payload["regions"] for one in reports}))
+        received.append((now, {stored.node: stored.payload["regions"] for stored in reports}))
 
     sync = StoreSync(
         [store],
@@ -251,7 +255,7 @@ async def syncing(store, node, said, heard):
         kind="view",
         node=node,
         incarnation=1,
-        payload=lambda: {"regions": {"eu": said[0]}},
+        payload=lambda: {"regions": {"eu": own_state[0]}},
         on_reports=hear,
         clock=time.monotonic,
         interval_s=3.0,
@@ -260,42 +264,47 @@ async def syncing(store, node, said, heard):
 
 
 @pytest.mark.needs("redis-server")
-async def test_what_changes_is_heard_at_once_and_not_with_the_next_poll():
+async def test_a_change_is_received_at_once_and_not_with_the_next_poll():
     with RedisServer() as redis:
-        one, two = (RedisStore(redis.url, SIGNER, timeout_s=PATIENT_S) for _ in range(2))
-        said, heard, ignored = ["up"], [], []
+        first, second = (RedisStore(redis.url, SIGNER, timeout_s=PATIENT_S) for _ in range(2))
+        own_state = ["up"]
+        received = []
+        ignored = []
         tasks = [
-            await syncing(one, "edge-1", said, ignored),
-            await syncing(two, "edge-2", ["up"], heard),
+            await syncing(first, "edge-1", own_state, ignored),
+            await syncing(second, "edge-2", ["up"], received),
         ]
 
         def seen(state):
-            return any(found.get("edge-1") == {"eu": state} for _, found in heard)
+            return any(views.get("edge-1") == {"eu": state} for _, views in received)
 
         await until(lambda: seen("up"))
-        said[0] = "down"
-        await until(lambda: any(found.get("edge-1") == {"eu": "down"} for _, found in ignored))
+        own_state[0] = "down"
+        await until(lambda: any(views.get("edge-1") == {"eu": "down"} for _, views in ignored))
         published = now_s()
         await until(lambda: seen("down"))
         assert now_s() - published < 1.5, "the poll comes every 3 s"
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
-        await one.close()
-        await two.close()
+        await first.close()
+        await second.close()
 
 
 @pytest.mark.needs("redis-server")
 async def test_a_flood_of_strangers_hints_costs_a_bounded_number_of_reads():
     with RedisServer() as redis:
-        store, stranger = RedisStore(redis.url, SIGNER), connect(redis.url, PATIENT_S)
-        heard = []
-        task = await syncing(store, "edge-1", ["up"], heard)
-        await until(lambda: bool(heard))
-        began, before = now_s(), len(heard)
+        store = RedisStore(redis.url, SIGNER)
+        stranger = connect(redis.url, PATIENT_S)
+        received = []
+        task = await syncing(store, "edge-1", ["up"], received)
+        await until(lambda: bool(received))
+        began = now_s()
+        before = len(received)
         while now_s() - began < 0.3:
             await stranger.publish("gslb:test:hint", b"\xff" * 1000)
-        kinds, rounds = 2, (len(heard) - before) / 2
+        kinds = 2
+        rounds = (len(received) - before) / 2
         assert rounds <= (now_s() - began) / 0.05 + 2, (
             f"{kinds} reads a round, one round each 50 ms at most"
         )
@@ -309,7 +318,7 @@ async def test_a_flood_of_strangers_hints_costs_a_bounded_number_of_reads():
 
 
 @pytest.mark.parametrize(
-    ("url", "says"),
+    ("url", "message"),
     [
         ("redis+sentinel://a:1", "name of their master"),
         ("redis+sentinel://a:1/gslb/x", "name of their master"),
@@ -320,8 +329,8 @@ async def test_a_flood_of_strangers_hints_costs_a_bounded_number_of_reads():
         ("http://a:1", "is not a Redis URL"),
     ],
 )
-def test_a_url_that_can_be_none_is_told_without_its_password(url, says):
-    with pytest.raises(StateError, match=says) as error:
+def test_an_invalid_url_is_reported_without_its_password(url, message):
+    with pytest.raises(StateError, match=message) as error:
         connect(url, 1.0)
     assert "secret" not in str(error.value)
 

@@ -106,17 +106,17 @@ async def backend() -> AsyncIterator[Callable[..., Awaitable[Backend]]]:
         return started[-1]
 
     yield run
-    for one in started:
-        await one.stop()
+    for server in started:
+        await server.stop()
     await asyncio.sleep(0.01)
 
 
 @pytest.fixture
 async def cluster(tmp_path, backend):
     """An edge and three regions, which `run` starts; ended with the test."""
-    made = Cluster(tmp_path, backend)
-    yield made
-    for stop in (*made.stops, *(sock.close for sock in made.sockets.values())):
+    new_cluster = Cluster(tmp_path, backend)
+    yield new_cluster
+    for stop in (*new_cluster.stops, *(sock.close for sock in new_cluster.sockets.values())):
         stop()
     await asyncio.sleep(0.01)
 

@@ -43,9 +43,9 @@ def logged(tmp_path):
         async def lines(self, count: int) -> list[dict]:
             await until(lambda: file.exists() and file.read_bytes().count(b"\n") >= count)
             await asyncio.sleep(0.05)  # no more than these
-            found = [json.loads(line) for line in file.read_text().splitlines()]
-            assert len(found) == count
-            return found
+            entries = [json.loads(line) for line in file.read_text().splitlines()]
+            assert len(entries) == count
+            return entries
 
     return Logged()
 

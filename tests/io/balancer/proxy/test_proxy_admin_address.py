@@ -34,18 +34,19 @@ async def test_a_server_that_is_an_admin_address_gets_nothing(name, start, backe
     answer = parsed(await talk(running.port, REQUEST))
     assert (answer.status, answer.getheader("X-Gslb-Error")) == (502, "connect_failed")
     assert admin.heads == []
-    said = [record.address for record in caplog.records if record.levelno == logging.ERROR]
-    assert len(said) == 1
-    assert "127.0.0.1" in said[0]
+    addresses = [record.address for record in caplog.records if record.levelno == logging.ERROR]
+    assert len(addresses) == 1
+    assert "127.0.0.1" in addresses[0]
 
 
 async def test_a_resolved_server_and_a_mirror_are_refused_too(start, backend):
-    admin, web = await backend(), await backend()
-    found = leading("admin.example", admin.port, "found", addresses=("127.0.0.1",))
+    admin = await backend()
+    web = await backend()
+    resolved = leading("admin.example", admin.port, "found", addresses=("127.0.0.1",))
     shadow = leading("127.1", admin.port, "shadow")
     routes = (Route("found", path="/status"), Route("web", mirror=Mirror("shadow", 100.0)))
     admins = (("0.0.0.0", admin.port),)
-    running = await start(plan_of(found, shadow, pool_of([web]), routes=routes, admins=admins))
+    running = await start(plan_of(resolved, shadow, pool_of([web]), routes=routes, admins=admins))
     assert parsed(await talk(running.port, REQUEST)).status == 502
     assert parsed(await talk(running.port, REQUEST.replace(b"/status", b"/"))).status == 200
     await until(lambda: running.count("gslb_http_mirrored_requests_total", result="failed") == 1)

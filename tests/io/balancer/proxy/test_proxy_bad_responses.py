@@ -46,12 +46,12 @@ async def test_an_invalid_head_is_502(name, split, start, backend):
     pieces = (head[: len(head) // 2], head[len(head) // 2 :]) if split else (head,)
     server = await backend(scripted(*pieces, hang=True))
     running = await start(plan_of(pool_of([server])))
-    got = await talk(running.port, REQUEST)
-    while got.startswith(b"HTTP/1.1 103"):
-        got = got.partition(b"\r\n\r\n")[2]
-    response = parsed(got)
+    received = await talk(running.port, REQUEST)
+    while received.startswith(b"HTTP/1.1 103"):
+        received = received.partition(b"\r\n\r\n")[2]
+    response = parsed(received)
     assert (response.status, response.getheader("X-Gslb-Error")) == (502, "bad_response")
-    assert server.port not in got.split()
+    assert server.port not in received.split()
     assert running.count("gslb_http_upstream_errors_total", pool="web", reason="bad_response") == 1
     assert len(server.heads) == 1  # and it is not tried again: the server may have acted
 
@@ -96,15 +96,16 @@ async def test_a_truncated_body_closes_the_client_connection(name, version, star
     running = await start(plan_of(pool_of([server])))
     reader, writer = await asyncio.open_connection("127.0.0.1", running.port)
     writer.write(KEPT.replace(b"HTTP/1.1", b"HTTP/" + version))
-    reset, got = False, b""
+    reset = False
+    received = b""
     try:
         while piece := await asyncio.wait_for(reader.read(65_536), 60):
-            got += piece
+            received += piece
     except ConnectionResetError:
         reset = True
     writer.close()
-    if got:
-        head, _, body = got.partition(b"\r\n\r\n")
+    if received:
+        head, _, body = received.partition(b"\r\n\r\n")
         fields = fields_of(head + b"\r\n\r\n")
         if "content-length" in fields:
             assert len(body) < int(fields["content-length"])
@@ -134,14 +135,14 @@ async def test_a_reset_does_not_end_a_close_delimited_body_properly(start, backe
     running = await start(plan_of(pool_of([await backend(resetting)])))
     reader, writer = await asyncio.open_connection("127.0.0.1", running.port)
     writer.write(KEPT)
-    got = b""
+    received = b""
     try:
         while piece := await asyncio.wait_for(reader.read(65_536), 60):
-            got += piece
+            received += piece
     except ConnectionResetError:
         pass
     writer.close()
-    assert not got.endswith(b"0\r\n\r\n")
+    assert not received.endswith(b"0\r\n\r\n")
 
 
 async def test_bytes_after_a_response_do_not_answer_the_next_request(start, backend):

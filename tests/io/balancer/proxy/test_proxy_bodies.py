@@ -35,8 +35,8 @@ def content(size: int) -> bytes:
 
 
 def pieces_of(size: int, step: int = 50_000):
-    whole = content(size)
-    return [whole[i : i + step] for i in range(0, size, step)]
+    data = content(size)
+    return [data[i : i + step] for i in range(0, size, step)]
 
 
 def digest_of(body: bytes) -> bytes:
@@ -49,27 +49,27 @@ async def echo(backend, reader, writer):
         head = await read_head(reader)
         backend.heads.append(head)
         body = await read_body(reader, head)
-        said = digest_of(body)
-        writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n" % len(said) + said)
+        digest = digest_of(body)
+        writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n" % len(digest) + digest)
 
 
 async def source(backend, reader, writer):
     """`GET /<length|chunked|close>/<size>`."""
     while True:
         head = await read_head(reader)
-        _, how, size = head.split(b" ")[1].decode().split("/")
+        _, delimiter, size = head.split(b" ")[1].decode().split("/")
         framing = {
             "length": f"Content-Length: {size}",
             "chunked": "Transfer-Encoding: chunked",
             "close": "X: y",
-        }[how]
+        }[delimiter]
         writer.write(f"HTTP/1.1 200 OK\r\n{framing}\r\n\r\n".encode())
         for piece in pieces_of(int(size)):
-            writer.write(b"%x\r\n%b\r\n" % (len(piece), piece) if how == "chunked" else piece)
+            writer.write(b"%x\r\n%b\r\n" % (len(piece), piece) if delimiter == "chunked" else piece)
             await writer.drain()
-        if how == "chunked":
+        if delimiter == "chunked":
             writer.write(b"0\r\n\r\n")
-        if how == "close":
+        if delimiter == "close":
             return
 
 
@@ -84,16 +84,16 @@ async def test_a_request_body_arrives_whole(size, framing, start, backend):
 
     def upload() -> list[tuple[int, bytes]]:
         client = http.client.HTTPConnection("127.0.0.1", running.port)
-        got = []
+        received = []
         for _ in range(2):  # the second on the same connections
             if framing == "length":
                 client.request("POST", "/", body=content(size))
             else:
                 client.request("POST", "/", body=iter(pieces_of(size)), encode_chunked=True)
             response = client.getresponse()
-            got.append((response.status, response.read()))
+            received.append((response.status, response.read()))
         client.close()
-        return got
+        return received
 
     assert await asyncio.to_thread(upload) == [(200, expected(size))] * 2
 
@@ -105,15 +105,15 @@ async def test_a_response_body_arrives_whole(size, framing, start, backend):
 
     def download() -> list[bytes]:
         client = http.client.HTTPConnection("127.0.0.1", running.port)
-        got = []
+        received = []
         for _ in range(2):
             client.request("GET", f"/{framing}/{size}")
-            got.append(client.getresponse().read())
+            received.append(client.getresponse().read())
         client.close()
-        return got
+        return received
 
-    for got in await asyncio.to_thread(download):
-        assert digest_of(got) == expected(size)
+    for body in await asyncio.to_thread(download):
+        assert digest_of(body) == expected(size)
 
 
 @pytest.mark.parametrize("framing", ["length", "chunked", "close"])
@@ -141,12 +141,14 @@ async def test_curl_up_and_down(start, backend, tmp_path):
         ).stdout
 
     url = f"http://127.0.0.1:{running.port}"
-    got = await asyncio.to_thread(curl, "-T", str(file), f"{url}/up/x")  # with Expect: 100-continue
-    assert got == expected(2 * MIB)
-    got = await asyncio.to_thread(
+    output = await asyncio.to_thread(
+        curl, "-T", str(file), f"{url}/up/x"
+    )  # with Expect: 100-continue
+    assert output == expected(2 * MIB)
+    output = await asyncio.to_thread(
         curl, "-T", str(file), "-H", "Transfer-Encoding: chunked", f"{url}/up/x"
     )
-    assert got == expected(2 * MIB)
+    assert output == expected(2 * MIB)
     both = await asyncio.to_thread(curl, f"{url}/chunked/100000", f"{url}/length/5")
     assert both == content(100_000) + content(5)
 
@@ -257,7 +259,7 @@ async def test_an_upload_that_a_server_refuses_early_gets_its_answer(start, tmp_
     file.write_bytes(b"x" * 2_000_000)
     with subprocess.Popen([sys.executable, "-c", REFUSING], stdout=subprocess.PIPE) as server:
         running = await start(plan_of(pool_of([int(server.stdout.readline())])))
-        words = [
+        command = [
             "curl",
             "-s",
             "-o",
@@ -272,7 +274,7 @@ async def test_an_upload_that_a_server_refuses_early_gets_its_answer(start, tmp_
         statuses = set()
         for _ in range(10):
             client = await asyncio.create_subprocess_exec(
-                *words, f"http://127.0.0.1:{running.port}/", stdout=-1
+                *command, f"http://127.0.0.1:{running.port}/", stdout=-1
             )
             statuses.add((await client.communicate())[0])
         server.kill()
@@ -332,7 +334,7 @@ async def test_trailers_are_forwarded_with_exceptions(start, backend):
 
 @pytest.mark.quick_clock
 async def test_a_stalled_body_does_not_look_whole_to_an_http_1_0_client(start, backend):
-    async def stall(one, reader, writer):
+    async def stall(origin, reader, writer):
         await read_head(reader)
         writer.write(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n")
         await asyncio.Event().wait()

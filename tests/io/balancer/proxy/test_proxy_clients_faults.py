@@ -184,7 +184,9 @@ async def failures_of(server, request, client, start, backend, buffer):
 
     async def handler(backend, reader, writer):
         backend.heads.append(await read_head(reader))
-        writer.is_held_up = lambda: any(one.write_paused for one in running.proxy.connections)
+        writer.is_held_up = lambda: any(
+            connection.write_paused for connection in running.proxy.connections
+        )
         await server(reader, writer)
 
     behind = await backend(handler)
@@ -201,7 +203,11 @@ async def failures_of(server, request, client, start, backend, buffer):
         writer.write(request)
         await until(lambda count=count: len(behind.heads) == count)
         await client(reader, writer)
-        await until(lambda: all(one.request.server is None for one in running.proxy.connections))
+        await until(
+            lambda: all(
+                connection.request.server is None for connection in running.proxy.connections
+            )
+        )
         writer.transport.abort()
         await until(lambda: not running.proxy.active)
     running.proxy.reporter._report()
@@ -228,7 +234,8 @@ async def test_failures_are_counted_if(case, start, backend):
 
 async def test_the_time_that_a_client_takes_is_not_its_servers(start, backend, monkeypatch):
     """It would keep requests from this server (`peak_ewma`), and lower an adaptive limit."""
-    size, measured = 20_000_000, []
+    size = 20_000_000
+    measured = []
     monkeypatch.setattr(GradientLimit, "ended", lambda *_: measured.append("limit"))
     monkeypatch.setattr(PeakEwmaPicker, "observe", lambda *_: measured.append("server"))
     server = await backend(
@@ -241,7 +248,7 @@ async def test_the_time_that_a_client_takes_is_not_its_servers(start, backend, m
     reader, writer = await asyncio.open_connection("127.0.0.1", running.port)
     writer.transport.pause_reading()
     writer.write(GET)
-    await until(lambda: any(one.write_paused for one in running.proxy.connections))
+    await until(lambda: any(connection.write_paused for connection in running.proxy.connections))
     writer.transport.resume_reading()
     assert len((await one_response(reader))[2]) == size
     assert measured == []

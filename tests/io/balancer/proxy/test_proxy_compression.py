@@ -119,17 +119,17 @@ async def test_a_head_and_a_304_have_the_headers_of_the_200(start, backend, codi
             )
 
     running = await start(plan(await backend(revalidates)))
-    whole = parsed(await talk(running.port, asking(coding)))
+    full_response = parsed(await talk(running.port, asking(coding)))
     head = parsed(await talk(running.port, asking(coding, b"HEAD")), "HEAD")
-    tag = b"If-None-Match: " + whole.getheader("ETag").encode() + b"\r\n\r\n"
+    tag = b"If-None-Match: " + full_response.getheader("ETag").encode() + b"\r\n\r\n"
     unchanged = parsed(await talk(running.port, asking(coding)[:-2] + tag))
     assert (head.status, unchanged.status) == (200, 304)
     for name in ("ETag", "Vary"):
         if name == "Vary" and kind == b"image/png" and not coding:
             continue  # a 304 doesn't say its type; one Vary too many does no harm
-        assert head.getheader(name) == unchanged.getheader(name) == whole.getheader(name)
-    assert head.getheader("Content-Encoding") == whole.getheader("Content-Encoding")
-    assert head.getheader("Content-Length") == whole.getheader("Content-Length")
+        assert head.getheader(name) == unchanged.getheader(name) == full_response.getheader(name)
+    assert head.getheader("Content-Encoding") == full_response.getheader("Content-Encoding")
+    assert head.getheader("Content-Length") == full_response.getheader("Content-Length")
 
 
 async def test_some_responses_are_not_compressed(start, backend):
@@ -160,7 +160,8 @@ async def test_an_event_stream_is_not_delayed(start, backend):
     reader, writer = await asyncio.open_connection("127.0.0.1", running.port)
     writer.write(asking(b"zstd"))
     assert b"Content-Encoding: zstd" in await read_head(reader)
-    decode, seen = zstandard.ZstdDecompressor().decompressobj(), b""
+    decode = zstandard.ZstdDecompressor().decompressobj()
+    seen = b""
     async with asyncio.timeout(60):
         while seen != b"data: 1\n\n":  # before the second is made
             size = int(await reader.readline(), 16)
@@ -208,9 +209,9 @@ async def test_the_next_request_on_the_connection_is_served(start, backend):
 @pytest.mark.needs("curl")
 async def test_curl_reads_it(start, backend):
     running = await start(plan(await replying(backend, CHUNKED)))
-    words = ["curl", "-s", "--compressed", "-D", "-", f"http://127.0.0.1:{running.port}/"]
+    command = ["curl", "-s", "--compressed", "-D", "-", f"http://127.0.0.1:{running.port}/"]
     done = await asyncio.to_thread(
-        subprocess.run, words, capture_output=True, timeout=60, check=True
+        subprocess.run, command, capture_output=True, timeout=60, check=True
     )
     head, _, body = done.stdout.partition(b"\r\n\r\n")
     assert b"Content-Encoding: " in head

@@ -41,12 +41,12 @@ async def test_connections_are_kept_on_both_sides(start, backend):
 
     def ask() -> list[bytes]:
         client = http.client.HTTPConnection("127.0.0.1", running.port)
-        got = []
+        bodies = []
         for i in range(20):
             client.request("GET", f"/{i}")
-            got.append(client.getresponse().read())
+            bodies.append(client.getresponse().read())
         client.close()
-        return got
+        return bodies
 
     assert await asyncio.to_thread(ask) == [b"ok"] * 20
     assert server.connections == 1
@@ -124,9 +124,9 @@ async def test_pipelined_requests_are_answered_in_order(start, backend):
                 b"POST /%d HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\n%b"
                 % (i, len(body), body)
             )
-    got = [(await one_response(reader))[2] for _ in range(100)]
+    bodies = [(await one_response(reader))[2] for _ in range(100)]
     writer.close()
-    assert got == [b"/%d" % i for i in range(100)]
+    assert bodies == [b"/%d" % i for i in range(100)]
 
 
 async def test_pipelined_requests_in_single_bytes(start, backend):
@@ -273,7 +273,7 @@ async def test_an_http_1_0_request_without_host_gets_one(start, backend):
 async def test_curl_gets_the_response(start, backend):
     server = await backend()
     running = await start(plan_of(pool_of([server])))
-    got = await asyncio.to_thread(
+    result = await asyncio.to_thread(
         subprocess.run,
         [
             "curl",
@@ -288,7 +288,7 @@ async def test_curl_gets_the_response(start, backend):
         check=True,
         capture_output=True,
     )
-    assert got.stdout.startswith(b"HTTP/1.1 200 OK\r\n")  # the offer of h2c is passed over
+    assert result.stdout.startswith(b"HTTP/1.1 200 OK\r\n")  # the offer of h2c is passed over
     assert server.heads[0].startswith(b"GET /a?b HTTP/1.1\r\n")
     assert fields_of(server.heads[0])["host"] == "www.example.com"
 
@@ -302,8 +302,9 @@ async def word_of(port: int) -> tuple[http.client.HTTPResponse, dict]:
 
 
 async def test_the_self_report_follows_the_world(start, backend):
-    one, two = await backend(), await backend()
-    running = await start(plan_of(pool_of([one], "api"), pool_of([one, two])))
+    first = await backend()
+    second = await backend()
+    running = await start(plan_of(pool_of([first], "api"), pool_of([first, second])))
     response, word = await word_of(running.port)
     assert (response.status, response.getheader("Cache-Control")) == (200, "no-store")
     assert response.getheader("Date")
@@ -326,7 +327,7 @@ async def test_the_self_report_follows_the_world(start, backend):
         assert (word["state"], word["servers"]["up"]) == (state, up)
     running.proxy.swap(World(running.plan, Status(draining=True)))
     assert (await word_of(running.port))[1]["state"] == "draining"
-    assert one.connections == two.connections == 0
+    assert first.connections == second.connections == 0
     head = await talk(running.port, b"HEAD /.well-known/gslb HTTP/1.0\r\n\r\n")
     assert head.startswith(b"HTTP/1.1 200 OK\r\n")
     assert head.endswith(b"\r\n\r\n")
@@ -336,7 +337,9 @@ async def test_the_self_report_follows_the_world(start, backend):
 
 
 async def test_a_new_world_keeps_connections_of_servers_that_stay(start, backend):
-    stays, goes, comes = await backend(), await backend(), await backend()
+    stays = await backend()
+    goes = await backend()
+    comes = await backend()
     running = await start(plan_of(pool_of([stays, goes])))
     reader, writer = await asyncio.open_connection("127.0.0.1", running.port)
 
@@ -367,7 +370,8 @@ async def test_a_request_in_flight_survives_the_removal_of_its_server(start, bac
         writer.write(OK)
         await reader.read()
 
-    old, new = await backend(slow), await backend()
+    old = await backend(slow)
+    new = await backend()
     running = await start(plan_of(pool_of([old])))
     reader, writer = await asyncio.open_connection("127.0.0.1", running.port)
     writer.write(GET)
@@ -383,13 +387,14 @@ async def test_a_request_in_flight_survives_the_removal_of_its_server(start, bac
 
 
 async def test_a_status_takes_a_server_out_and_back(start, backend):
-    one, two = await backend(), await backend()
-    running = await start(plan_of(pool_of([one, two])))
+    first = await backend()
+    second = await backend()
+    running = await start(plan_of(pool_of([first, second])))
     for servers, expected in (({"web/web-1": State.DOWN}, 0), ({}, 2)):
         running.proxy.swap(World(running.plan, Status(servers=servers)))
         for _ in range(4):
             assert parsed(await talk(running.port, CLOSING)).status == 200
-        assert len(one.heads) == expected
+        assert len(first.heads) == expected
 
 
 # Drain

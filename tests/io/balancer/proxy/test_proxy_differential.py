@@ -70,27 +70,27 @@ class Recorder:
 async def exchange(port: int, request: bytes) -> bytes:
     """Sends one message; what comes back until the end, a whole answer, or WAIT_S."""
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
-    got = b""
+    received = b""
     with contextlib.suppress(ConnectionError, TimeoutError):
         async with asyncio.timeout(WAIT_S):
             writer.write(request)
-            while not got.endswith(b"\r\n\r\nok"):
+            while not received.endswith(b"\r\n\r\nok"):
                 piece = await reader.read(65_536)
                 if not piece:
                     break
-                got += piece
+                received += piece
     writer.close()
-    return got
+    return received
 
 
 async def reaching(port: int, recorder: Recorder) -> dict[str, list[Whole]]:
     """What of each request reaches the backend whole."""
-    found = {}
+    results = {}
     for name, request in REQUESTS.items():
         recorder.whole = []
         await exchange(port, request)
-        found[name] = recorder.whole
-    return found
+        results[name] = recorder.whole
+    return results
 
 
 # what nginx or HAProxy refuses and gslb lets pass, with the reason
@@ -136,23 +136,23 @@ async def test_no_request_is_accepted_that_nginx_or_haproxy_refuses(start, backe
         seen = await asyncio.gather(
             *(reaching(ports[name], recorder) for name, recorder in recorders.items())
         )
-    found = dict(zip(recorders, seen, strict=True))
-    ours = {name: whole for name, whole in found["gslb"].items() if whole}
+    results = dict(zip(recorders, seen, strict=True))
+    ours = {name: messages for name, messages in results["gslb"].items() if messages}
     assert set(ours) == {f"allowed: {name}" for name in ALLOWED}
-    assert [name for name, whole in ours.items() if len(whole) != 1] == []
+    assert [name for name, messages in ours.items() if len(messages) != 1] == []
     assert recorders["gslb"].unreadable == 0
     passed = {
         (proxy_name, name)
         for proxy_name in REFERENCE_PROXIES
         for name in ours
-        if not found[proxy_name][name]
+        if not results[proxy_name][name]
     }
     assert passed == {(proxy_name, name) for proxy_name, name in STATED if name in REQUESTS}
     for name, [(method, target, body)] in ours.items():
-        if whole := found["nginx"][name]:  # what both let pass is the same to the server
-            assert (whole[0][0], whole[0][2]) == (method, body), name
-            assert whole[0][1] == target or name == "allowed: absolute asterisk"
-    everywhere = [name for name in REQUESTS if all(found[each][name] for each in found)]
+        if messages := results["nginx"][name]:  # what both let pass is the same to the server
+            assert (messages[0][0], messages[0][2]) == (method, body), name
+            assert messages[0][1] == target or name == "allowed: absolute asterisk"
+    everywhere = [name for name in REQUESTS if all(results[proxy][name] for proxy in results)]
     assert len(everywhere) >= 30  # they do refuse
 
 
@@ -190,15 +190,15 @@ def taken(answer: bytes, *, to_head: bool) -> bool:
 
 async def coming_back(port: int, script: dict[str, bytes]) -> dict[str, bool]:
     """Which of the servers' answers a client takes for whole."""
-    found = {}
+    results = {}
     for name, answer in RESPONSES.items():
         script["answer"] = answer
         method = b"HEAD" if name.startswith("odd: HEAD") else b"GET"
-        got = await exchange(
+        received = await exchange(
             port, method + b" / HTTP/1.1\r\nHost: a.example\r\nConnection: close\r\n\r\n"
         )
-        found[name] = taken(got, to_head=method == b"HEAD")
-    return found
+        results[name] = taken(received, to_head=method == b"HEAD")
+    return results
 
 
 def scripted(script: dict[str, bytes]) -> Handler:
@@ -225,10 +225,12 @@ async def test_a_response_that_nginx_and_haproxy_deliver_is_delivered(start, bac
         seen = await asyncio.gather(
             *(coming_back(ports[name], script) for name, script in scripts.items())
         )
-    found = dict(zip(scripts, seen, strict=True))
-    ours = {name for name, whole in found["gslb"].items() if whole}
+    results = dict(zip(scripts, seen, strict=True))
+    ours = {name for name, messages in results["gslb"].items() if messages}
     assert ours == {f"odd: {name}" for name in ODD}
     assert {
-        name for name in RESPONSES if found["nginx"][name] and found["haproxy"][name]
+        name for name in RESPONSES if results["nginx"][name] and results["haproxy"][name]
     } - ours == REFUSED.keys()
-    assert {name for name in ours if not (found["nginx"][name] or found["haproxy"][name])} == set()
+    assert {
+        name for name in ours if not (results["nginx"][name] or results["haproxy"][name])
+    } == set()

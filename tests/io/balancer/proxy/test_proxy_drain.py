@@ -67,8 +67,8 @@ async def test_a_session_stays_with_its_connection_and_others_go_elsewhere(stick
     writer.write(session)
     status, fields, body = await one_response(reader)
     assert (status, fields["connection"], body) == (200, "close", b"us-east!")
-    for one in (writer, new_writer):
-        one.close()
+    for open_writer in (writer, new_writer):
+        open_writer.close()
 
 
 async def test_a_session_whose_server_is_down_leaves(sticky):
@@ -76,7 +76,7 @@ async def test_a_session_whose_server_is_down_leaves(sticky):
     session = logged_in(parsed(await talk(here.port, GET))).replace(
         b"\r\n\r\n", b"\r\nConnection: close\r\n\r\n"
     )
-    home = next(f"web/web-{index}" for index, one in enumerate(own, 1) if one.heads)
+    home = next(f"web/web-{index}" for index, server in enumerate(own, 1) if server.heads)
     here.proxy.swap(World(here.plan, drain(servers={home: State.DOWN})))
     assert parsed(await talk(here.port, session)).whole == b"us-east!"
 
@@ -211,7 +211,8 @@ def test_the_close_frame_is_between_two_frames_however_the_stream_is_cut(size):
     ends = {0, *itertools.accumulate(map(len, FRAMES))}
     runtime = SimpleNamespace(tunnel_deadline=1.0, sent=0, received=0, is_congested=False)
     for told_at in range(0, len(stream) + size, size):
-        client, server = Pipe(), Pipe()
+        client = Pipe()
+        server = Pipe()
         owner = SimpleNamespace(runtime=runtime, transport=client, deadline=0.0)
         tunnel = Tunnel(
             owner, SocketReader(client), SocketReader(server), b"", websocket=True, session_unit=0.0
@@ -230,7 +231,7 @@ def test_the_close_frame_is_between_two_frames_however_the_stream_is_cut(size):
 
 
 async def test_other_tunnels_stay_until_the_end(start, backend):
-    async def echo(one, reader, writer):
+    async def echo(origin, reader, writer):
         await read_head(reader)
         writer.write(
             b"HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: chat\r\n\r\n"
@@ -255,5 +256,5 @@ async def test_other_tunnels_stay_until_the_end(start, backend):
 
 
 def test_units_are_even():
-    units = [session_unit(bytes([one])) for one in range(200)]
+    units = [session_unit(bytes([number])) for number in range(200)]
     assert 80 < sum(unit < 0.5 for unit in units) < 120

@@ -118,11 +118,11 @@ async def test_the_connection_goes_on_after_a_502(start, dead_ports):
     for _ in range(3):
         writer.write(GET)
         status, fields, body = await one_response(reader)
-        said = json.loads(body)
-        assert (status, said["status"], said["error"]) == (502, 502, "connect_failed")
-        assert said["request_id"] == fields["x-request-id"]
+        document = json.loads(body)
+        assert (status, document["status"], document["error"]) == (502, 502, "connect_failed")
+        assert document["request_id"] == fields["x-request-id"]
         assert b"127.0.0.1" not in body
-        ids.add(said["request_id"])
+        ids.add(document["request_id"])
     writer.close()
     assert len(ids) == 3
 
@@ -330,7 +330,7 @@ async def test_a_host_without_descriptors_or_ports_blames_no_server(
     assert [record.limit for record in caplog.records] == [limit]
 
 
-async def test_client_connections_are_bounded(start, backend):
+async def test_client_connections_are_limited(start, backend):
     """A new one closes one that is idle, and is refused if all others have a request."""
     hold = asyncio.Event()
 
@@ -396,7 +396,8 @@ async def test_a_stale_connection_to_a_server_that_left_the_plan(start, backend)
         backend.heads.append(await read_head(reader))
         await gone.wait()
 
-    old, new = await backend(handler), await backend()
+    old = await backend(handler)
+    new = await backend()
     running = await start(plan_of(pool_of([old])))
     reader, writer = await asyncio.open_connection("127.0.0.1", running.port)
     writer.write(GET)

@@ -1,4 +1,7 @@
-"""The front door forwards, over real sockets: an edge and three regions in one loop, all made from files."""
+"""Forwarding by the front door, over real sockets.
+
+An edge and three regions run in one event loop, all built from configuration files.
+"""
 
 import asyncio
 import json
@@ -18,7 +21,8 @@ from tests.support.frontdoor_cluster import CLIENT, ORDER, WWW, abort, request, 
 from tests.support.proxy_harness import OK, fields_of, one_response, read_head, talk, until
 from tests.support.steady_loop import now_s
 
-TOKEN, ORIGIN = "Authorization: Bearer t", "Origin: https://a.test"
+TOKEN = "Authorization: Bearer t"
+ORIGIN = "Origin: https://a.test"
 WEBSOCKET = "Connection: Upgrade", "Upgrade: websocket"
 
 
@@ -58,14 +62,16 @@ async def test_each_mode_on_a_new_connection_and_on_one_that_has_forwarded(clust
     used[1].write(request("POST"))
     assert (await one_response(used[0]))[0] == 200
     cluster.edge_sees(plan=cluster.plan(service={"frontdoor": {"mode": mode}}))
-    for words, in_auto in sorted(REQUESTS, key=lambda one: "Connection: close" in one[0]):
-        expected = {"auto": in_auto, "proxy": "eu", "redirect": 302 if words[0] == "GET" else 307}[
-            mode
-        ]
+    for request_parts, in_auto in sorted(REQUESTS, key=lambda case: "Connection: close" in case[0]):
+        expected = {
+            "auto": in_auto,
+            "proxy": "eu",
+            "redirect": 302 if request_parts[0] == "GET" else 307,
+        }[mode]
         for reader, writer in (await cluster.connect(), used):
-            writer.write(request(*words))
+            writer.write(request(*request_parts))
             status, fields, body = await one_response(reader)
-            assert (body.decode() or status) == expected, words
+            assert (body.decode() or status) == expected, request_parts
             assert fields.get("location") == (
                 None if body else f"http://127.0.0.1:{cluster.ports['eu']}/a?b=c"
             )
@@ -150,7 +156,8 @@ async def test_the_certificate_of_a_region_is_verified(
     cluster, backend, tmp_path, name, trusted, served
 ):
     """The region has another balancer, which reads the client from X-Forwarded-For."""
-    ours, context = Authority(tmp_path / "ours"), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    ours = Authority(tmp_path / "ours")
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     issued = (ours if trusted else Authority(tmp_path / "theirs")).issue(name)
     context.load_cert_chain(issued.certificate, issued.key)
     other = await backend(reply=OK.replace(b"2\r\n\r\nok", b"3\r\n\r\ntls"), tls=context)
@@ -210,11 +217,11 @@ async def test_a_request_that_dies_with_its_region_is_repeated_once_if_it_may_be
     cluster, method, dying, outcome
 ):
     await cluster.run(handlers=dict.fromkeys(ORDER[:dying], never_answers))
-    asked = asyncio.ensure_future(cluster.who(method, body=b"x"))
+    pending = asyncio.ensure_future(cluster.who(method, body=b"x"))
     for name in ORDER[:dying]:
         await until(lambda name=name: cluster.servers[name].heads)
         cluster.kill(name)
-    assert await asked == outcome
+    assert await pending == outcome
 
 
 async def test_requests_leave_a_region_that_hangs_when_it_is_down_but_none_is_sent_twice_that_must_not(
@@ -283,7 +290,7 @@ async def test_a_session_stays_in_its_region_when_the_edge_chooses_another(clust
 # Reloads, drains and the limit
 
 
-async def test_a_websocket_outlives_a_reload_and_is_told_when_the_edge_stops(cluster):
+async def test_a_websocket_outlives_a_reload_and_is_notified_when_the_edge_stops(cluster):
     reader, writer = await (await cluster.run(handlers={"eu": echoes})).connect()
     writer.write(request("GET", *WEBSOCKET))
     assert (await one_response(reader))[0] == 101
@@ -310,8 +317,11 @@ async def test_a_drain_finishes_an_upload(cluster):
 
 async def test_a_presigned_url_reaches_the_server_with_its_host_also_beyond_the_limit(cluster):
     await cluster.run(door={"max_rate": 1})
-    runtime, start = cluster.door.proxy.runtime, now_s()
-    runtime.clock, runtime.now = lambda: start, start  # time stands still: there is no second token
+    runtime = cluster.door.proxy.runtime
+    start = now_s()
+    # time stands still: there is no second token
+    runtime.clock = lambda: start
+    runtime.now = start
     target = "/key?X-Amz-SignedHeaders=host&X-Amz-Signature=aeeed9bb"
     assert [await cluster.who(method, target=target) for method in ("GET", "GET", "PUT")] == [
         "eu"
@@ -325,10 +335,20 @@ async def test_a_presigned_url_reaches_the_server_with_its_host_also_beyond_the_
 
 async def test_beyond_the_limit_it_redirects_what_survives_that(cluster):
     await cluster.run(door={"mode": "proxy", "max_rate": 1})
-    runtime, start = cluster.door.proxy.runtime, now_s()
-    runtime.clock, runtime.now = lambda: start, start  # time stands still: there is no second token
-    asked = [("GET",), ("GET",), ("POST",), ("GET", TOKEN), ("GET", ORIGIN), ("GET", "Cookie: a=b")]
-    assert [await cluster.who(*words) for words in asked] == ["eu", 302, 307, "eu", "eu", "eu"]
+    runtime = cluster.door.proxy.runtime
+    start = now_s()
+    # time stands still: there is no second token
+    runtime.clock = lambda: start
+    runtime.now = start
+    requests = [
+        ("GET",),
+        ("GET",),
+        ("POST",),
+        ("GET", TOKEN),
+        ("GET", ORIGIN),
+        ("GET", "Cookie: a=b"),
+    ]
+    assert [await cluster.who(*args) for args in requests] == ["eu", 302, 307, "eu", "eu", "eu"]
     for result, count in (("redirected", 2), ("forwarded", 3)):
         assert cluster.counters.read("gslb_frontdoor_over_limit_total", result=result) == count
 

@@ -25,29 +25,30 @@ class Busy:
     async def __call__(self, backend, reader, writer):
         while True:
             backend.heads.append(await read_head(reader))
-            held = backend.heads[-1].startswith(b"GET /held")
-            if held:
+            is_held = backend.heads[-1].startswith(b"GET /held")
+            if is_held:
                 await self.release.wait()
-            writer.write(OK if held else b"HTTP/1.1 503 No\r\nContent-Length: 0\r\n\r\n")
+            writer.write(OK if is_held else b"HTTP/1.1 503 No\r\nContent-Length: 0\r\n\r\n")
 
 
 async def hold(running, server):
     """Fills the only server with a request."""
     before = len(server.heads)
-    held = asyncio.create_task(talk(running.port, GET % b"held"))
+    held_request = asyncio.create_task(talk(running.port, GET % b"held"))
     await until(lambda: len(server.heads) == before + 1)
-    return held
+    return held_request
 
 
 async def test_the_response_the_log_and_the_metrics_name_full_servers(start, backend, tmp_path):
-    busy, log = Busy(), tmp_path / "access.log"
+    busy = Busy()
+    log = tmp_path / "access.log"
     server = await backend(busy)
     plan = replace(
         plan_of(pool_of([server], max_connections=1)),
         access_log=RequestLogRule(str(log), "json", 1.0),
     )
     running = await start(plan)
-    held = await hold(running, server)
+    held_request = await hold(running, server)
     refused = parsed(await talk(running.port, GET % b""))
     assert (refused.status, refused.getheader("X-Gslb-Error")) == (503, "servers_full")
     assert refused.getheader("Retry-After") == "1"
@@ -55,7 +56,7 @@ async def test_the_response_the_log_and_the_metrics_name_full_servers(start, bac
     assert running.count("gslb_http_upstream_errors_total", pool="web", reason="no_server") == 0
     await until(lambda: log.exists() and '"reason":"servers_full"' in log.read_text())
     busy.release.set()
-    assert parsed(await held).status == 200
+    assert parsed(await held_request).status == 200
 
 
 async def retried(start, backend, queue=None):
@@ -67,27 +68,27 @@ async def retried(start, backend, queue=None):
         plan_of(replace(pool_of([server], retries=retries, max_connections=1), queue=queue))
     )
     running.proxy.runtime.random = lambda: 1.0
-    asked = asyncio.create_task(talk(running.port, GET % b""))
+    request = asyncio.create_task(talk(running.port, GET % b""))
     await until(
         lambda: len(server.heads) == 1 and running.proxy.pools["web"].state.active("web-1") == 0
     )
-    return busy, running, await hold(running, server), asked
+    return busy, running, await hold(running, server), request
 
 
 async def test_a_retry_that_finds_all_servers_full_says_so(start, backend):
-    busy, running, held, asked = await retried(start, backend)
-    assert parsed(await asked).getheader("X-Gslb-Error") == "servers_full"
+    busy, running, held_request, request = await retried(start, backend)
+    assert parsed(await request).getheader("X-Gslb-Error") == "servers_full"
     busy.release.set()
-    assert parsed(await held).status == 200
+    assert parsed(await held_request).status == 200
     assert running.proxy.pools["web"].budget.taken == 0
 
 
 async def test_a_retry_that_finds_all_servers_full_waits_in_the_queue(start, backend):
-    busy, running, held, asked = await retried(start, backend, Queue(10, 5.0))
+    busy, running, held_request, request = await retried(start, backend, Queue(10, 5.0))
     await until(lambda: len(running.proxy.pools["web"].queue) == 1)
     busy.release.set()
-    assert parsed(await held).status == 200
-    reply = parsed(await asked)
+    assert parsed(await held_request).status == 200
+    reply = parsed(await request)
     # the server's own, of the second try
     assert (reply.status, reply.getheader("X-Gslb-Error")) == (503, None)
     assert running.count("gslb_http_queued_total", pool="web", result="served") == 1
@@ -95,19 +96,20 @@ async def test_a_retry_that_finds_all_servers_full_waits_in_the_queue(start, bac
 
 
 async def test_another_region_takes_the_request_or_says_that_it_is_full_too(start, backend):
-    busy, there = Busy(), await backend()
+    busy = Busy()
+    there = await backend()
     servers = [await backend(busy) for _ in range(2)]
     free = await start(region_plan("us-east", [there], {"eu-west": 1}))
     full = await start(
         region_plan("us-east", [], {"eu-west": 1}, pool=pool_of(servers[1:], max_connections=1))
     )
-    held = [await hold(full, servers[1])]
+    held_requests = [await hold(full, servers[1])]
     for other, wanted in ((free, (200, None)), (full, (503, "servers_full"))):
         pool = pool_of(servers[:1], max_connections=1)
         ports = {"us-east": other.port, "ap-south": 1}
         here = await start(region_plan("eu-west", [], ports, pool=pool), Status(regions=BOTH_UP))
-        held.append(await hold(here, servers[0]))
+        held_requests.append(await hold(here, servers[0]))
         reply = parsed(await talk(here.port, GET % b""))
         assert (reply.status, reply.getheader("X-Gslb-Error")) == wanted
     busy.release.set()
-    await asyncio.gather(*held)
+    await asyncio.gather(*held_requests)

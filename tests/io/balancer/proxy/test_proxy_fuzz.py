@@ -57,7 +57,8 @@ class Bench:
         loop.set_exception_handler(lambda _loop, context: self.escaped.append(context))
         self._end = asyncio.Event()
         self._loop = loop
-        good, odd = await Backend().start(), await Backend(self._say).start()
+        good = await Backend().start()
+        odd = await Backend(self._say).start()
         plan = plan_of(pool_of([good], "good"), pool_of([odd]))
         self.proxy = Proxy(plan, local_counters(plan))
         listener = await loop.create_server(self.proxy.protocol, "127.0.0.1", 0)
@@ -72,7 +73,7 @@ class Bench:
 
     def send(self, data: bytes, split: int | None = None) -> bytes:
         """Sends `data`, at once or in two pieces, ends, and reads what comes."""
-        got = b""
+        received = b""
         with (
             contextlib.suppress(OSError),
             socket.create_connection(("127.0.0.1", self.port), 60) as sock,
@@ -83,8 +84,8 @@ class Bench:
                 sock.sendall(data[split:])
             sock.shutdown(socket.SHUT_WR)
             while piece := sock.recv(65_536):
-                got += piece
-        return got
+                received += piece
+        return received
 
     def check(self) -> None:
         """A valid request is served, and no exception has escaped."""
@@ -153,8 +154,8 @@ CASES = settings(max_examples=200, deadline=None, suppress_health_check=[HealthC
 )
 def test_mutated_requests(bench, data, reply, split):
     bench.reply = reply
-    got = bench.send(data, split)
-    assert got == b"" or got.startswith(b"HTTP/1.1 ")
+    received = bench.send(data, split)
+    assert received == b"" or received.startswith(b"HTTP/1.1 ")
     assert bench.escaped == []
 
 
@@ -172,8 +173,8 @@ def test_random_requests(bench, data):
 )
 def test_mutated_responses(bench, reply, seed):
     bench.reply = reply
-    got = bench.send(seed)
-    assert got == b"" or got.startswith(b"HTTP/1.1 ")
+    received = bench.send(seed)
+    assert received == b"" or received.startswith(b"HTTP/1.1 ")
     assert bench.escaped == []
 
 

@@ -74,21 +74,21 @@ class GrpcCluster(Cluster):
                 streams.append(client.h2.get_next_available_stream_id())
                 client.h2.send_headers(streams[-1], CALL)
             client.flush()
-            await until(lambda: all(client.replies[one].status for one in streams))
+            await until(lambda: all(client.replies[stream_id].status for stream_id in streams))
             for stream in streams:
                 await client.send(stream, b"%d" % stream)
             replies = [await client.reply(stream) for stream in streams]
-        assert [(one.body, one.trailers) for one in replies] == [
-            (b"%d" % one, {"grpc-status": "0"}) for one in streams
+        assert [(reply.body, reply.trailers) for reply in replies] == [
+            (b"%d" % stream_id, {"grpc-status": "0"}) for stream_id in streams
         ]
-        return {one.fields["x-region"] for one in replies}
+        return {reply.fields["x-region"] for reply in replies}
 
 
 @pytest.fixture
 async def cluster(tmp_path, backend):
-    made = GrpcCluster(tmp_path, backend)
-    yield made
-    for stop in (*made.stops, *(sock.close for sock in made.sockets.values())):
+    new_cluster = GrpcCluster(tmp_path, backend)
+    yield new_cluster
+    for stop in (*new_cluster.stops, *(sock.close for sock in new_cluster.sockets.values())):
         stop()
     await asyncio.sleep(0.01)
 
@@ -154,12 +154,15 @@ async def test_a_node_may_ask_for_a_host_that_has_another_certificate(cluster):
 
 
 async def test_with_tls_the_handshake_says_whether_a_region_speaks_http_2(cluster, tmp_path):
-    authority, port = Authority(tmp_path / "keys"), free_port()
-    issued, context = authority.issue("127.0.0.1"), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    authority = Authority(tmp_path / "keys")
+    port = free_port()
+    issued = authority.issue("127.0.0.1")
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(issued.certificate, issued.key)
     context.set_alpn_protocols(["h2", "http/1.1"])
     await start_with_tls(cluster, authority, port)
-    serve, accepted = partial(cluster.regions["eu"][0].protocol, b"https", ""), []
+    serve = partial(cluster.regions["eu"][0].protocol, b"https", "")
+    accepted = []
     listener = await asyncio.get_running_loop().create_server(
         lambda: accepted.append(1) or Http2Connection(serve), "127.0.0.1", port, ssl=context
     )
@@ -170,7 +173,8 @@ async def test_with_tls_the_handshake_says_whether_a_region_speaks_http_2(cluste
 
 @pytest.mark.needs("nginx")
 async def test_another_balancer_that_refuses_http_2_in_the_handshake_gets_http_1(cluster, tmp_path):
-    authority, port = Authority(tmp_path / "keys"), free_port()
+    authority = Authority(tmp_path / "keys")
+    port = free_port()
     issued = authority.issue("127.0.0.1")
     await start_with_tls(cluster, authority, port)
     config = f"""server {{ listen 127.0.0.1:{port} ssl; return 200 $server_protocol;

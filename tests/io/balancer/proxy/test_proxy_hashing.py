@@ -17,7 +17,7 @@ ASKED = 60
 
 def pool_by(name, backends, **options) -> Pool:
     servers = tuple(
-        Server(f"s{i}", "127.0.0.1", one.port, 1 + i % 2) for i, one in enumerate(backends)
+        Server(f"s{i}", "127.0.0.1", server.port, 1 + i % 2) for i, server in enumerate(backends)
     )
     return Pool("web", servers, ALGORITHMS.get(name)(**options))
 
@@ -32,10 +32,10 @@ async def asked(port: int, fields: str) -> None:
 async def order(port: int, backends, fields) -> list[int]:
     """The backend of each request."""
     came = []
-    for one in fields:
-        before = [len(each.heads) for each in backends]
-        await asked(port, one)
-        came.append(next(i for i, each in enumerate(backends) if len(each.heads) > before[i]))
+    for field_lines in fields:
+        before = [len(server.heads) for server in backends]
+        await asked(port, field_lines)
+        came.append(next(i for i, server in enumerate(backends) if len(server.heads) > before[i]))
     return came
 
 
@@ -63,7 +63,9 @@ async def test_the_same_servers_as_nginx(name, options, line, fields, start, bac
     pool = pool_by(name, backends, **options)
     running = await start(plan_of(pool, trusted_proxies=("127.0.0.1",)))
     ours = await order(running.port, backends, fields)
-    servers = " ".join(f"server 127.0.0.1:{one.port} weight={one.weight};" for one in pool.servers)
+    servers = " ".join(
+        f"server 127.0.0.1:{server.port} weight={server.weight};" for server in pool.servers
+    )
     with contextlib.ExitStack() as stack:
         port = stack.enter_context(
             nginx_with(tmp_path / "nginx", f"upstream u {{ {line} {servers} }}")

@@ -26,7 +26,8 @@ def counted(proxy):
     codes = {
         code: proxy.count("gslb_http_requests_total", pool="web", code=code) for code in CLASSES
     }
-    cells, servers = proxy.counters.cells, proxy.proxy.pools["web"].servers
+    cells = proxy.counters.cells
+    servers = proxy.proxy.pools["web"].servers
     tries = sum(cells[servers["web-1"] : servers["web-1"] + 6])
     first = proxy.counters.index("gslb_http_request_seconds", pool="web")
     timed = sum(cells[first : first + len(TIMES) + 1])

@@ -32,7 +32,9 @@ def connection_of(running):
 
 
 def buffered_bytes(running) -> int:
-    return sum(one.transport.get_read_buffer_size() for one in running.proxy.connections)
+    return sum(
+        connection.transport.get_read_buffer_size() for connection in running.proxy.connections
+    )
 
 
 async def test_requests_reach_the_server_as_over_http_1(http2, backend):
@@ -100,7 +102,7 @@ async def test_bodies_of_any_framing(http2, backend, response, body):
 async def test_streams_don_t_wait_for_each_other(http2, backend):
     gate = asyncio.Event()
 
-    async def answer(one, reader, writer):
+    async def answer(origin, reader, writer):
         head = await read_head(reader)
         if b"/slow" in head:
             await gate.wait()
@@ -162,9 +164,9 @@ async def test_an_answer_before_the_end_of_the_request(http2, backend):
 
 
 async def test_a_reset_cancels_the_request(http2, backend):
-    async def wait(one, reader, _):
-        one.heads.append(await read_head(reader))
-        one.bodies.append(await reader.read())  # until the proxy closes
+    async def wait(origin, reader, _):
+        origin.heads.append(await read_head(reader))
+        origin.bodies.append(await reader.read())  # until the proxy closes
 
     server = await backend(wait)
     running = await http2(server)
@@ -207,8 +209,8 @@ async def test_a_drain_waits_for_a_client_that_reads_slowly(http2, backend):
         await until(lambda: len(client.replies[stream].body) == 65_535)
         running.proxy.drain(30.0)
         await asyncio.sleep(0.5)
-        for one in (None, stream):
-            client.h2.increment_flow_control_window(200_000, one)
+        for stream_id in (None, stream):
+            client.h2.increment_flow_control_window(200_000, stream_id)
         client.flush()
         reply = await client.reply(stream)
         assert (reply.ended, reply.body) == (True, body)
@@ -307,8 +309,8 @@ async def test_a_connection_carries_a_thousand_long_streams(http2, backend):
     async with Http2Client(running.port) as client:
         await until(lambda: client.h2.remote_settings.max_concurrent_streams < 2**31)
         streams = [client.request() for _ in range(1_000)]
-        await until(lambda: all(client.replies[one].status for one in streams))
-        assert {client.replies[one].status for one in streams} == {200}
+        await until(lambda: all(client.replies[stream_id].status for stream_id in streams))
+        assert {client.replies[stream_id].status for stream_id in streams} == {200}
 
 
 async def test_uploads_that_wait_take_no_window_from_the_one_that_runs(http2, backend):
@@ -343,7 +345,8 @@ async def test_the_round_trip_is_measured_with_the_settings(http2, backend):
 
 @pytest.mark.parametrize("length", [[], [("content-length", "20000000")]])
 async def test_the_window_of_a_distant_client_grows_and_still_limits_it(http2, backend, length):
-    body, goes_on = random.Random(1).randbytes(20_000_000), asyncio.Event()
+    body = random.Random(1).randbytes(20_000_000)
+    goes_on = asyncio.Event()
 
     async def pausing(call):
         await until(lambda: len(call.body) > 3_000_000)
@@ -379,7 +382,9 @@ async def test_an_error_in_a_step_of_the_turn_ends_only_its_connection(
     http2, backend, monkeypatch, step
 ):
     running = await http2(await backend())
-    original, errors, broken = getattr(multiplexer.Multiplexer, step), [], []
+    original = getattr(multiplexer.Multiplexer, step)
+    errors = []
+    broken = []
 
     def fail_once(connection):
         if not broken:
@@ -388,14 +393,16 @@ async def test_an_error_in_a_step_of_the_turn_ends_only_its_connection(
         original(connection)
 
     async with Http2Client(running.port) as first, Http2Client(running.port) as second:
-        assert [(await one.get()).status for one in (first, second)] == [200, 200]
+        assert [(await client.get()).status for client in (first, second)] == [200, 200]
         monkeypatch.setattr(
             "gslb.common.tasks.record_failure", lambda _, error: errors.append(str(error))
         )
         monkeypatch.setattr(multiplexer.Multiplexer, step, fail_once)
-        streams = {one: one.request() for one in (first, second)}  # both come in the same turn
+        streams = {
+            client: client.request() for client in (first, second)
+        }  # both come in the same turn
         await until(lambda: first.closed or second.closed)
-        (other,) = (one for one in streams if not one.closed)
+        (other,) = (client for client in streams if not client.closed)
         assert (await other.reply(streams[other])).status == 200
     assert errors == ["a bug"]
 
@@ -408,7 +415,9 @@ async def test_a_burst_of_streams_is_decoded_and_delivered_in_turn_with_others(
 ):
     """Without any time for a step, each turn takes the least: a part, and a request. With any time, 16 requests."""
     monkeypatch.setattr(multiplexer, "STEP_S", step_s)
-    server, turns, encode = await backend(), [], multiplexer.Multiplexer._encode
+    server = await backend()
+    turns = []
+    encode = multiplexer.Multiplexer._encode
 
     def note(connection):
         turns.append((len(connection.streams), len(connection.ready)))
@@ -432,8 +441,8 @@ async def test_an_idle_connection_is_closed(http2, backend):
 
 
 async def test_trailers_pass_in_both_directions(http2, backend):
-    async def answer(one, reader, writer):
-        one.bodies.append(await reader.readuntil(b"x-sum: 1\r\n\r\n"))
+    async def answer(origin, reader, writer):
+        origin.bodies.append(await reader.readuntil(b"x-sum: 1\r\n\r\n"))
         writer.write(CHUNKED)
 
     server = await backend(answer)
@@ -493,11 +502,11 @@ async def test_responses_that_wait_for_their_client_count_as_its_connections(htt
         for _ in range(20):
             reply = client.replies[client.request()]
             await until(lambda reply=reply: bool(reply.status) or reply.reset is not None)
-        await until(lambda: sum(one.reset is not None for one in client.replies.values()) >= 15)
+        await until(lambda: sum(reply.reset is not None for reply in client.replies.values()) >= 15)
         await until(lambda: running.proxy.active <= 4 + running.proxy.runtime.clients.overflow_max)
 
 
-async def test_a_stream_beyond_the_bound_of_connections_is_refused(http2, backend):
+async def test_a_stream_beyond_the_connection_limit_is_refused(http2, backend):
     server = await backend(lambda _, reader, __: reader.read())
     running = await http2(server)
     running.proxy.runtime.clients.capacity = 1

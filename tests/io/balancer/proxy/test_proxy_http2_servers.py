@@ -83,7 +83,7 @@ async def test_requests_of_http_1_reach_a_server_of_http_2(start, backend):
         first[name]
         for name in (":method", ":scheme", ":authority", ":path", "x-a", "x-forwarded-for")
     ] == ["GET", "http", "eu.example.test", "/a?b", "b", "127.0.0.1"]
-    assert [(one.body, one.trailers) for one in calls] == [
+    assert [(call.body, call.trailers) for call in calls] == [
         (b"", {}),
         (b"x" * 900_000, {}),
         (b"abc", {"x-sum": "1"}),
@@ -127,12 +127,13 @@ async def test_requests_share_connections_as_far_as_the_server_allows(http2, bac
     async with Http2Client(running.port) as client:
         for _ in range(2):
             streams = [client.request() for _ in range(25)]
-            assert [(await client.reply(one)).body for one in streams] == [b"ok"] * 25
+            assert [(await client.reply(stream_id)).body for stream_id in streams] == [b"ok"] * 25
     assert server.connections == 3
 
 
 async def test_large_heads_and_trailers_pass_in_both_directions(http2, backend):
-    calls, cookies = [], [("set-cookie", f"c{number}=") for number in range(500)]
+    calls = []
+    cookies = [("set-cookie", f"c{number}=") for number in range(500)]
     trailers = [
         ("grpc-status", "3"),
         ("retry-after", "5"),
@@ -159,12 +160,16 @@ async def test_a_response_head_that_is_too_large_ends_only_its_stream(http2, bac
     calls = []
     running = await http2(pool(await backend(serving(never, calls))))
     async with Http2Client(running.port) as client:
-        first, second = client.request(method="POST"), client.request(method="POST")
+        first = client.request(method="POST")
+        second = client.request(method="POST")
         await until(lambda: len(calls) == 2)
         calls[0].head(fields=[("x-a", "a" * 40_000)] * 2, end=True)
-        await until(lambda: any(one.status == 502 for one in client.replies.values()))
+        await until(lambda: any(reply.status == 502 for reply in client.replies.values()))
         await answer_ok(calls[1])
-        assert {(await client.reply(one)).status for one in (first, second)} == {200, 502}
+        assert {(await client.reply(stream_id)).status for stream_id in (first, second)} == {
+            200,
+            502,
+        }
 
 
 async def test_a_client_that_reads_nothing_pauses_its_stream_and_no_other(http2, backend):
@@ -179,10 +184,10 @@ async def test_a_client_that_reads_nothing_pauses_its_stream_and_no_other(http2,
     async with Http2Client(running.port, reads=False) as slow, Http2Client(running.port) as other:
         for _ in range(8):
             slow.request("/large")
-        await until(lambda: len(calls) == 8 and all(one.sent > 200_000 for one in calls))
+        await until(lambda: len(calls) == 8 and all(call.sent > 200_000 for call in calls))
         for _ in range(3):
             assert len((await other.get()).body) == 400_000
-        assert max(one.sent for one in calls[:8]) < 2_000_000  # its window may have grown once
+        assert max(call.sent for call in calls[:8]) < 2_000_000  # its window may have grown once
     assert server.connections == 1
 
 
@@ -235,25 +240,26 @@ async def test_a_response_that_is_reset_never_looks_complete(http2, backend, len
 
 async def test_a_killed_server_costs_no_stream_that_another_can_serve(http2, backend):
     calls = []
-    dying, other = await backend(serving(never, calls)), await backend(serving())
+    dying = await backend(serving(never, calls))
+    other = await backend(serving())
     running = await http2(pool(dying, other))
     async with Http2Client(running.port) as client:
         streams = [client.request() for _ in range(100)]
         await until(lambda: len(calls) == 50)
         await dying.stop()
-        assert [(await client.reply(one)).status for one in streams] == [200] * 100
+        assert [(await client.reply(stream_id)).status for stream_id in streams] == [200] * 100
 
 
-@pytest.mark.parametrize("how", ["reset", "goaway"])
+@pytest.mark.parametrize("signal", ["reset", "goaway"])
 async def test_what_a_server_has_not_processed_is_sent_again_whatever_its_method(
-    start, backend, how
+    start, backend, signal
 ):
     calls = []
 
     async def answer(call):
         if len(calls) != 2:
             await answer_ok(call)
-        elif how == "reset":
+        elif signal == "reset":
             call.refuse(ErrorCodes.REFUSED_STREAM)
         else:
             call.writer.write(frame(7, payload=(call.stream - 2).to_bytes(4) + bytes(4)))
@@ -261,7 +267,7 @@ async def test_what_a_server_has_not_processed_is_sent_again_whatever_its_method
     running = await start(plan_of(pool(await backend(serving(answer, calls)))))
     for _ in range(3):
         assert parsed(await talk(running.port, POST)).status == 200
-    assert [one.body for one in calls[2:]] == [b"abc"] * 2
+    assert [call.body for call in calls[2:]] == [b"abc"] * 2
     assert running.count("gslb_http_upstream_errors_total", pool="web", reason="connect") == 0
 
 
@@ -280,7 +286,7 @@ async def test_responses_that_come_with_the_end_of_the_connection_are_delivered(
             call.h2.send_headers(call.stream, [(":status", "204")], end_stream=True)
         shared.data_received(calls[0].h2.data_to_send())
         shared.transport.abort()
-        assert [(await client.reply(one)).status for one in streams] == [204] * 30
+        assert [(await client.reply(stream_id)).status for stream_id in streams] == [204] * 30
 
 
 async def test_a_server_that_refuses_everything_is_left(start, backend):
@@ -306,7 +312,7 @@ async def test_resets_of_one_client_dont_end_the_streams_of_others(http2, backen
             client.flush()
         await answer_ok(calls[0])
         assert (await client.reply(first)).body == b"ok"
-    assert RESETS_MAX <= sum(one.h2 is calls[0].h2 for one in calls) <= RESETS_MAX + 2
+    assert RESETS_MAX <= sum(call.h2 is calls[0].h2 for call in calls) <= RESETS_MAX + 2
 
 
 CHUNKED_POST = b"POST / HTTP/1.1\r\nHost: a\r\nConnection: close\r\nTransfer-Encoding: chunked\r\n"
@@ -325,13 +331,14 @@ async def test_a_request_for_which_nginx_closes_the_connection_harms_no_other(
 ):
     goes_on = asyncio.Event()
 
-    async def answer(one, reader, writer):
-        one.heads.append(await read_head(reader))
-        if b"abc" in one.heads[-1]:
+    async def answer(origin, reader, writer):
+        origin.heads.append(await read_head(reader))
+        if b"abc" in origin.heads[-1]:
             await goes_on.wait()
         writer.write(OK)
 
-    application, ports = await backend(answer), (sandbox.free_port(), sandbox.free_port())
+    application = await backend(answer)
+    ports = (sandbox.free_port(), sandbox.free_port())
     listens = "".join(f"listen 127.0.0.1:{port} http2; " for port in ports)
     config = (
         f"server {{ {listens} location / {{ proxy_pass http://127.0.0.1:{application.port}; }} }}"
@@ -348,7 +355,7 @@ async def test_a_request_for_which_nginx_closes_the_connection_harms_no_other(
                 200 if "call" in name else 502
             )
         goes_on.set()
-        assert [parsed(await one).status for one in others] == [200] * 20
+        assert [parsed(await reply).status for reply in others] == [200] * 20
     assert running.proxy.pools["web"].state.usable == 2
 
 
@@ -400,9 +407,9 @@ async def test_a_connect_that_is_cancelled_just_as_it_succeeds(start, backend, m
     running = await start(plan_of(pool(await backend(serving()))))
     opening = []
 
-    def cancel(made, transport):
+    def cancel(protocol, transport):
         monkeypatch.undo()
-        made.connection_made(transport)
+        protocol.connection_made(transport)
         opening.extend(running.proxy.connector._tasks)
         opening[0].cancel()  # as its timeout does
 
@@ -423,11 +430,11 @@ async def test_the_log_says_that_a_server_speaks_only_http_1(start, backend, cap
 
 
 async def test_a_websocket_gets_a_connection_of_http_1(start, backend):
-    async def either(one, reader, writer):
+    async def either(origin, reader, writer):
         first = await reader.readexactly(3)
         reader._buffer[:0] = first
         if first == b"PRI":
-            await serving()(one, reader, writer)
+            await serving()(origin, reader, writer)
         else:
             writer.write(
                 b"HTTP/1.1 101 Switching\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n\x81\2hi"
@@ -457,14 +464,18 @@ async def test_more_calls_of_one_client_stream_in_both_directions_than_it_may_ha
     running = await http2(pool(await backend(serving(echo))))
     async with Http2Client(running.port) as client:
         streams = [client.request(method="POST", headers=GRPC, end=False) for _ in range(40)]
-        await until(lambda: all(client.replies[one].status for one in streams))
-        for said in (b"a", b"aa"):
-            for one in streams:
-                await client.send(one, b"a", end=False)
-            await until(lambda said=said: all(client.replies[one].body == said for one in streams))
-        for one in streams:
-            await client.send(one, b"")
-        assert [(await client.reply(one)).trailers for one in streams] == [
+        await until(lambda: all(client.replies[stream_id].status for stream_id in streams))
+        for expected in (b"a", b"aa"):
+            for stream_id in streams:
+                await client.send(stream_id, b"a", end=False)
+            await until(
+                lambda expected=expected: all(
+                    client.replies[stream_id].body == expected for stream_id in streams
+                )
+            )
+        for stream_id in streams:
+            await client.send(stream_id, b"")
+        assert [(await client.reply(stream_id)).trailers for stream_id in streams] == [
             {"grpc-status": "0"}
         ] * 40
         assert not client.goaway
@@ -518,13 +529,14 @@ async def test_a_call_is_retried_by_its_status_if_the_pool_says_so(http2, backen
             client.h2.send_data(stream, b"\0\0\0\0\0", end_stream=True)
             client.flush()
             replies.append(await client.reply(stream))
-    assert {one.fields["grpc-status"] for one in replies} == seen
+    assert {reply.fields["grpc-status"] for reply in replies} == seen
 
 
 @pytest.mark.needs("haproxy")
 async def test_a_trailers_only_response_keeps_its_status_behind_haproxy(http2, backend, tmp_path):
     """Over HTTP/1.1, HAProxy gives it an empty body. A client reads the status only in the frame that ends the call."""
-    server, port = await backend(failing("5")), sandbox.free_port()
+    server = await backend(failing("5"))
+    port = sandbox.free_port()
     config = f"""defaults
   mode http
   timeout connect 60s

@@ -68,8 +68,8 @@ async def test_a_forwarded_client_without_https_is_redirected_and_no_forged_one_
     last = PAGE.replace(b"\r\n\r\n", b"\r\nConnection: close\r\n\r\n")
     check = last.replace(b"\r\n\r\n", b"\r\nX-Gslb-Hop: check\r\n\r\n")
     requests = forwarded(b"http", last), check, forwarded(b"https", secret=b"other")
-    answers = [await exchange(port, one) for one in requests]
-    assert [one[9:12] for one in answers] == [b"301", b"301", b"508"]
+    answers = [await exchange(port, request) for request in requests]
+    assert [answer[9:12] for answer in answers] == [b"301", b"301", b"508"]
     assert not server.heads
 
 

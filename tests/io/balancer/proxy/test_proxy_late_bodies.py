@@ -110,7 +110,9 @@ async def test_a_server_that_answers_before_it_reads_does_not_block_the_next_req
     async def answers_first(backend, reader, writer):
         while True:
             await read_head(reader)
-            await until(lambda: any(one.request.upstream for one in running.proxy.connections))
+            await until(
+                lambda: any(connection.request.upstream for connection in running.proxy.connections)
+            )
             (client,) = running.proxy.connections
             await until(lambda client=client: not client.request.body_left)
             # as if much of the last part had to wait for this server

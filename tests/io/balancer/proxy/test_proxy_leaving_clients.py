@@ -1,4 +1,4 @@
-"""A client that leaves: its request ends wherever it is, and its server hears of it, over HTTP as over TLS."""
+"""When a client leaves, its request ends in any phase and its server is notified (HTTP and TLS)."""
 
 from __future__ import annotations
 
@@ -24,16 +24,16 @@ POST = b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 50000000\r\n\r\n"
 @pytest.fixture(params=["http", "https"])
 async def connect(request, context):
     """Opens a connection to the proxy, with or without TLS."""
-    listeners, client = [], ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    client.check_hostname, client.verify_mode = False, ssl.CERT_NONE
+    listeners = []
+    client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    client.check_hostname = False
+    client.verify_mode = ssl.CERT_NONE
 
     async def opened(running):
         if request.param == "http":
             return await asyncio.open_connection("127.0.0.1", running.port)
-        protocol, serve = (
-            partial(running.proxy.protocol, b"https"),
-            asyncio.get_running_loop().create_server,
-        )
+        protocol = partial(running.proxy.protocol, b"https")
+        serve = asyncio.get_running_loop().create_server
         listeners.append(await serve(protocol, "127.0.0.1", 0, ssl=context))
         return await asyncio.open_connection(
             "127.0.0.1", listeners[-1].sockets[0].getsockname()[1], ssl=client
@@ -68,7 +68,7 @@ async def deaf(backend, reader, writer):
 @pytest.mark.parametrize(
     "sent", [GET, GET * 2, GET + b"\r\n", GET.replace(b"/", b"/begin", 1), POST + b"begins"]
 )
-async def test_the_server_of_a_client_that_leaves_hears_of_it(sent, start, backend, connect):
+async def test_the_server_of_a_client_that_leaves_is_notified(sent, start, backend, connect):
     """After its next request, or an empty line, nobody reads the client's connection."""
     server = await backend(slow_query)
     running = await start(plan_of(replace(pool_of([server]), buffer=False)))

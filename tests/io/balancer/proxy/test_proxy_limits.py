@@ -40,7 +40,7 @@ def rate(name="r", key="all", count=2, period_s=60.0, burst=2, **options) -> Lim
 
 
 async def statuses(port: int, *fields: bytes) -> list[int]:
-    return [parsed(await talk(port, GET % one)).status for one in fields]
+    return [parsed(await talk(port, GET % field_lines)).status for field_lines in fields]
 
 
 async def test_over_the_rate_is_429_with_the_fields(start, backend):
@@ -60,16 +60,16 @@ async def test_over_the_rate_is_429_with_the_fields(start, backend):
 async def test_a_refused_client_keeps_its_connection(start, backend):
     running = await start(plan_of(pool_of([await backend()]), limits=rate(burst=1)))
     reader, writer = await asyncio.open_connection("127.0.0.1", running.port)
-    found = []
+    codes = []
     for _ in range(3):
         writer.write(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n")
-        found.append((await one_response(reader))[0])
+        codes.append((await one_response(reader))[0])
     writer.close()
-    assert found == [200, 429, 429]
+    assert codes == [200, 429, 429]
 
 
 @pytest.mark.parametrize(
-    ("key", "one", "other"),
+    ("key", "first", "other"),
     [
         ("client_ip", b"X-Forwarded-For: 192.0.2.1\r\n", b"X-Forwarded-For: 192.0.2.2\r\n"),
         ("header:X-Key", b"X-Key: a\r\n", b"X-Key: b\r\n"),
@@ -77,12 +77,12 @@ async def test_a_refused_client_keeps_its_connection(start, backend):
     ],
 )
 @pytest.mark.parametrize("algorithm", ["token_bucket", "sliding_window"])
-async def test_each_key_has_its_own(key, one, other, algorithm, start, backend):
+async def test_each_key_has_its_own(key, first, other, algorithm, start, backend):
     limits = rate(key=key, algorithm=algorithm, period_s=600.0)
     running = await start(
         plan_of(pool_of([await backend()]), limits=limits, trusted_proxies=("127.0.0.1",))
     )
-    assert await statuses(running.port, one, other, one, other, one, other) == [
+    assert await statuses(running.port, first, other, first, other, first, other) == [
         200,
         200,
         200,
@@ -97,7 +97,7 @@ async def test_limits_apply_where_they_are_named(start, backend):
         {name: RateLimit(name, "all", 1, 60.0, 1) for name in ("route", "pool", "split")}
     )
     web = replace(pool_of([await backend()], "web"), limits=("pool",))
-    one = replace(pool_of([await backend()], "one"), limits=("split",))
+    single = replace(pool_of([await backend()], "one"), limits=("split",))
     routes = (
         Route("web", path="/route", limits=("route",)),
         Route(path="/fixed", action=Respond(200), limits=("route",)),
@@ -106,7 +106,7 @@ async def test_limits_apply_where_they_are_named(start, backend):
         Route("web"),
     )
     free = pool_of([await backend()], "free")
-    running = await start(plan_of(web, one, free, limits=limits, routes=routes))
+    running = await start(plan_of(web, single, free, limits=limits, routes=routes))
 
     async def ask(path: bytes) -> int:
         return parsed(await talk(running.port, GET.replace(b"GET /", b"GET " + path) % b"")).status
@@ -117,8 +117,8 @@ async def test_limits_apply_where_they_are_named(start, backend):
     assert sorted([await ask(b"/split") for _ in range(4)]) == [200, 200, 200, 429]
 
 
-async def hang(one, reader, writer):
-    one.heads.append(await read_head(reader))
+async def hang(origin, reader, writer):
+    origin.heads.append(await read_head(reader))
     await reader.read()
 
 

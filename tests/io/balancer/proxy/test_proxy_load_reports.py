@@ -107,23 +107,23 @@ async def test_a_try_that_failed_counts_as_the_penalty(handler, start, backend):
         )
     )
     await talk(running.port, CLOSING)
-    known = running.proxy.pools["web"].state._picker._states["web-1"]
-    assert (known.cost, known.pending) == (30.0, 0)
+    server_state = running.proxy.pools["web"].state._picker._states["web-1"]
+    assert (server_state.cost, server_state.pending) == (30.0, 0)
 
 
 async def test_a_client_that_disconnects_is_no_failure_of_the_server(start, backend):
     server = await backend(hangs)
     running = await start(plan_of(pool_by("peak_ewma", [server])))
-    known = running.proxy.pools["web"].state._picker._states["web-1"]
+    server_state = running.proxy.pools["web"].state._picker._states["web-1"]
     _, writer = await asyncio.open_connection("127.0.0.1", running.port)
     writer.write(GET)
-    await until(lambda: known.pending == 1)
+    await until(lambda: server_state.pending == 1)
     sock = writer.get_extra_info("socket")
     # a mere end would still want the answer
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, RESET_ON_CLOSE)
     writer.transport.abort()
-    await until(lambda: known.pending == 0)
-    assert known.cost is None
+    await until(lambda: server_state.pending == 0)
+    assert server_state.cost is None
 
 
 # Load reports
@@ -156,20 +156,20 @@ CHUNKED = (
 @pytest.mark.parametrize("pieces", [1, 2, 20])
 async def test_load_reports_are_not_forwarded(reply, pieces, start, backend):
     """The client sees what it would see without it, however the head comes in."""
-    said = saying(
+    response = saying(
         b"TEXT cpu_utilization=0.4, rps_fractional=9", saying(b"TEXT cpu_utilization=0.1", reply)
     )
 
     async def in_pieces(backend, reader, writer):
         while True:
             await read_head(reader)
-            head = said.index(b"\r\n\r\n") + 4
+            head = response.index(b"\r\n\r\n") + 4
             size = -(-head // pieces)
             for at in range(0, head, size):
-                writer.write(said[at : min(at + size, head)])
+                writer.write(response[at : min(at + size, head)])
                 await writer.drain()
                 await asyncio.sleep(0.002)
-            writer.write(said[head:])
+            writer.write(response[head:])
 
     plain = await backend(reply=reply)
     running = await start(
@@ -179,8 +179,8 @@ async def test_load_reports_are_not_forwarded(reply, pieces, start, backend):
     quiet = await talk(running.port, CLOSING)
     assert loud == quiet
     assert REPORT not in loud.lower().split(b"\r\n\r\n")[0]
-    known = running.proxy.pools["loud"].state._picker._states["loud-1"]
-    assert known.capacity == 9 / 0.4  # of two fields the first counts
+    server_state = running.proxy.pools["loud"].state._picker._states["loud-1"]
+    assert server_state.capacity == 9 / 0.4  # of two fields the first counts
 
 
 async def test_other_pools_forward_the_field_of_the_same_server(start, backend):
@@ -204,8 +204,8 @@ async def test_a_new_plan_starts_or_stops_using_reports(start, backend):
         (pool_of([server]), pool_by("resource", [server]), pool_by("peak_ewma", [server])), 2
     ):
         running.proxy.swap(World(plan_of(pool, generation=generation), Status()))
-        known = running.proxy.pools["web"]
-        assert (known.recorder is not None, known.report is not None) == (
+        pool_runtime = running.proxy.pools["web"]
+        assert (pool_runtime.recorder is not None, pool_runtime.report is not None) == (
             generation == 4,
             generation == 3,
         )
@@ -227,6 +227,6 @@ async def test_reports_reach_control_for_a_pool_that_scales_by_cpu(start, backen
     assert await ask(running.port, 4) == {200: 4}
     await until(lambda: server_stats(running.counters, "web/web-1").cpu is not None)
     counts = [server_stats(running.counters, f"web/web-{number}") for number in (1, 2)]
-    assert [(one.cpu, one.memory) for one in counts] == [(0.25, 0.5), (None, None)]
+    assert [(stats.cpu, stats.memory) for stats in counts] == [(0.25, 0.5), (None, None)]
     clock, running.proxy.runtime.clock = running.proxy.runtime.clock, lambda: clock() + LOADS_MAX_S
     await until(lambda: server_stats(running.counters, "web/web-1").cpu is None)  # too long ago

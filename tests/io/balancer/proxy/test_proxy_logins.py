@@ -48,22 +48,22 @@ async def client():
         return opened[-1]
 
     yield connect
-    for one in opened:
-        one.writer.close()
+    for opened_client in opened:
+        opened_client.writer.close()
 
 
 async def asked_by_others(client, running, count=6):
     """What so many clients without a log-in get, one after the other and at the same time."""
     others = [await client(running) for _ in range(count)]
-    return {await one.ask() for one in others} | set(
-        await asyncio.gather(*(one.ask() for one in others))
+    return {await client.ask() for client in others} | set(
+        await asyncio.gather(*(client.ask() for client in others))
     )
 
 
 async def asked_by_curl(running):
     """What curl gets for three requests on one connection, after a log-in by NTLM."""
     url = f"http://127.0.0.1:{running.port}/"
-    words = [
+    command = [
         "curl",
         "-sS",
         "--max-time",
@@ -74,7 +74,7 @@ async def asked_by_curl(running):
         "-u",
         f"ann:{PASSWORD}",
     ]
-    curl = await asyncio.create_subprocess_exec(*words, url, url, url, stdout=-1)
+    curl = await asyncio.create_subprocess_exec(*command, url, url, url, stdout=-1)
     return (await curl.communicate())[0]
 
 
@@ -89,12 +89,16 @@ async def test_a_real_ntlm_client_logs_in_and_nobody_else_is_its_user(start, bac
 async def test_a_logged_in_client_keeps_its_server_and_its_connection(start, backend, client):
     servers = [await backend(authenticate_connections) for _ in range(3)]
     running = await start(plan_of(pool_of(servers)))
-    ann, bob = await client(running), await client(running)
+    ann = await client(running)
+    bob = await client(running)
     assert await ann.ask(LOG_IN) == (200, b"ann")
     assert await bob.ask(GET[:-2] + negotiate("bob") + b"\r\n") == (200, b"bob")
     assert await asked_by_others(client, running) == {(401, b"no")}
     for request in (GET, GET.replace(b"GET", b"POST"), GET.replace(b"/", b"/public", 1)):
-        assert [await one.ask(request) for one in (ann, bob)] == [(200, b"ann"), (200, b"bob")]
+        assert [await client.ask(request) for client in (ann, bob)] == [
+            (200, b"ann"),
+            (200, b"bob"),
+        ]
     ann.writer.write(GET * 5)  # pipelined
     assert [(await one_response(ann.reader))[2] for _ in range(5)] == [b"ann"] * 5
 
@@ -103,7 +107,8 @@ async def test_a_challenge_alone_is_enough(start, backend, client):
     """The user may log in by the next message, without a name that we know."""
     server = await backend(authenticate_connections)
     running = await start(plan_of(pool_of([server])))
-    ann, bob = await client(running), await client(running)
+    ann = await client(running)
+    bob = await client(running)
     assert await ann.ask() == (401, b"no")
     assert await bob.ask(GET.replace(b"/", b"/public", 1)) == (200, b"nobody")
     assert server.connections == 2
@@ -125,10 +130,11 @@ async def test_the_connection_closes_with_its_client(start, backend, client):
 async def test_a_client_whose_server_is_gone_logs_in_anew(start, backend, client):
     servers = [await backend(authenticate_connections) for _ in range(2)]
     running = await start(plan_of(pool_of(servers)))
-    ann, bob = await client(running), await client(running)
+    ann = await client(running)
+    bob = await client(running)
     assert await ann.ask(LOG_IN) == (200, b"ann")
     assert await bob.ask(LOG_IN.replace(negotiate("ann"), negotiate("bob"))) == (200, b"bob")
-    (lost,) = [one for one in servers if any(b"YW5u" in head for head in one.heads)]
+    (lost,) = [server for server in servers if any(b"YW5u" in head for head in server.heads)]
     await lost.stop()
     assert await ann.ask() == (401, b"no")
     assert await ann.ask(LOG_IN) == (200, b"ann")
@@ -141,7 +147,7 @@ async def test_a_server_that_is_down_or_gone_from_the_plan_is_left(start, backen
     running = await start(plan)
     ann = await client(running)
     assert await ann.ask(LOG_IN) == (200, b"ann")
-    served = next(i for i, one in enumerate(servers, 1) if one.heads)
+    served = next(i for i, server in enumerate(servers, 1) if server.heads)
     running.proxy.swap(World(plan, Status(servers={f"web/web-{served}": State.DOWN})))
     assert await ann.ask() == (401, b"no")
     assert await ann.ask(LOG_IN) == (200, b"ann")
@@ -163,15 +169,15 @@ async def test_a_full_server_still_serves_who_has_logged_in_there(start, backend
     assert await ann.ask() == (200, b"ann")
 
 
-async def test_idle_private_connections_are_bounded(start, backend, client):
+async def test_idle_private_connections_are_limited(start, backend, client):
     server = await backend(authenticate_connections)
     pool = replace(pool_of([server]), connections=Connections(idle=2))
     running = await start(plan_of(pool))
     clients = [await client(running) for _ in range(3)]
-    for one in clients:
-        assert await one.ask(LOG_IN) == (200, b"ann")
+    for logged_in in clients:
+        assert await logged_in.ask(LOG_IN) == (200, b"ann")
     await until(lambda: len(server.writers) == 2)
-    assert [await one.ask() for one in clients[1:]] == [(200, b"ann")] * 2
+    assert [await client.ask() for client in clients[1:]] == [(200, b"ann")] * 2
     assert await clients[0].ask() == (401, b"no")  # it was idle for longest
 
 
@@ -195,7 +201,7 @@ async def test_it_holds_for_requests_that_go_through_another_region(
     assert await ann.ask(LOG_IN) == (200, b"ann")
     here.proxy._sweep()
     others = [await client(here) for _ in range(6)]
-    assert {await one.ask() for one in others} == {(401, b"no")}
+    assert {await client.ask() for client in others} == {(401, b"no")}
     assert await ann.ask() == (200, b"ann")
     assert not own.heads
 
@@ -224,11 +230,12 @@ async def test_a_lost_log_in_is_not_sent_on_another_connection(start, backend, c
     ann = await client(running)
     assert await ann.ask(LOG_IN) == (200, b"ok")
     assert (await ann.ask(LOG_IN))[0] == 502
-    assert sum(len(one.heads) for one in servers) == 1
+    assert sum(len(server.heads) for server in servers) == 1
 
 
 async def test_only_requests_without_a_log_in_are_mirrored(start, backend, client):
-    server, shadow = await backend(authenticate_connections), await backend()
+    server = await backend(authenticate_connections)
+    shadow = await backend()
     routes = (Route("web", mirror=Mirror("shadow", 100.0)),)
     running = await start(plan_of(pool_of([shadow], "shadow"), pool_of([server]), routes=routes))
     ann = await client(running)

@@ -52,7 +52,8 @@ async def test_the_client_gets_it_and_then_the_next_response(name, split, start,
     server = await backend(in_pieces if split else first(answer))
     running = await start(plan_of(pool_of([server])))
     reader, writer = await asyncio.open_connection("127.0.0.1", running.port)
-    received, read = [], reader.readuntil
+    received = []
+    read = reader.readuntil
 
     async def noted(end):
         received.append(await read(end))
@@ -61,13 +62,17 @@ async def test_the_client_gets_it_and_then_the_next_response(name, split, start,
     reader.readuntil = noted
     method = "HEAD" if name.startswith("HEAD") else "GET"
     writer.write(method.encode() + b" / HTTP/1.1\r\nHost: a\r\n\r\n")
-    got = await one_response(reader, method)
-    while got[0] < 200:
-        got = await one_response(reader, method)
-    assert (got[0], got[2]) == (status, body)
-    assert not {"content-length", "transfer-encoding"} <= got[1].keys()
-    assert "," not in got[1].get("content-length", "") + got[1].get("transfer-encoding", "")
-    assert all(map(CLEAN.fullmatch, [each for each in received if each.startswith(b"HTTP")]))
+    response = await one_response(reader, method)
+    while response[0] < 200:
+        response = await one_response(reader, method)
+    assert (response[0], response[2]) == (status, body)
+    assert not {"content-length", "transfer-encoding"} <= response[1].keys()
+    assert "," not in response[1].get("content-length", "") + response[1].get(
+        "transfer-encoding", ""
+    )
+    assert all(
+        map(CLEAN.fullmatch, [message for message in received if message.startswith(b"HTTP")])
+    )
     writer.write(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n")
     assert (await one_response(reader))[0::2] == (200, b"ok")
     writer.close()
@@ -77,11 +82,11 @@ async def test_the_client_gets_it_and_then_the_next_response(name, split, start,
 async def test_a_client_with_http_1_0_gets_it_without_chunks(name, start, backend):
     answer, status, body = ODD[name]
     running = await start(plan_of(pool_of([await backend(first(answer))])))
-    got = await talk(running.port, b"GET / HTTP/1.0\r\n\r\n")
-    head, _, rest = got.partition(b"\r\n\r\n")
+    received = await talk(running.port, b"GET / HTTP/1.0\r\n\r\n")
+    head, _, rest = received.partition(b"\r\n\r\n")
     assert CLEAN.fullmatch(head + b"\r\n\r\n")
     assert b"transfer-encoding" not in head.lower()
-    assert (parsed(got).status, rest) == (status, body)
+    assert (parsed(received).status, rest) == (status, body)
 
 
 # whether the server's connection serves the next request, too
@@ -158,12 +163,12 @@ async def test_rules_and_load_reports_apply_to_what_was_cleaned(start, backend):
     )
     route = Route("web", compression=CompressionRule(types=frozenset({"text/*"})))
     running = await start(plan_of(pool, routes=(route,), session_secret=b"secret"))
-    got = await talk(
+    received = await talk(
         running.port,
         b"GET / HTTP/1.1\r\nHost: a\r\nAccept-Encoding: gzip\r\nConnection: close\r\n\r\n",
     )
-    assert CLEAN.fullmatch(got.partition(b"\r\n\r\n")[0] + b"\r\n\r\n")
-    answer = parsed(got)
+    assert CLEAN.fullmatch(received.partition(b"\r\n\r\n")[0] + b"\r\n\r\n")
+    answer = parsed(received)
     assert gzip.decompress(answer.whole) == text
     assert answer.getheader("Set-Cookie", "").startswith("session=")
     assert answer.getheader("Endpoint-Load-Metrics") is None

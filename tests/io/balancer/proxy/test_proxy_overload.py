@@ -105,7 +105,8 @@ async def probe(port, *, has_tls, token=TOKEN):
 
 async def get_over_tls(port, source="127.0.0.1", name="a"):
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
     reader, writer = await asyncio.open_connection(
         "127.0.0.1", port, ssl=context, server_hostname=name, local_addr=(source, 0)
     )
@@ -141,14 +142,15 @@ async def test_an_incomplete_hello_is_stalled_also_while_handshakes_are_queued(
     start, backend, listen, context
 ):
     running = await start(plan_of(pool_of([await backend()])))
-    port, clients = await listen(running, context), running.proxy.runtime.clients
+    port = await listen(running, context)
+    clients = running.proxy.runtime.clients
     with (
         stopped(get_scheduler().client_hellos.queue),
         socket.create_connection(("127.0.0.1", port)) as sock,
     ):
         sock.sendall(b"\x16\x03\x01")
-        await until(lambda: any(one._received for one in clients))
-        assert [one.waits_since is None for one in clients] == [False]
+        await until(lambda: any(connection._received for connection in clients))
+        assert [connection.waits_since is None for connection in clients] == [False]
 
 
 async def test_stalled_handshakes_get_limited_memory_and_others_are_served(
@@ -172,7 +174,10 @@ async def test_stalled_handshakes_get_limited_memory_and_others_are_served(
 @contextlib.asynccontextmanager
 async def far_away(port, count):
     """A relay to `port` with a round trip of 150 ms. It holds answers back until `count` connections have got one."""
-    loop, all_answered, answered, writers = asyncio.get_running_loop(), asyncio.Event(), set(), []
+    loop = asyncio.get_running_loop()
+    all_answered = asyncio.Event()
+    answered = set()
+    writers = []
 
     async def copy(reader, writer, *, is_answer):
         while data := await reader.read(65_536):
@@ -224,14 +229,16 @@ async def test_a_flood_of_hellos_delays_only_its_own_client(
     start, backend, listen, context, monkeypatch
 ):
     running = await start(plan_of(pool_of([await backend()])))
-    clients, hellos, begun = running.proxy.runtime.clients, get_scheduler().client_hellos, []
+    clients = running.proxy.runtime.clients
+    hellos = get_scheduler().client_hellos
+    begun = []
     port = await listen(running, context)
     monkeypatch.setattr(context, "sni_callback", lambda _, name, __: begun.append(name))
     # each socket gets its transport at once
     monkeypatch.setattr("gslb.http.listeners.acceptor.LONG_TURN_S", math.inf)
     with stopped(hellos.queue):
         flood = [asyncio.ensure_future(get_over_tls(port, "127.0.0.3")) for _ in range(20)]
-        await until(lambda: sum(one.waits_since is None for one in clients) == 20)
+        await until(lambda: sum(connection.waits_since is None for connection in clients) == 20)
         other = asyncio.ensure_future(get_over_tls(port, "127.0.0.2", "other"))
         await until(lambda: hellos.delay_s(OTHER_CLIENT) > 0)
     assert await asyncio.gather(other, *flood) == [200] * 21
@@ -242,7 +249,8 @@ async def test_the_sockets_of_a_burst_from_one_client_wait_without_a_transport(
     start, backend, monkeypatch
 ):
     running = await start(plan_of(pool_of([await backend()])))
-    proxy, clients = running.proxy, running.proxy.runtime.clients
+    proxy = running.proxy
+    clients = running.proxy.runtime.clients
     handshakes = Handshakes(proxy.protocol, clients, scheme=b"http", context=None, head_s=60.0)
     with contextlib.ExitStack() as stack:
 
@@ -286,7 +294,8 @@ async def test_a_client_that_has_left_the_queue_costs_no_handshake(
     start, backend, listen, context, monkeypatch
 ):
     running = await start(plan_of(pool_of([await backend()])))
-    port, hellos = await listen(running, context), []
+    port = await listen(running, context)
+    hellos = []
     monkeypatch.setattr(context, "sni_callback", lambda *_: hellos.append(1))
     with stopped(get_scheduler().client_hellos.queue):
         client = asyncio.ensure_future(get_over_tls(port))
@@ -398,7 +407,9 @@ async def test_overload_makes_us_slower_and_then_we_shed_load(
 async def test_responses_that_all_come_at_once_are_read_in_several_turns(start, monkeypatch):
     monkeypatch.setattr("gslb.http.scheduler.TRANSFERS_S", -1.0)  # the second check is too late
     read_at_once = 2 * READS_PER_CHECK
-    count, loop, body = 100, asyncio.get_running_loop(), bytes(20_000)
+    count = 100
+    loop = asyncio.get_running_loop()
+    body = bytes(20_000)
     with (
         socket.create_server(("127.0.0.1", 0), backlog=count) as listening,
         contextlib.ExitStack() as stack,
@@ -409,14 +420,18 @@ async def test_responses_that_all_come_at_once_are_read_in_several_turns(start, 
         accepted = [
             stack.enter_context((await loop.sock_accept(listening))[0]) for _ in range(count)
         ]
-        await until(lambda: all(one.request.phase == WAITING for one in running.proxy.connections))
+        await until(
+            lambda: all(
+                connection.request.phase == WAITING for connection in running.proxy.connections
+            )
+        )
         transfers = get_scheduler().transfers
         with stopped(transfers):
             for sock in accepted:
                 sock.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%b" % (len(body), body))
             await until(lambda: len(transfers) >= count - read_at_once)
             assert (
-                sum(one.request.phase == WAITING for one in running.proxy.connections)
+                sum(connection.request.phase == WAITING for connection in running.proxy.connections)
                 == count - read_at_once
             )
         assert all(reply.endswith(body) for reply in await asyncio.gather(*replies))
@@ -424,7 +439,8 @@ async def test_responses_that_all_come_at_once_are_read_in_several_turns(start, 
 
 async def test_two_late_sweeps_make_the_worker_congested_for_a_while(start, backend):
     proxy = (await start(plan_of(pool_of([await backend()])))).proxy
-    proxy._congested_until, states = 0.0, []
+    proxy._congested_until = 0.0
+    states = []
     for late_s, now in ((0.0, 10.0), (0.5, 11.0), (0.5, 12.0), (0.0, 12.5), (0.0, 20.0)):
         proxy._measure_load(late_s, now)
         states.append(proxy.runtime.is_congested)
@@ -454,7 +470,9 @@ async def test_a_client_that_stops_sending_while_its_request_waits_gets_the_resp
     with stopped(get_scheduler().requests):
         writer.write(GET.replace(b"Connection: close\r\n", b""))
         writer.write_eof()
-        await until(lambda: any(one.socket.paused for one in running.proxy.connections))
+        await until(
+            lambda: any(connection.socket.paused for connection in running.proxy.connections)
+        )
     assert (await one_response(reader))[0] == 200
     await until(lambda: not running.proxy.active)
     writer.close()
@@ -465,7 +483,8 @@ async def test_a_client_that_stops_sending_while_its_request_waits_gets_the_resp
 
 async def test_a_burst_to_a_tls_server_is_served(start, backend, context):
     """Each request needs a connection of its own, and all are kept for the next burst."""
-    count, all_there = 300, asyncio.Event()
+    count = 300
+    all_there = asyncio.Event()
 
     async def waits_for_all(backend, reader, writer):
         backend.heads.append(await read_head(reader))
@@ -531,7 +550,8 @@ async def test_requests_stay_at_a_server_that_works_through_their_handshakes(
     start, backend, context
 ):
     """It needs 0.1 s for each, so the last one waits longer than the time for a failover."""
-    count, loop = 30, asyncio.get_running_loop()
+    count = 30
+    loop = asyncio.get_running_loop()
     other = await backend(tls=context)
     with slow_tls_server() as sock:
         sock.setblocking(False)
@@ -551,7 +571,11 @@ async def test_requests_stay_at_a_server_that_works_through_their_handshakes(
             transports.append(
                 (await loop.connect_accepted_socket(asyncio.Protocol, accepted, ssl=context))[0]
             )
-        await until(lambda: all(one.request.phase == WAITING for one in running.proxy.connections))
+        await until(
+            lambda: all(
+                connection.request.phase == WAITING for connection in running.proxy.connections
+            )
+        )
         assert other.connections == 0
         running.proxy.close()
         for transport in transports:
@@ -587,7 +611,9 @@ async def test_a_request_waits_for_a_busy_server_if_no_other_can_take_it(start, 
         running = await start(plan_of(replace(pool_of([sock.getsockname()[1]]), tls=UNVERIFIED)))
         reply = asyncio.ensure_future(talk(running.port, GET))
         await asyncio.sleep(5.0)
-        assert [one.request.phase for one in running.proxy.connections] == [CONNECTING]
+        assert [connection.request.phase for connection in running.proxy.connections] == [
+            CONNECTING
+        ]
         async with await asyncio.start_server(answer, sock=sock, ssl=context):
             assert parsed(await reply).status == 200
             running.proxy.close()
@@ -608,7 +634,7 @@ async def test_a_failed_tls_connection_is_logged_once_with_its_reason(
     running = await start(plan_of(replace(pool_of([await backend(tls=context)]), tls=ServerTls())))
     for _ in range(2):
         assert parsed(await talk(running.port, GET)).getheader("X-Gslb-Error") == "tls_failed"
-    [record] = [one for one in caplog.records if one.name == "gslb.worker"]
+    [record] = [record for record in caplog.records if record.name == "gslb.worker"]
     assert "no TLS connection" in record.getMessage()
     assert "signed by an unknown CA" in record.reason
 
@@ -617,10 +643,12 @@ async def test_a_failed_tls_connection_is_logged_once_with_its_reason(
 
 
 async def test_connections_of_http2_are_served_a_few_in_each_turn(http2, backend, monkeypatch):
-    running, batches, each = await http2(await backend()), [], multiplexer._each
+    running = await http2(await backend())
+    batches = []
+    run_each = multiplexer._each
     monkeypatch.setattr(multiplexer, "TURN_CONNECTIONS_MAX", 3)
     monkeypatch.setattr(
-        multiplexer, "_each", lambda step, due: (batches.append(len(due)), each(step, due))
+        multiplexer, "_each", lambda step, due: (batches.append(len(due)), run_each(step, due))
     )
     async with contextlib.AsyncExitStack() as stack:
         clients = [await stack.enter_async_context(Http2Client(running.port)) for _ in range(20)]

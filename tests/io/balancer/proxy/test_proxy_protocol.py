@@ -95,9 +95,9 @@ async def haproxy(tmp_path, port, text):
         await process.wait()
 
 
-async def curl(*words):
+async def curl(*args):
     process = await asyncio.create_subprocess_exec(
-        "curl", "-sS", "-i", "--max-time", "10", *words, stdout=asyncio.subprocess.PIPE
+        "curl", "-sS", "-i", "--max-time", "10", *args, stdout=asyncio.subprocess.PIPE
     )
     return (await process.communicate())[0].decode()
 
@@ -216,14 +216,20 @@ async def test_the_header_comes_before_the_handshake(start, backend, accept, aut
 
 
 @pytest.mark.needs("haproxy", "curl")
-@pytest.mark.parametrize("how", ["send-proxy", "send-proxy-v2", "send-proxy-v2 ssl verify none"])
-async def test_headers_from_haproxy(start, backend, accept, tmp_path, issued, how):
+@pytest.mark.parametrize(
+    "send_option", ["send-proxy", "send-proxy-v2", "send-proxy-v2 ssl verify none"]
+)
+async def test_headers_from_haproxy(start, backend, accept, tmp_path, issued, send_option):
     server = await backend()
     running = await start(plan_of(pool_of([server])))
-    port = accept(running.proxy, ("127.0.0.1/32",), server_side(issued) if "ssl" in how else None)
+    port = accept(
+        running.proxy, ("127.0.0.1/32",), server_side(issued) if "ssl" in send_option else None
+    )
     front = free_port()
     async with haproxy(
-        tmp_path, front, f"listen a\n bind 127.0.0.1:{front}\n server s 127.0.0.1:{port} {how}"
+        tmp_path,
+        front,
+        f"listen a\n bind 127.0.0.1:{front}\n server s 127.0.0.1:{port} {send_option}",
     ):
         shown = await curl("--interface", "127.0.0.9", f"http://127.0.0.1:{front}/")
     assert shown.startswith("HTTP/1.1 200")
@@ -272,9 +278,9 @@ async def test_each_connection_to_a_server_has_the_address_of_its_client(
 async def test_headers_to_haproxy(start, backend, tmp_path, authority, issued, version, tls):
     server = await backend()
     front = free_port()
-    whole = tmp_path / "whole.pem"
-    whole.write_bytes(issued.certificate.read_bytes() + issued.key.read_bytes())
-    bind = f"bind 127.0.0.1:{front} accept-proxy" + (f" ssl crt {whole}" if tls else "")
+    bundle = tmp_path / "whole.pem"
+    bundle.write_bytes(issued.certificate.read_bytes() + issued.key.read_bytes())
+    bind = f"bind 127.0.0.1:{front} accept-proxy" + (f" ssl crt {bundle}" if tls else "")
     pool = replace(pool_of([front]), proxy_protocol=version)
     if tls:
         pool = replace(pool, tls=ServerTls(ca=str(authority.file)))

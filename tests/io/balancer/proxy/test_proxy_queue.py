@@ -62,7 +62,8 @@ def waiting(running) -> int:
 def counted(running) -> dict[str, int]:
     name = "gslb_http_queued_total"
     return {
-        one: running.count(name, pool="web", result=one) for one in ("served", "timeout", "full")
+        result: running.count(name, pool="web", result=result)
+        for result in ("served", "timeout", "full")
     }
 
 
@@ -80,7 +81,7 @@ async def test_first_come_first_served(start, backend):
     tasks = await ask(running, held, server, 6)
     for _ in tasks:
         held.word.release()
-    assert [parsed(one).status for one in await asyncio.gather(*tasks)] == [200] * 6
+    assert [parsed(reply).status for reply in await asyncio.gather(*tasks)] == [200] * 6
     assert [head.split()[1] for head in server.heads] == [b"/%d" % number for number in range(6)]
     assert held.most == 1
     assert counted(running) == {"served": 5, "timeout": 0, "full": 0}
@@ -142,7 +143,7 @@ async def test_a_client_that_disconnects_leaves_the_queue(start, backend):
     await until(lambda: running.proxy.active == 3)
     for _ in range(3):
         held.word.release()
-    assert [parsed(one).status for one in await asyncio.gather(first, *rest)] == [200] * 3
+    assert [parsed(reply).status for reply in await asyncio.gather(first, *rest)] == [200] * 3
     assert sorted(head.split()[1] for head in server.heads) == [b"/0", b"/2", b"/3"]
 
 
@@ -180,12 +181,12 @@ async def test_a_server_that_another_worker_frees_is_used(start, backend):
     pool.inflight._others = (other,)
     cell = running.counters.index("gslb_server_slots_in_use", pool="web", server="web-1")
     other[cell] = 1
-    asked = asyncio.create_task(talk(running.port, GET % 0))
+    request = asyncio.create_task(talk(running.port, GET % 0))
     await until(lambda: waiting(running) == 1)
     assert server.heads == []
     other[cell] = 0
     held.word.release()
-    assert parsed(await asked).status == 200
+    assert parsed(await request).status == 200
 
 
 @pytest.mark.parametrize(
@@ -217,9 +218,9 @@ async def test_a_new_request_does_not_overtake_when_another_worker_frees_the_ser
 async def two_workers(start, plan):
     """Two proxies that share their counters and wake each other, as the workers of a node."""
     pair = [await start(plan) for _ in range(2)]
-    for one, other in (pair, pair[::-1]):
-        one.proxy.pools["web"].inflight._others = (other.counters.cells,)
-        one.proxy.runtime.wake = lambda _, other=other: other.proxy.runtime.loop.call_soon(
+    for worker, other in (pair, pair[::-1]):
+        worker.proxy.pools["web"].inflight._others = (other.counters.cells,)
+        worker.proxy.runtime.wake = lambda _, other=other: other.proxy.runtime.loop.call_soon(
             other.proxy.serve_queues
         )
     return pair
@@ -238,7 +239,7 @@ async def test_first_come_first_served_over_two_workers(start, backend):
     for number in range(8):
         held.word.release()
         await until(lambda number=number: len(server.heads) >= min(number + 2, 8))
-    assert [parsed(one).status for one in await asyncio.gather(*tasks)] == [200] * 8
+    assert [parsed(reply).status for reply in await asyncio.gather(*tasks)] == [200] * 8
     assert [head.split()[1] for head in server.heads] == [b"/%d" % number for number in range(8)]
     assert held.most == 1
 
@@ -301,7 +302,7 @@ async def test_requests_that_wait_in_other_workers_count(start, backend):
     await until(lambda: running.counters.cells[cell] == 1)
     held.word.release()
     held.word.release()
-    assert [parsed(one).status for one in await asyncio.gather(first, second)] == [200, 200]
+    assert [parsed(reply).status for reply in await asyncio.gather(first, second)] == [200, 200]
     await until(lambda: running.counters.cells[cell] == 0)
 
 
@@ -321,7 +322,7 @@ async def test_a_new_plan_without_a_queue_serves_waiting_requests(start, backend
     running.proxy.swap(World(plan_of(pool, generation=2), Status()))
     held.word.release()
     held.word.release()
-    assert [parsed(one).status for one in await asyncio.gather(*tasks)] == [200, 200]
+    assert [parsed(reply).status for reply in await asyncio.gather(*tasks)] == [200, 200]
     running.proxy.swap(World(plan_of(pool, generation=3), Status()))
     assert running.proxy.pools["web"].queue is None
 
@@ -339,6 +340,6 @@ async def test_a_server_that_refuses_costs_no_request_while_others_are_full(
         held.word.release()
     request = GET.replace(b"GET", method).replace(b"Host", b"Content-Length: 0\r\nHost")
     replies = await asyncio.gather(*(talk(running.port, request % number) for number in range(40)))
-    assert [parsed(one).status for one in replies] == [200] * 40
+    assert [parsed(reply).status for reply in replies] == [200] * 40
     assert sorted(int(head.split()[1][1:]) for head in server.heads) == list(range(40))
     assert held.most == 1

@@ -62,7 +62,7 @@ async def test_a_draining_region_forwards_its_requests_to_the_next_region(two):
     assert here.count("gslb_region_failover_total", result="proxied") == 1
     assert other.count("gslb_http_requests_total", pool="web", code="2xx") == 1
     series = {"service": "www.example.com", "result": "ok"}
-    by_service = [one.count("gslb_service_requests_total", **series) for one in (here, other)]
+    by_service = [node.count("gslb_service_requests_total", **series) for node in (here, other)]
     assert by_service == [0, 1], "a request counts once, in the region that serves it"
 
 
@@ -150,8 +150,8 @@ async def test_a_request_that_crashes_servers_stays_in_its_region(two, backend, 
     """It is repeated on another server here, if there is one, and never sent to another region."""
     received = []
 
-    async def crash(one, reader, writer):
-        del one
+    async def crash(origin, reader, writer):
+        del origin
         while b"crash" not in (head := await reader.readuntil(b"\r\n\r\n")):
             writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok")
         received.append(head)
@@ -172,9 +172,9 @@ async def test_a_lost_request_goes_to_another_region_only_if_a_server_that_never
 ):
     """Otherwise it may be the request that has crashed the server."""
 
-    async def die(one, reader, writer):
+    async def die(origin, reader, writer):
         await reader.readuntil(b"\r\n\r\n")
-        one.server.close()
+        origin.server.close()
         writer.transport.abort()
 
     server = await backend(die)
@@ -196,10 +196,10 @@ async def test_servers_that_end_before_they_read_a_request_are_not_crashed_by_it
 
     with ExitStack() as stack:
         listeners = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(3)]
-        for one in listeners:
-            one.setblocking(False)
-        tasks = [asyncio.create_task(end(one)) for one in listeners]
-        ports = [one.getsockname()[1] for one in listeners]
+        for listener in listeners:
+            listener.setblocking(False)
+        tasks = [asyncio.create_task(end(listener)) for listener in listeners]
+        ports = [listener.getsockname()[1] for listener in listeners]
         here, _, _, there = await two(Status(regions=BOTH_UP), backends=ports)
         assert parsed(await talk(here.port, GET)).whole == b"us-east!"
         assert len(there.heads) == 1
@@ -218,8 +218,8 @@ def _has_data(sock):
 async def test_a_server_that_answers_503_is_not_lost(two, backend, free_port):
     """After two of them and one that can't be reached, the request may still go to another region."""
 
-    async def refuse(one, reader, writer):
-        del one
+    async def refuse(origin, reader, writer):
+        del origin
         while await reader.readuntil(b"\r\n\r\n"):
             writer.write(b"HTTP/1.1 503 Busy\r\nContent-Length: 0\r\n\r\n")
 
@@ -271,8 +271,8 @@ async def test_the_names_below_a_wildcard_stay_apart(two, host):
 async def test_a_redirect_names_what_the_client_asked_for(two):
     urls = {"us-east": "http://*.us.example.test"}
     here, *_ = await two(DRAINING, mode="redirect", urls=urls)
-    found = parsed(await talk(here.port, GET.replace(b"www.example.com", b"a.shop.example.com")))
-    assert found.headers["location"] == "http://a.shop.us.example.test/a?b=c"
+    redirect = parsed(await talk(here.port, GET.replace(b"www.example.com", b"a.shop.example.com")))
+    assert redirect.headers["location"] == "http://a.shop.us.example.test/a?b=c"
 
 
 async def test_the_application_gets_the_alias_that_the_client_asked_for(two):
@@ -328,7 +328,8 @@ async def test_a_draining_region_serves_requests_if_no_other_is_up(start, backen
 
 async def test_no_second_hop(start, backend):
     """Both regions have lost their servers and believe that the other is up: the client gets an answer, not a loop."""
-    eu, us = await backend(), await backend()
+    eu = await backend()
+    us = await backend()
     other = await start(region_plan("us-east", [us], {"eu-west": 1}))
     here = await start(region_plan("eu-west", [eu], {"us-east": other.port}), down("web/web-1"))
     plan = region_plan("us-east", [us], {"eu-west": here.port})
@@ -340,7 +341,8 @@ async def test_no_second_hop(start, backend):
 
 
 async def test_a_draining_region_serves_forwarded_requests(start, backend):
-    eu, us = await backend(), await backend()
+    eu = await backend()
+    us = await backend()
     other = await start(region_plan("us-east", [us], {"eu-west": 1}))
     here = await start(region_plan("eu-west", [eu], {"us-east": other.port}), DRAINING)
     plan = region_plan("us-east", [us], {"eu-west": here.port})
@@ -355,11 +357,16 @@ async def test_only_a_signed_hop_is_trusted_for_the_address_of_the_client(start,
     there = await backend()
     other = await start(region_plan("us-east", [there], {"eu-west": 1}))
     client = RegionHop(b"203.0.113.9", b"https")
-    whole = b"GET / HTTP/1.1\r\nHost: www.example.com\r\nConnection: close\r\nX-Request-Id: mine\r\n\r\n"
+    request = (
+        b"GET / HTTP/1.1\r\nHost: www.example.com\r\n"
+        b"Connection: close\r\nX-Request-Id: mine\r\n\r\n"
+    )
     now = other.proxy.runtime.wall_s
-    assert parsed(await talk(other.port, sign(whole, "eu-west", client, SECRET, now))).status == 200
     assert (
-        parsed(await talk(other.port, sign(whole, "eu-west", client, b"another", now))).status
+        parsed(await talk(other.port, sign(request, "eu-west", client, SECRET, now))).status == 200
+    )
+    assert (
+        parsed(await talk(other.port, sign(request, "eu-west", client, b"another", now))).status
         == 200
     )
     believed, forged = map(fields_of, there.heads)
@@ -407,13 +414,13 @@ async def test_mode_refuse(two):
 # The drain itself
 
 
-async def test_a_drain_tells_clients_to_close_and_ends_idle_connections(two):
+async def test_a_drain_sends_connection_close_and_ends_idle_connections(two):
     here, _, own, _ = await two(Status(regions=BOTH_UP))
     keep = GET.replace(b"Connection: close\r\n", b"")
     reader, writer = await asyncio.open_connection("127.0.0.1", here.port)
     idle_reader, idle_writer = await asyncio.open_connection("127.0.0.1", here.port)
-    for one in (writer, idle_writer):
-        one.write(keep)
+    for open_writer in (writer, idle_writer):
+        open_writer.write(keep)
     assert "connection" not in (await one_response(reader))[1]
     await one_response(idle_reader)
     here.proxy.swap(World(here.plan, DRAINING))
@@ -423,8 +430,8 @@ async def test_a_drain_tells_clients_to_close_and_ends_idle_connections(two):
     assert await asyncio.wait_for(idle_reader.read(), 60) == b""
     await until(lambda: not here.proxy.connections)
     assert len(own.heads) == 2
-    for one in (writer, idle_writer):
-        one.close()
+    for open_writer in (writer, idle_writer):
+        open_writer.close()
 
 
 async def test_a_drain_closes_no_connection_on_which_a_balancer_may_just_send_a_request(two):
@@ -451,19 +458,19 @@ async def test_a_drain_closes_no_connection_on_which_a_balancer_may_just_send_a_
 async def test_running_requests_finish_in_the_draining_region(two, backend):
     release = asyncio.Event()
 
-    async def slow(one, reader, writer):
-        one.heads.append(await reader.readuntil(b"\r\n\r\n"))
+    async def slow(origin, reader, writer):
+        origin.heads.append(await reader.readuntil(b"\r\n\r\n"))
         await release.wait()
-        writer.write(one.reply)
+        writer.write(origin.reply)
         await writer.drain()
 
     own = await backend(slow)
     here, _, _, there = await two(Status(regions=BOTH_UP), backends=[own])
-    asked = asyncio.create_task(talk(here.port, GET))
+    request = asyncio.create_task(talk(here.port, GET))
     await until(lambda: len(own.heads) == 1)
     here.proxy.swap(World(here.plan, DRAINING))
     release.set()
-    assert parsed(await asked).whole == b"ok"
+    assert parsed(await request).whole == b"ok"
     assert there.heads == []
 
 
@@ -481,8 +488,8 @@ async def test_it_serves_again_after_the_drain(two):
 
 
 async def test_a_websocket_is_forwarded(two, backend, start):
-    async def switch(one, reader, writer):
-        one.heads.append(await reader.readuntil(b"\r\n\r\n"))
+    async def switch(origin, reader, writer):
+        origin.heads.append(await reader.readuntil(b"\r\n\r\n"))
         writer.write(
             b"HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n"
         )
@@ -492,8 +499,8 @@ async def test_a_websocket_is_forwarded(two, backend, start):
     there = await backend(switch)
     other = await start(region_plan("us-east", [there], {"eu-west": 1}))
     here = await start(region_plan("eu-west", [await backend()], {"us-east": other.port}), DRAINING)
-    asked = GET.replace(b"Connection: close", b"Connection: Upgrade\r\nUpgrade: websocket")
-    assert (await talk(here.port, asked + b"ping")).endswith(b"\r\n\r\nping")
+    upgrade = GET.replace(b"Connection: close", b"Connection: Upgrade\r\nUpgrade: websocket")
+    assert (await talk(here.port, upgrade + b"ping")).endswith(b"\r\n\r\nping")
 
 
 async def test_servers_of_this_region_are_tried_first(two, backend, free_port):

@@ -41,7 +41,7 @@ async def test_repeated_fields_are_forwarded_as_on_a_fresh_connection(start, bac
     ]
     server = await backend()
     running = await start(plan_of(pool_of([server])))
-    alone = await forwarded(running, server, [[one] for one in requests])
+    alone = await forwarded(running, server, [[request] for request in requests])
     together = await forwarded(running, server, [requests])
     assert [ID.sub(b"", head) for head in together] == [ID.sub(b"", head) for head in alone]
     assert len({ID.search(head)[0] for head in together}) == len(requests)

@@ -23,8 +23,8 @@ async def browse():
         return opened[-1]
 
     yield run
-    for one in opened:
-        one.close()
+    for browser in opened:
+        browser.close()
 
 
 @pytest.mark.parametrize("others", [{}, {"a": "b", "c": "d"}])
@@ -34,7 +34,7 @@ async def test_servers_do_not_see_our_cookie(others, start, backend, browse):
     browser = await browse(running.port)
     cookies = await browser.ask({})
     assert await browser.ask(others | cookies, 5) == {}
-    [home] = [one for one in backends if one.heads]
+    [home] = [server for server in backends if server.heads]
     assert len(home.heads) == 6
     for head in home.heads[1:]:
         assert fields_of(head).get("cookie") == ("a=b; c=d" if others else None)
@@ -58,7 +58,7 @@ async def test_a_second_cookie_line_is_read(start, backend, browse):
     cookies = await browser.ask({})
     await browser.ask(cookies, 3)
     await browser.ask(cookies, more=b"Cookie: gslb=x; z=1\r\n")
-    [home] = [one for one in backends if one.heads]
+    [home] = [server for server in backends if server.heads]
     assert fields_of(home.heads[-1])["cookie"] == "z=1"
 
 
@@ -111,7 +111,8 @@ async def test_another_plan_may_have_other_rules(start, backend, browse):
 
 async def test_another_region_gets_the_cookie(start, backend, browse):
     """It has the same secret, and may know the session."""
-    here, there = await backend(), await backend()
+    here = await backend()
+    there = await backend()
     other = await start(region_plan("us-east", [there], {"eu-west": 1}))
     pool = replace(pool_of([here]), sticky=Sticky())
     running = await start(region_plan("eu-west", [here], {"us-east": other.port}, pool=pool))
@@ -133,8 +134,11 @@ async def test_a_known_session_is_served_as_on_a_new_connection(
     servers = [await backend(reply=reply % number) for number in range(4)]
     served = plan(servers, ttl_s=1000.0, failback_s=failback_s)
     running = await start(served)
-    runtime, kept = running.proxy.runtime, [await browse(running.port) for _ in range(2)]
-    users, states, late_s = [await kept[0].ask({}) for _ in range(3)], {}, 0.0
+    runtime = running.proxy.runtime
+    kept = [await browse(running.port) for _ in range(2)]
+    users = [await kept[0].ask({}) for _ in range(3)]
+    states = {}
+    late_s = 0.0
     for _ in range(80):
         event = chance.random()
         if event < 0.2:
@@ -145,11 +149,13 @@ async def test_a_known_session_is_served_as_on_a_new_connection(
             late_s += chance.choice([1.0, 60.0, 120.0])
             runtime.wall_clock = lambda late_s=late_s: time.time() + late_s
             runtime.tick()
-        user, browser, new = chance.randrange(3), chance.choice(kept), await browse(running.port)
+        user = chance.randrange(3)
+        browser = chance.choice(kept)
+        new = await browse(running.port)
         expected = bool(await new.ask(users[user])), new.body
-        told = await browser.ask(users[user])
-        assert (bool(told), browser.body) == expected
-        users[user] |= told
+        new_cookies = await browser.ask(users[user])
+        assert (bool(new_cookies), browser.body) == expected
+        users[user] |= new_cookies
         new.close()
 
 

@@ -29,7 +29,8 @@ from tests.support.proxy_harness import (
 
 pytestmark = pytest.mark.quick_clock
 
-HEAVY, OTHER = "127.0.0.2", "127.0.0.3"
+HEAVY = "127.0.0.2"
+OTHER = "127.0.0.3"
 LARGE_BYTES = 12_000_000
 GET = b"GET / HTTP/1.1\r\nHost: a\r\n\r\n"
 GET_LARGE = GET.replace(b"GET /", b"GET /large")
@@ -108,11 +109,9 @@ async def listen(request, tmp_path):
     with contextlib.ExitStack() as stack:
 
         async def open_listener(running):
-            proxy, clients, scheme = (
-                running.proxy,
-                running.proxy.runtime.clients,
-                request.param.encode(),
-            )
+            proxy = running.proxy
+            clients = running.proxy.runtime.clients
+            scheme = request.param.encode()
             handshakes = Handshakes(
                 proxy.protocol, clients, scheme=scheme, context=server_side, head_s=60
             )
@@ -169,7 +168,9 @@ async def test_one_client_can_send_as_many_large_uploads_as_a_pool_has_slots(sta
         plan_of(replace(pool_of([await backend(serve)], max_connections=10), buffer=False))
     )
     uploads = [await send(running.port, HEAVY, POST % 2 + b"x") for _ in range(10)]
-    await until(lambda: any(one.request.phase == QUEUED for one in running.proxy.connections))
+    await until(
+        lambda: any(connection.request.phase == QUEUED for connection in running.proxy.connections)
+    )
     for _, writer in uploads:
         writer.write(b"x")
     assert [(await one_response(reader))[0] for reader, _ in uploads] == [200] * 10
@@ -185,7 +186,12 @@ async def test_streamed_uploads_beyond_a_clients_share_wait_for_its_own(
     running = await start(plan_of(pool))
     running.proxy.guard.sweep = lambda *_: None  # the uploads pause for the test
     uploads = [await send(running.port, HEAVY, POST % 2 + b"x") for _ in range(40)]
-    await until(lambda: sum(one.request.phase == QUEUED for one in running.proxy.connections) == 31)
+    await until(
+        lambda: (
+            sum(connection.request.phase == QUEUED for connection in running.proxy.connections)
+            == 31
+        )
+    )
     assert await status_of(running.port, OTHER) == 200
     for _, writer in uploads:
         writer.write(b"x")
@@ -257,18 +263,20 @@ async def test_stalled_responses_go_if_memory_is_scarce(
     guard = running.proxy.guard
     for _ in range(6):
         await send(running.port, HEAVY, GET_LARGE)
-    await until(lambda: sum(one.write_paused for one in running.proxy.connections) == 6)
+    await until(
+        lambda: sum(connection.write_paused for connection in running.proxy.connections) == 6
+    )
     await asyncio.sleep(1.5)  # on the loop's quick clock: the guard measures once a second
     if is_scarce:
         guard.memory.limit_bytes = int(1.7 * guard.memory.transit_bytes)
     await asyncio.sleep(1.5)
     assert await status_of(running.port, HEAVY) == 200
-    readers = [one for one in running.proxy.connections if one.write_paused]
+    readers = [connection for connection in running.proxy.connections if connection.write_paused]
     assert len(readers) == 6  # none is stalled yet
-    for one in readers:
-        one._progress.stalls_at = 0.0
+    for connection in readers:
+        connection._progress.stalls_at = 0.0
     await asyncio.sleep(2.5)
-    assert (sum(one in running.proxy.connections for one in readers) < 6) == is_scarce
+    assert (sum(connection in running.proxy.connections for connection in readers) < 6) == is_scarce
 
 
 async def test_slow_downloads_are_closed_before_they_exhaust_the_host(
@@ -282,13 +290,15 @@ async def test_slow_downloads_are_closed_before_they_exhaust_the_host(
     memory = running.proxy.guard.memory
     for source in [HEAVY] * 8 + [OTHER]:
         await send(running.port, source, GET_LARGE)
-    await until(lambda: sum(one.write_paused for one in running.proxy.connections) == 9)
+    await until(
+        lambda: sum(connection.write_paused for connection in running.proxy.connections) == 9
+    )
     await asyncio.sleep(1.5)  # on the loop's quick clock: the guard measures once a second
     memory.limit_bytes = memory.transit_bytes // 2 + (1 << 19)
     await until(lambda: limit_count(running, "buffer_memory"))
     assert [await status_of(running.port, source) for source in (HEAVY, OTHER)] == [503, 200]
     await until(lambda: not memory.is_exhausted)
-    assert {str(one.address) for one in running.proxy.connections} == {HEAVY, OTHER}
+    assert {str(connection.address) for connection in running.proxy.connections} == {HEAVY, OTHER}
 
 
 async def test_a_closed_connection_of_http2_counts_until_its_socket_is_closed(http2, backend, send):
@@ -296,9 +306,12 @@ async def test_a_closed_connection_of_http2_counts_until_its_socket_is_closed(ht
     clients = running.proxy.runtime.clients
     _, writer = await send(running.port, HEAVY, b"".join(large_requests(1)))
     await until(
-        lambda: any(one.transport.connection._write_paused for one in running.proxy.connections)
+        lambda: any(
+            connection.transport.connection._write_paused
+            for connection in running.proxy.connections
+        )
     )
-    [connection] = {one.transport.connection for one in running.proxy.connections}
+    [connection] = {connection.transport.connection for connection in running.proxy.connections}
     connection.close()
     await until(lambda: list(clients) == [connection])
     assert connection.waits_since is not None
@@ -327,15 +340,24 @@ async def test_streams_that_share_a_slow_connection_are_not_cut(http2, backend, 
     running = await http2(await backend(serve), timeouts=Timeouts(idle_s=2.0))
     first, second = large_requests(2)
     reader, writer = await send(running.port, HEAVY, first)
-    await until(lambda: any(one.write_paused for one in running.proxy.connections))
+    await until(lambda: any(connection.write_paused for connection in running.proxy.connections))
     await until(
-        lambda: all(one.transport.connection._write_paused for one in running.proxy.connections)
+        lambda: all(
+            connection.transport.connection._write_paused
+            for connection in running.proxy.connections
+        )
     )
     writer.write(second)
     for _ in range(20):
         await reader.readexactly(20_000)
         await asyncio.sleep(0.4)
-    assert sum(one.write_paused and one.phase == BUSY for one in running.proxy.connections) == 2
+    assert (
+        sum(
+            connection.write_paused and connection.phase == BUSY
+            for connection in running.proxy.connections
+        )
+        == 2
+    )
 
 
 async def test_a_download_that_stops_is_cut(start, backend, listen, send, caplog):
@@ -344,7 +366,9 @@ async def test_a_download_that_stops_is_cut(start, backend, listen, send, caplog
     reader, _ = await send(port, HEAVY, GET_LARGE, tls)
     await read_head(reader)
     await until(lambda: not running.proxy.active)
-    assert [(one.key, one.client) for one in caplog.records] == [("balancer.timeouts.idle", HEAVY)]
+    assert [(record.key, record.client) for record in caplog.records] == [
+        ("balancer.timeouts.idle", HEAVY)
+    ]
 
 
 async def test_the_end_of_a_last_response_reaches_a_slow_client(start, backend, listen, send):
@@ -355,7 +379,8 @@ async def test_the_end_of_a_last_response_reaches_a_slow_client(start, backend, 
     await read_head(reader)
     received = 0
     while (
-        all(one.phase != LINGERING for one in running.proxy.connections) and received < LARGE_BYTES
+        all(connection.phase != LINGERING for connection in running.proxy.connections)
+        and received < LARGE_BYTES
     ):
         received += len(await reader.read(4_096))
     await asyncio.sleep(10.0)

@@ -59,7 +59,8 @@ BAD = {"reset": (breaks_off, 502), "timeout": (hangs, 504), "status": (busy, 503
 
 @pytest.mark.parametrize("kind", BAD)
 async def test_an_idempotent_request_is_tried_on_another_server(kind, start, backend):
-    bad, good = await backend(BAD[kind][0]), await backend()
+    bad = await backend(BAD[kind][0])
+    good = await backend()
     running = await start(plan_of(pool_of([bad, good], retries=ALL)))
     for _ in range(4):
         assert parsed(await talk(running.port, GET)).status == 200
@@ -76,7 +77,8 @@ async def test_an_idempotent_request_is_tried_on_another_server(kind, start, bac
 
 @pytest.mark.parametrize("kind", BAD)
 async def test_a_request_that_may_not_be_repeated_is_not(kind, start, backend):
-    bad, good = await backend(BAD[kind][0]), await backend()
+    bad = await backend(BAD[kind][0])
+    good = await backend()
     running = await start(plan_of(pool_of([bad, good], retries=ALL)))
     statuses = [parsed(await talk(running.port, POST)).status for _ in range(2)]
     assert sorted(statuses) == [200, BAD[kind][1]]
@@ -212,7 +214,8 @@ async def test_a_post_is_not_sent_on_a_connection_that_its_server_has_closed(sta
     message = POST.replace(b"Connection: close\r\n", b"")
     writer.write(message)
     assert (await one_response(reader))[0] == 200
-    [idle], [client] = server.writers, running.proxy.connections
+    [idle] = server.writers
+    [client] = running.proxy.connections
     with socket.socket(fileno=os.dup(idle.get_extra_info("socket").fileno())) as sock:
         sock.shutdown(socket.SHUT_RDWR)
     client.data_received(message)
@@ -226,7 +229,8 @@ async def test_no_client_waits_long_for_a_server_that_drops_packets(start, backe
     with dead_port(drops=True) as dead:
         running = await start(plan_of(pool_of([dead, server]), timeouts=Timeouts(connect_s=2.0)))
         reader, writer = await asyncio.open_connection("127.0.0.1", running.port)
-        began, slowest_s = now_s(), 0.0
+        began = now_s()
+        slowest_s = 0.0
         while now_s() < began + 4.5:  # the server is tested several times meanwhile
             sent = now_s()
             writer.write(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n")
@@ -240,7 +244,8 @@ async def test_no_client_waits_long_for_a_server_that_drops_packets(start, backe
 async def test_a_server_that_could_not_be_reached_gets_requests_again_when_it_listens(
     start, backend
 ):
-    away, server = socket.socket(), await backend()
+    away = socket.socket()
+    server = await backend()
     away.bind(("127.0.0.1", 0))
     running = await start(plan_of(pool_of([away.getsockname()[1], server])))
     for _ in range(3):
@@ -258,7 +263,8 @@ async def test_a_server_that_could_not_be_reached_gets_requests_again_when_it_li
 
 async def test_servers_that_are_far_away_are_given_more_time(start, backend, monkeypatch):
     running = await start(plan_of(pool_of([await backend(), await backend()])))
-    pool, connect = running.proxy.pools["web"], running.proxy.connector._open
+    pool = running.proxy.pools["web"]
+    connect = running.proxy.connector._open
 
     async def connect_far(*args):
         await asyncio.sleep(0.4)
@@ -266,7 +272,9 @@ async def test_servers_that_are_far_away_are_given_more_time(start, backend, mon
 
     monkeypatch.setattr(running.proxy.connector, "_open", connect_far)
     assert parsed(await talk(running.port, GET)).status == 200
-    await until(lambda: all(one.patience_s > 0.7 for one in pool.connections.values()))
+    await until(
+        lambda: all(connections.patience_s > 0.7 for connections in pool.connections.values())
+    )
     before = running.count("gslb_http_retries_total", pool="web")
     replies = await asyncio.gather(*(talk(running.port, GET) for _ in range(6)))
     assert {parsed(reply).status for reply in replies} == {200}
@@ -290,5 +298,5 @@ async def test_all_first_requests_on_new_connections_survive_their_server(start,
     running.proxy.pools["web"].active = 0
     await servers[0].stop()
     released.set()
-    got = [parsed(reply) for reply in await asyncio.gather(*replies)]
-    assert {(reply.status, reply.getheader("X-Gslb-Error")) for reply in got} == {(200, None)}
+    responses = [parsed(reply) for reply in await asyncio.gather(*replies)]
+    assert {(reply.status, reply.getheader("X-Gslb-Error")) for reply in responses} == {(200, None)}

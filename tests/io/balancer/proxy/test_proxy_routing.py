@@ -59,13 +59,14 @@ async def test_conditions_choose_the_route(start, backend):
         == 200
     )
     assert parsed(await talk(running.port, get("/app/a", "X-Beta: 2\r\n"))).status == 200
-    assert [len(one.heads) for one in (beta, posts, web)] == [1, 1, 1]
+    assert [len(server.heads) for server in (beta, posts, web)] == [1, 1, 1]
     missing = parsed(await talk(running.port, get("/app/a", host="example.org")))
     assert (missing.status, missing.getheader("X-Gslb-Error")) == (404, "no_route")
 
 
 async def test_a_split_skips_a_pool_without_servers(start, backend):
-    stable, canary = await backend(), await backend()
+    stable = await backend()
+    canary = await backend()
     plan = plan_of(
         pool_of([stable], "stable"),
         pool_of([canary], "canary"),
@@ -83,18 +84,19 @@ async def test_a_split_skips_a_pool_without_servers(start, backend):
 
 
 async def test_a_split_by_a_key_keeps_a_client_on_its_pool(start, backend):
-    one, two = await backend(), await backend()
+    first = await backend()
+    second = await backend()
     split = Split((("one", 1), ("two", 1)), "cookie:user")
     running = await start(
-        plan_of(pool_of([one], "one"), pool_of([two], "two"), routes=(Route(action=split),))
+        plan_of(pool_of([first], "one"), pool_of([second], "two"), routes=(Route(action=split),))
     )
     for user in range(12):
-        before = len(one.heads), len(two.heads)
+        before = len(first.heads), len(second.heads)
         for _ in range(3):
             await talk(running.port, get(fields=f"Cookie: a=b; user=u{user}\r\n"))
-        assert sorted((len(one.heads) - before[0], len(two.heads) - before[1])) == [0, 3]
-    assert one.heads
-    assert two.heads
+        assert sorted((len(first.heads) - before[0], len(second.heads) - before[1])) == [0, 3]
+    assert first.heads
+    assert second.heads
 
 
 @pytest.mark.parametrize(("method", "status"), [("GET", 308), ("HEAD", 308), ("POST", 308)])
@@ -188,9 +190,9 @@ async def test_edits_apply_to_every_response_of_their_route_only(start, backend)
 
 
 async def test_edits_work_with_retries_and_sessions(start, backend):
-    async def busy(one, reader, writer):
+    async def busy(origin, reader, writer):
         while True:
-            one.heads.append(await read_head(reader))
+            origin.heads.append(await read_head(reader))
             writer.write(b"HTTP/1.1 503 Busy\r\nContent-Length: 0\r\n\r\n")
 
     from dataclasses import replace
@@ -226,10 +228,8 @@ def mirrored(percent: float = 100.0) -> Route:
 
 
 async def test_a_mirror_gets_copies_and_its_responses_are_discarded(start, backend):
-    web, shadow = (
-        await backend(),
-        await backend(reply=b"HTTP/1.1 500 No\r\nContent-Length: 4\r\n\r\nevil"),
-    )
+    web = await backend()
+    shadow = await backend(reply=b"HTTP/1.1 500 No\r\nContent-Length: 4\r\n\r\nevil")
     running = await start(
         plan_of(pool_of([web], "web"), pool_of([shadow], "shadow"), routes=(mirrored(50.0),))
     )
@@ -246,8 +246,8 @@ async def test_a_mirror_gets_copies_and_its_responses_are_discarded(start, backe
 
 
 async def test_a_mirror_that_hangs_or_is_down_does_not_delay_clients(start, backend, free_port):
-    async def hangs(one, reader, writer):
-        one.heads.append(await read_head(reader))
+    async def hangs(origin, reader, writer):
+        origin.heads.append(await read_head(reader))
         await reader.read()
 
     hanging = await backend(hangs)
@@ -263,10 +263,10 @@ async def test_a_mirror_that_hangs_or_is_down_does_not_delay_clients(start, back
     await until(lambda: running.count("gslb_http_mirrored_requests_total", result="failed") == 4)
 
 
-async def test_copies_are_bounded(start, backend, monkeypatch):
+async def test_copies_are_limited(start, backend, monkeypatch):
     from gslb.balancer.proxy.streams import mirror
 
-    async def hangs(one, reader, writer):
+    async def hangs(origin, reader, writer):
         await reader.read()
 
     monkeypatch.setattr(mirror, "IN_FLIGHT_MAX", 2)

@@ -25,7 +25,9 @@ class Cluster:
     """Two regions with two servers each. Each knows the port of the other one."""
 
     def __init__(self, start, backend, **options):
-        self.start, self.backend, self.options = start, backend, options
+        self.start = start
+        self.backend = backend
+        self.options = options
 
     async def run(self):
         self.servers = {name: [await self.backend() for _ in range(2)] for name in NAMES[:2]}
@@ -71,7 +73,9 @@ async def ask(port, cookies=None, line=b"GET / HTTP/1.1", more=b"", body=b"", ho
         body,
     )
     reply = parsed(await talk(port, data))
-    lines = [one.partition(";")[0].partition("=") for one in reply.msg.get_all("Set-Cookie") or ()]
+    lines = [
+        cookie.partition(";")[0].partition("=") for cookie in reply.msg.get_all("Set-Cookie") or ()
+    ]
     return reply.status, {name: value for name, _, value in lines}
 
 
@@ -85,7 +89,7 @@ async def test_a_request_is_served_where_its_session_lives(cluster):
         assert await ask(both.ports["us-east"], cookies) == (200, {})
     assert (both.heard("eu-west"), both.heard("us-east")) == ([0, 5], [0, 0])
     assert both.away("us-east") == 4
-    head = next(one.heads[-1] for one in both.servers["eu-west"] if one.heads)
+    head = next(server.heads[-1] for server in both.servers["eu-west"] if server.heads)
     assert fields_of(head)["x-forwarded-for"] == "127.0.0.1"
     assert b"gslb" not in head.lower().replace(b"via: 1.1 gslb", b"")
 
@@ -102,13 +106,16 @@ async def test_only_requests_for_services_are_forwarded(cluster):
     for host, shown in {ALIAS: ALIAS, f"127.0.0.1:{port}": ALIAS}.items():
         assert await ask(port, cookies, host=host) == (200, {})
         assert (
-            fields_of(next(one.heads[-1] for one in both.servers["eu-west"] if one.heads))["host"]
+            fields_of(next(server.heads[-1] for server in both.servers["eu-west"] if server.heads))[
+                "host"
+            ]
             == shown
         )
 
 
 async def test_the_access_log_names_the_region(cluster, tmp_path):
-    both, file = await cluster(), tmp_path / "access.log"
+    both = await cluster()
+    file = tmp_path / "access.log"
     both.nodes["us-east"].last = replace(
         both.plan("us-east", both.ports), access_log=RequestLogRule(str(file), "json", 1.0)
     )
@@ -125,25 +132,25 @@ async def test_the_access_log_names_the_region(cluster, tmp_path):
 async def test_a_body_is_forwarded_too(cluster):
     both = await cluster()
     _, cookies = await ask(both.ports["eu-west"])
-    asked = await ask(
+    result = await ask(
         both.ports["us-east"], cookies, b"POST /buy HTTP/1.1", b"Content-Length: 5\r\n", b"hello"
     )
-    assert asked == (200, {})
-    assert b"hello" in [body for one in both.servers["eu-west"] for body in one.bodies]
+    assert result == (200, {})
+    assert b"hello" in [body for server in both.servers["eu-west"] for body in server.bodies]
 
 
 async def test_a_websocket_is_forwarded_too(cluster):
-    async def chat(one, reader, writer):
+    async def chat(origin, reader, writer):
         while b"Upgrade: websocket" not in await reader.readuntil(b"\r\n\r\n"):
-            writer.write(one.reply)
+            writer.write(origin.reply)
         writer.write(
             b"HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n"
         )
         writer.write((await reader.readline()).upper())
 
     both = await cluster()
-    for one in both.servers["eu-west"]:
-        one.handler = chat
+    for server in both.servers["eu-west"]:
+        server.handler = chat
     _, cookies = await ask(both.ports["eu-west"])
     reader, writer = await asyncio.open_connection("127.0.0.1", both.ports["us-east"])
     writer.write(
@@ -157,8 +164,10 @@ async def test_a_websocket_is_forwarded_too(cluster):
 
 def pass_time(node, seconds):
     """The clock of a node shows a later time, and stops."""
-    runtime, then = node.proxy.runtime, node.proxy.runtime.wall_s + seconds
-    runtime.wall_s, runtime.wall_clock = then, lambda: then
+    runtime = node.proxy.runtime
+    then = node.proxy.runtime.wall_s + seconds
+    runtime.wall_s = then
+    runtime.wall_clock = lambda: then
 
 
 async def test_the_cookie_that_its_region_renews_reaches_the_client(cluster):
@@ -174,12 +183,12 @@ async def test_the_cookie_that_its_region_renews_reaches_the_client(cluster):
 
 async def test_a_learned_session_lives_where_it_lives(cluster):
     both = await cluster(by="learned:SID")
-    for one in both.servers["eu-west"]:
-        one.reply = b"HTTP/1.1 200 OK\r\nSet-Cookie: SID=7\r\nContent-Length: 0\r\n\r\n"
+    for server in both.servers["eu-west"]:
+        server.reply = b"HTTP/1.1 200 OK\r\nSet-Cookie: SID=7\r\nContent-Length: 0\r\n\r\n"
     _, cookies = await ask(both.ports["eu-west"])
     assert set(cookies) == {"SID", "gslb"}
-    for one in both.servers["eu-west"]:
-        one.reply = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"
+    for server in both.servers["eu-west"]:
+        server.reply = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"
     assert await ask(both.ports["us-east"], cookies) == (200, {})
     assert (both.heard("eu-west"), both.heard("us-east")) == ([0, 2], [0, 0])
 
@@ -197,7 +206,8 @@ async def test_a_draining_region_sends_requests_to_their_sessions_not_to_the_nea
     cluster,
 ):
     both = await cluster()
-    nearest, node = await both.backend(), both.nodes["eu-west"]
+    nearest = await both.backend()
+    node = both.nodes["eu-west"]
     node.last = both.plan("eu-west", {"us-east": nearest.port, "ap-south": both.ports["us-east"]})
     both.see("eu-west", draining=True)
     session = Session(b"i" * 9, "ap-south", tag(SECRET, "web", "web-1"), node.proxy.runtime.wall_s)
@@ -233,11 +243,11 @@ async def test_a_lost_regions_session_moves_once_and_returns_by_failback(cluster
     assert await ask(both.ports["us-east"], cookies) == (200, {}), "it has moved once"
     assert both.heard("us-east") == [0, 2]
     both.see("us-east")  # eu-west is back
-    _, told = await ask(both.ports["us-east"], cookies)
-    assert bool(told) is (failback_s == 0.0), "it returned to where it began"
-    cookies |= told
+    _, new_cookies = await ask(both.ports["us-east"], cookies)
+    assert bool(new_cookies) is (failback_s == 0.0), "it returned to where it began"
+    cookies |= new_cookies
     assert await ask(both.ports["eu-west"], cookies) == (200, {}), "by this region it is the same"
-    assert both.heard("us-east") == ([0, 2] if told else [0, 4])
+    assert both.heard("us-east") == ([0, 2] if new_cookies else [0, 4])
     if failback_s == 600.0:
         for node in both.nodes.values():
             pass_time(node, 601)
@@ -263,7 +273,7 @@ async def test_an_unreachable_region_gets_its_session_back(cluster):
     assert both.heard("us-east") == [0, 3], "it moves to the same server"
 
 
-async def test_an_unreachable_region_loses_its_session_if_health_cannot_judge_it(cluster):
+async def test_an_unreachable_region_loses_its_session_if_health_checks_cannot_decide(cluster):
     """Of two regions without a store, neither can tell the loss of the other from its own isolation."""
     both = await cluster()
     _, cookies = await ask(both.ports["eu-west"])
@@ -317,8 +327,8 @@ async def test_a_session_stays_while_its_servers_cannot_be_reached_for_a_moment(
     both = await cluster()
     _, cookies = await ask(both.ports["eu-west"])
     servers = both.servers["eu-west"]
-    for one in servers:
-        await one.stop()
+    for server in servers:
+        await server.stop()
     post = b"POST /buy HTTP/1.1", b"Content-Length: 5\r\n", b"hello"
     assert await ask(both.ports["eu-west"], cookies, *post) == (200, {})
     assert await ask(both.ports["eu-west"], cookies) == (200, {})
@@ -328,8 +338,8 @@ async def test_a_session_stays_while_its_servers_cannot_be_reached_for_a_moment(
     assert moved
     assert both.heard("us-east") == [0, 3], "it moves to the same server"
     both.see("eu-west")
-    for one in servers:
-        await one.start(one.port)
+    for server in servers:
+        await server.start(server.port)
     assert await ask(both.ports["eu-west"], cookies) == (200, {})
     assert both.heard("eu-west") == [0, 2]
 
@@ -359,9 +369,11 @@ async def test_a_request_that_came_by_tls_is_not_forwarded_in_clear(cluster):
 
 
 async def test_over_tls_a_request_reaches_its_region_by_tls(cluster, tmp_path):
-    both, authority = await cluster(), Authority(tmp_path)
+    both = await cluster()
+    authority = Authority(tmp_path)
     issued = authority.issue("127.0.0.1")
-    here, there = both.nodes["us-east"], both.nodes["eu-west"].proxy
+    here = both.nodes["us-east"]
+    there = both.nodes["eu-west"].proxy
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(issued.certificate, issued.key)
     serve = asyncio.get_running_loop().create_server
@@ -376,7 +388,7 @@ async def test_over_tls_a_request_reaches_its_region_by_tls(cluster, tmp_path):
     _, cookies = await ask(both.ports["eu-west"])
     assert await ask(secure.sockets[0].getsockname()[1], cookies) == (200, {})
     assert both.heard("us-east") == [0, 0]
-    head = next(one.heads[-1] for one in both.servers["eu-west"] if one.heads)
+    head = next(server.heads[-1] for server in both.servers["eu-west"] if server.heads)
     assert fields_of(head)["x-forwarded-proto"] == "https"
     for listener in (other, secure):
         listener.close()
@@ -430,19 +442,20 @@ async def test_after_that_a_connection_has_its_session_where_it_was(cluster):
 async def test_errors_of_servers_are_no_reason_to_avoid_their_region(cluster):
     both = await cluster()
     _, cookies = await ask(both.ports["eu-west"])
-    for one in both.servers["eu-west"]:
-        one.reply = b"HTTP/1.1 500 Oops\r\nContent-Length: 0\r\n\r\n"
+    for server in both.servers["eu-west"]:
+        server.reply = b"HTTP/1.1 500 Oops\r\nContent-Length: 0\r\n\r\n"
     assert [(await ask(both.ports["us-east"], cookies))[0] for _ in range(7)] == [500] * 7
 
 
 async def test_a_region_that_loses_requests_gets_none_for_a_while(cluster):
-    async def lose(one, reader, writer):
-        del one, writer
+    async def lose(origin, reader, writer):
+        del origin, writer
         await reader.readuntil(b"\r\n\r\n")
 
     both = await cluster()
     _, cookies = await ask(both.ports["eu-west"])
-    there, node = await both.backend(lose), both.nodes["us-east"]
+    there = await both.backend(lose)
+    node = both.nodes["us-east"]
     node.last = both.plan("us-east", {"eu-west": there.port})
     both.see("us-east")
     post = b"POST / HTTP/1.1", b"Content-Length: 0\r\n"
@@ -451,8 +464,8 @@ async def test_a_region_that_loses_requests_gets_none_for_a_while(cluster):
 
 
 async def test_a_safe_request_that_its_region_loses_is_repeated_here(cluster):
-    async def lose(one, reader, writer):
-        del one, writer
+    async def lose(origin, reader, writer):
+        del origin, writer
         await reader.readuntil(b"\r\n\r\n")
 
     both = await cluster()
@@ -486,10 +499,10 @@ async def test_two_regions_that_each_send_a_session_to_the_other_make_no_loop(cl
 @pytest.mark.parametrize("region", ["gone", "eu-west\r\n", ""])
 async def test_a_session_that_names_no_region_of_the_service_moves_here(cluster, region):
     both = await cluster()
-    made = Session(
+    session = Session(
         b"i" * 9, region, tag(SECRET, "web", "web-1"), both.nodes["us-east"].proxy.runtime.wall_s
     )
-    _, moved = await ask(both.ports["us-east"], {"gslb": seal(made, SECRET, "web").decode()})
+    _, moved = await ask(both.ports["us-east"], {"gslb": seal(session, SECRET, "web").decode()})
     assert moved
     assert both.heard("us-east") == [0, 1]
 

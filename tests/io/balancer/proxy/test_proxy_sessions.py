@@ -38,7 +38,7 @@ async def test_a_cookie_keeps_a_client_on_its_server(start, backend):
     for _ in range(5):
         assert await ask(running.port, sending(cookies | {"a": "b"})) == {}
     assert heard(backends) == [6 * count for count in first]
-    head = next(one for one in backends if one.heads).heads[-1]
+    head = next(server for server in backends if server.heads).heads[-1]
     assert b"\r\nCookie: a=b\r\n" in head
     assert b"gslb=" not in head
 
@@ -56,10 +56,10 @@ async def test_a_response_keeps_the_servers_own_cookies(start, backend):
     running = await start(plan([await backend(reply=reply)]))
     answer = parsed(await talk(running.port, GET % b""))
     assert answer.whole == b"ok"
-    mine, ours = answer.msg.get_all("Set-Cookie")
-    assert mine == "mine=1"
-    assert ours.startswith("gslb=")
-    assert ours.endswith("; Path=/; Max-Age=3600; HttpOnly; SameSite=Lax")
+    server_cookie, proxy_cookie = answer.msg.get_all("Set-Cookie")
+    assert server_cookie == "mine=1"
+    assert proxy_cookie.startswith("gslb=")
+    assert proxy_cookie.endswith("; Path=/; Max-Age=3600; HttpOnly; SameSite=Lax")
 
 
 async def test_a_session_begins_at_the_server_that_answers(start, backend, free_port):
@@ -67,8 +67,8 @@ async def test_a_session_begins_at_the_server_that_answers(start, backend, free_
     running = await start(plan([free_port, good]))
     cookies = [await ask(running.port) for _ in range(2)]
     failed = running.count("gslb_http_retries_total", pool="web")
-    for one in cookies:
-        await ask(running.port, sending(one))
+    for cookie in cookies:
+        await ask(running.port, sending(cookie))
     assert running.count("gslb_http_retries_total", pool="web") == failed >= 1
 
 
@@ -103,19 +103,17 @@ async def test_failback(failback_s, start, backend):
     running.proxy.swap(World(served, Status(servers={f"web/web-{home + 1}": State.DOWN})))
     cookies = await ask(running.port, sending(cookies))
     running.proxy.swap(World(served, Status()))
-    told = await ask(running.port, sending(cookies))
-    assert (heard(backends)[home] == 2) is (failback_s == 0.0) is bool(told)
+    new_cookies = await ask(running.port, sending(cookies))
+    assert (heard(backends)[home] == 2) is (failback_s == 0.0) is bool(new_cookies)
 
 
 async def test_a_cookie_of_another_region_moves_the_session(start, backend):
-    one, other = (
-        await start(plan([await backend()])),
-        await start(plan([await backend()], region="us-east")),
-    )
-    cookies = await ask(one.port)
-    moved = await ask(other.port, sending(cookies))
+    first = await start(plan([await backend()]))
+    second = await start(plan([await backend()], region="us-east"))
+    cookies = await ask(first.port)
+    moved = await ask(second.port, sending(cookies))
     assert moved
-    assert await ask(other.port, sending(moved)) == {}
+    assert await ask(second.port, sending(moved)) == {}
 
 
 @pytest.mark.parametrize(
@@ -187,13 +185,13 @@ async def test_while_its_server_cannot_be_used_a_session_has_one_other_server(
     by, fields, reason, start, backend
 ):
     """Somebody who logs in again there stays logged in, also when the checks find that the first server is down."""
-    held = asyncio.Event()
+    release = asyncio.Event()
 
-    async def serve(one, reader, writer):
+    async def serve(origin, reader, writer):
         while head := await reader.readuntil(b"\r\n\r\n"):
-            one.heads.append(head)
+            origin.heads.append(head)
             if b"Wait" in head:
-                await held.wait()
+                await release.wait()
             writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok")
 
     backends = [await backend(serve) for _ in range(5)]
@@ -219,7 +217,7 @@ async def test_while_its_server_cannot_be_used_a_session_has_one_other_server(
     running.proxy.swap(World(served, Status(servers={f"web/web-{home + 1}": State.DOWN})))
     await ask(running.port, fields)
     assert max(heard(backends)) == 7
-    held.set()
+    release.set()
     if waiting is not None:
         await waiting
 
@@ -233,7 +231,8 @@ async def test_a_session_waits_for_a_server_that_is_slow_to_accept(start, backen
             waiting = stack.enter_context(socket.socket())
             waiting.setblocking(False)
             waiting.connect_ex(full.getsockname())
-        other, busy = await backend(), Backend(port=full.getsockname()[1])
+        other = await backend()
+        busy = Backend(port=full.getsockname()[1])
         pool = replace(pool_of([busy, other]), sticky=Sticky())
         running = await start(
             plan_of(pool, session_secret=SECRET, timeouts=Timeouts(connect_s=5.0))
@@ -241,13 +240,13 @@ async def test_a_session_waits_for_a_server_that_is_slow_to_accept(start, backen
         session = Session(
             b"i" * 9, "eu-west", tag(SECRET, "web", "web-1"), running.proxy.runtime.wall_s
         )
-        asked = asyncio.create_task(
+        request = asyncio.create_task(
             ask(running.port, sending({"gslb": seal(session, SECRET, "web").decode()}))
         )
         await until(lambda: running.proxy.pools["web"].state.has_trusted(["web-2"]) is False)
         asyncio.get_running_loop().speed = 1.0  # the kernel has the real clock
         busy.server = await asyncio.start_server(busy._serve, sock=full)
-        assert await asked == {}
+        assert await request == {}
         assert heard([busy, other]) == [1, 0]
         await busy.stop()
 

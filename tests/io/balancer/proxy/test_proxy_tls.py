@@ -88,7 +88,7 @@ async def dial(authority, issued):
         listener.close()
 
 
-async def test_the_server_is_told_that_the_client_came_over_tls(start, backend, dial):
+async def test_the_server_is_informed_that_the_client_came_over_tls(start, backend, dial):
     server = await backend()
     running = await start(plan_of(pool_of([server])))
     reader, writer = await dial(running.proxy)
@@ -129,8 +129,8 @@ async def test_large_bodies_both_ways_and_a_slow_reader(start, backend, dial):
     reader._transport.pause_reading()
     await until(lambda: any(client.write_paused for client in running.proxy.connections))
     reader._transport.resume_reading()
-    status, _, got = await one_response(reader)
-    assert status == 200 and got == body
+    status, _, received = await one_response(reader)
+    assert status == 200 and received == body
     writer.close()
 
 
@@ -171,7 +171,8 @@ async def test_a_refused_connection_ends_without_waiting_for_its_client(
     redirect = HttpsRedirect(
         lambda status: None, running.proxy.protocol, clock=asyncio.get_running_loop().time
     )
-    bad, unknown = GET.replace(b"/x", b"/x#y"), GET.replace(b"www", b"other")
+    bad = GET.replace(b"/x", b"/x#y")
+    unknown = GET.replace(b"www", b"other")
     for served, head in ((running.proxy, bad), (redirect, bad), (redirect, unknown)):
         reader, writer = await dial(served)
         writer.write(head)
@@ -256,9 +257,11 @@ async def test_a_server_with_addresses_is_not_resolved_and_verified_by_its_name(
 ):
     server = await backend(tls=server_context(issued))
     pool = secured(pool_of([server], attempts=1), ca=str(authority.file))
-    [one] = pool.servers
+    [configured] = pool.servers
     # nobody listens at the first address
-    pool = replace(pool, servers=(replace(one, host=host, addresses=("127.0.0.9", "127.0.0.1")),))
+    pool = replace(
+        pool, servers=(replace(configured, host=host, addresses=("127.0.0.9", "127.0.0.1")),)
+    )
     running = await start(plan_of(pool))
     running.proxy.certify(keys_of(authority))
     for _ in range(4):
@@ -278,7 +281,8 @@ async def test_unknown_and_expired_certificates_are_refused(start, backend, tmp_
 
 
 async def test_a_server_without_tls_fails_and_another_is_tried(start, backend, authority, issued):
-    plain, good = await backend(), await backend(tls=server_context(issued))
+    plain = await backend()
+    good = await backend(tls=server_context(issued))
     running = await start(plan_of(secured(pool_of([plain, good]), ca=str(authority.file))))
     running.proxy.certify(keys_of(authority))
     answers = [(await ask(running))[0] for _ in range(4)]

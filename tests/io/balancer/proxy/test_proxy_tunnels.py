@@ -56,7 +56,7 @@ async def test_a_websocket_passes_text_and_large_binary_both_ways(start, websock
     await until(lambda: running.count("gslb_http_tunnels") == 0 and running.proxy.active == 0)
 
 
-async def test_what_the_server_is_told_and_what_comes_at_once(start, backend):
+async def test_what_the_server_receives_and_what_comes_at_once(start, backend):
     server = await backend(chat)
     running = await start(plan_of(pool_of([server]), **CHAT))
     reader, writer = await opened(running.port, b"h2c, Chat", b"early\n")
@@ -93,21 +93,21 @@ async def test_protocols_that_are_not_allowed_are_not_offered(protocol, start, b
 
 
 @pytest.mark.parametrize(
-    ("asked", "reply"),
+    ("protocol", "reply"),
     [
         (b"chat", SWITCH.replace(b"chat", b"irc")),  # another than was offered
         (b"chat", SWITCH.replace(b"Connection: Upgrade\r\n", b"")),
         (b"irc", SWITCH),  # nothing was offered
     ],
 )
-async def test_a_switch_to_what_was_not_offered_is_502(asked, reply, start, backend):
+async def test_a_switch_to_what_was_not_offered_is_502(protocol, reply, start, backend):
     async def switch(backend, reader, writer):
         await read_head(reader)
         writer.write(reply)
         await reader.read()
 
     running = await start(plan_of(pool_of([await backend(switch)]), **CHAT))
-    reader, writer = await opened(running.port, asked)
+    reader, writer = await opened(running.port, protocol)
     status, fields, _ = await one_response(reader)
     assert (status, fields["x-gslb-error"]) == (502, "bad_response")
     writer.close()
@@ -208,8 +208,8 @@ async def test_a_reset_on_either_side_closes_the_tunnel(start, backend):
     running = await start(plan_of(pool_of([server]), **CHAT))
     reader, writer = await opened(running.port)
     assert (await one_response(reader))[0] == 101
-    for one in tuple(server.writers):
-        one.transport.abort()
+    for open_writer in tuple(server.writers):
+        open_writer.transport.abort()
     await asyncio.wait_for(reader.read(), 60)
     writer.close()
     _, writer = await opened(running.port)

@@ -49,7 +49,8 @@ def serve(report: Connection, server: int, certificate: Issued | None) -> None:
         plan = plan_of(pool, routes=routes)
         proxy = Proxy(plan, local_counters(plan))
         proxy.swap(World(plan, Status()))
-        loop, times = asyncio.get_running_loop(), []
+        loop = asyncio.get_running_loop()
+        times = []
 
         def note() -> None:
             """Is called after each turn that takes longer than a millisecond."""
@@ -71,7 +72,8 @@ def serve(report: Connection, server: int, certificate: Issued | None) -> None:
 @contextlib.contextmanager
 def proxy_for(server: int, certificate: Issued | None = None) -> Iterator[tuple[int, list[float]]]:
     """The port of a proxy, and a list that afterwards has its ten longest turns, the longest last."""
-    (here, there), turns = multiprocessing.Pipe(), []
+    (here, there) = multiprocessing.Pipe()
+    turns = []
     process = multiprocessing.get_context("fork").Process(
         target=serve, args=(there, server, certificate)
     )
@@ -196,8 +198,10 @@ def flood_by_records(
 
     `after_end`: only after the other side has closed its half of the connection.
     """
-    received, to_send = ssl.MemoryBIO(), ssl.MemoryBIO()
-    client, sent = tls.wrap_bio(received, to_send, server_hostname="localhost"), 0
+    received = ssl.MemoryBIO()
+    to_send = ssl.MemoryBIO()
+    client = tls.wrap_bio(received, to_send, server_hostname="localhost")
+    sent = 0
     while not client.version():
         with contextlib.suppress(ssl.SSLWantReadError):
             client.do_handshake()

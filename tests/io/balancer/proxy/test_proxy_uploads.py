@@ -43,12 +43,18 @@ async def clients(port: int, requests: list[bytes]):
 
 
 @pytest.mark.parametrize("head", [POST % 20, POST % 10_000_000, CHUNKED + b"5\r\n"])
-async def test_unfinished_uploads_take_no_places(head, start, backend):
+async def test_unfinished_uploads_take_no_slots(head, start, backend):
     server = await backend()
     running = await start(plan_of(pool_of([server], max_connections=10)))
     async with clients(running.port, [head + b"x"] * 110):
         await until(
-            lambda: sum(one.request.phase == COLLECTING for one in running.proxy.connections) == 110
+            lambda: (
+                sum(
+                    connection.request.phase == COLLECTING
+                    for connection in running.proxy.connections
+                )
+                == 110
+            )
         )
         assert b" 200 OK" in await talk(running.port, GET)
         assert server.connections == 1
@@ -106,7 +112,9 @@ async def test_a_buffered_chunked_body_gets_a_content_length(parts, start, backe
     message = CHUNKED + b"5;a=b\r\nhello\r\n1\r\n \r\n05\r\nworld\r\n0\r\n\r\n"
     first = len(message) if parts == 1 else len(CHUNKED) + 9
     async with clients(running.port, [message[:first]]) as [(reader, writer)]:
-        await until(lambda: any(one.request.method for one in running.proxy.connections))
+        await until(
+            lambda: any(connection.request.method for connection in running.proxy.connections)
+        )
         writer.write(message[first:])
         assert (await one_response(reader))[0] == 200
     fields = fields_of(server.heads[0])
@@ -142,7 +150,8 @@ async def test_a_body_in_parts_arrives_whole_and_can_be_sent_again(framing, star
     async def dies(backend, reader, writer):
         backend.heads.append(await read_head(reader))
 
-    dying, server = await backend(dies), await backend()
+    dying = await backend(dies)
+    server = await backend()
     running = await start(plan_of(pool_of([dying, server])))
     head = (POST % 10 if framing == "length" else CHUNKED).replace(b"POST", b"PUT")
     parts = (

@@ -17,8 +17,8 @@ pytestmark = pytest.mark.quick_clock
 GET = b"GET / HTTP/1.1\r\nHost: a\r\n\r\n"
 
 
-def pool_with(backends, **words):
-    return replace(pool_of(backends), connections=Connections(**words))
+def pool_with(backends, **options):
+    return replace(pool_of(backends), connections=Connections(**options))
 
 
 async def test_warm_connections_are_opened_before_requests_and_replaced(start, backend):
@@ -39,7 +39,8 @@ async def test_warm_connections_are_opened_before_requests_and_replaced(start, b
 
 
 async def test_no_warm_connections_to_a_server_that_is_down(start, backend):
-    server, away = await backend(), await backend()
+    server = await backend()
+    away = await backend()
     await away.stop()
     plan = plan_of(pool_with([server, away], warm=2))
     running = await start(plan)
@@ -48,9 +49,10 @@ async def test_no_warm_connections_to_a_server_that_is_down(start, backend):
     running.proxy.swap(
         World(plan, Status(servers={"web/web-1": State.DOWN, "web/web-2": State.DOWN}))
     )
-    before, down.warm_from = up.warm_from, 0.0
-    for one in tuple(up.idle):
-        one.abort()
+    before = up.warm_from
+    down.warm_from = 0.0
+    for connection in tuple(up.idle):
+        connection.abort()
     await asyncio.sleep(0)
     running.proxy._sweep()
     assert (up.warm_from, down.warm_from) == (before, 0.0)
@@ -89,13 +91,16 @@ async def test_pools_with_the_same_settings_share_connections(start, backend):
     server = await backend()
     same = [pool_with([server], idle=9), replace(pool_with([server], idle=9), name="other")]
     unlike = replace(pool_with([server], idle=8), name="third")
-    running = await start(plan_of(unlike, *(replace(one, servers=same[0].servers) for one in same)))
+    running = await start(
+        plan_of(unlike, *(replace(pool, servers=same[0].servers) for pool in same))
+    )
     connections = [pool.connections["web-1"] for pool in running.proxy.pools.values()]
     assert connections[1] is connections[2] is not connections[0]
 
 
 async def test_without_a_free_descriptor_idle_connections_make_room(start, backend):
-    first, second = await backend(), await backend()
+    first = await backend()
+    second = await backend()
     running = await start(plan_of(pool_of([first], "first"), pool_of([second, second])))
     clients = [await asyncio.open_connection("127.0.0.1", running.port) for _ in range(8)]
     for _, writer in clients:

@@ -47,8 +47,10 @@ def redis():
 
 
 def plan(servers, by="header:X-User", region="eu-west") -> Plan:
-    made = plan_of(replace(pool_of(servers), sticky=Sticky(by=by)), session_secret=b"s")
-    return replace(made, session_records=True, balancer=replace(made.balancer, region=region))
+    base_plan = plan_of(replace(pool_of(servers), sticky=Sticky(by=by)), session_secret=b"s")
+    return replace(
+        base_plan, session_records=True, balancer=replace(base_plan.balancer, region=region)
+    )
 
 
 @pytest.fixture
@@ -60,7 +62,8 @@ async def node(start, tmp_path):
         region = served.balancer.region
         state = SimpleNamespace(sessions_redis=None, redis=urls, require_signatures=True)
         config = SimpleNamespace(state=state, secrets=SimpleNamespace(cluster=(key,)))
-        directory, publisher = StateDirectory(tmp_path / str(len(started)), region), Publisher()
+        directory = StateDirectory(tmp_path / str(len(started)), region)
+        publisher = Publisher()
         context = SimpleNamespace(region=region, directory=directory, unix_s=time.time)
         control = SessionSync(context, SimpleNamespace(plan=served, config=config), publisher)
         control.configure(served)
@@ -146,10 +149,10 @@ async def test_another_node_keeps_each_user_on_the_server_of_the_session(node, s
     second = await node(plan(servers), redis.url)
     scripts = evaluated(redis)
     redis.pause()
-    asked = asyncio.gather(*(ask(second, user) for user in homes))
+    answers = asyncio.gather(*(ask(second, user) for user in homes))
     await until(lambda: second.proxy.lookups._waiting == 12)
     redis.resume()
-    assert await asked == list(homes.values())
+    assert await answers == list(homes.values())
     assert results(second) == {"found": 12}
     assert evaluated(redis) < scripts + 10  # they share round trips
 
@@ -181,7 +184,8 @@ async def test_a_slow_redis_lets_few_requests_wait_and_counts_again_when_it_is_b
     running = await node(plan(servers), redis.url)
     monkeypatch.setattr(sessions, "WAIT_MAX_S", WAIT_MAX_S)
     redis.pause()
-    began, waits = now_s(), [await seconds(running, "first")]
+    began = now_s()
+    waits = [await seconds(running, "first")]
     assert now_s() - began >= WAIT_MAX_S
     waits = sorted(waits + [await seconds(running, f"new-{number}") for number in range(19)])
     assert waits[-1] < WAIT_MAX_S + 0.2
@@ -209,10 +213,8 @@ async def test_sessions_that_begin_while_control_is_away_are_recorded_when_it_is
 ):
     running = await node(plan(servers), redis.url)
     refused: list[int] = []
-    send, running.proxy.sessions.send = (
-        running.proxy.sessions.send,
-        lambda _, entries: refused.append(len(entries)),
-    )
+    send = running.proxy.sessions.send
+    running.proxy.sessions.send = lambda _, entries: refused.append(len(entries))
     for number in range(5):
         await ask(running, f"user-{number}")
     await until(lambda: sum(refused) >= 5)
@@ -257,7 +259,7 @@ async def test_a_client_that_leaves_while_it_waits_costs_no_server_a_request(
 
 
 @pytest.mark.needs("redis-server")
-async def test_the_number_of_keys_that_are_looked_up_is_bounded(node, servers, redis, monkeypatch):
+async def test_the_number_of_keys_that_are_looked_up_is_limited(node, servers, redis, monkeypatch):
     monkeypatch.setattr("gslb.balancer.proxy.reports.sessions.KEYS_MAX", 3)
     monkeypatch.setattr(sessions, "WAIT_MAX_S", WAIT_MAX_S)
     running = await node(plan(servers), redis.url)
@@ -275,9 +277,9 @@ async def test_an_unknown_cookie_is_looked_up_once_for_many_requests(node, serve
 
 
 @pytest.mark.needs("redis-server")
-@pytest.mark.parametrize("what", ["another key", "another region", "a removed server"])
+@pytest.mark.parametrize("reason", ["another key", "another region", "a removed server"])
 async def test_a_record_that_does_not_count_here_leaves_the_choice_to_the_hash(
-    what, node, servers, redis
+    reason, node, servers, redis
 ):
     here = plan(servers)
     users = [f"user-{number}" for number in range(12)]
@@ -285,12 +287,12 @@ async def test_a_record_that_does_not_count_here_leaves_the_choice_to_the_hash(
     chosen = [await ask(alone, user) for user in users]
     await recorded(redis, 12)
     redis.ask("flushall")
-    before = plan(servers[:1], region="us-east" if what == "another region" else "eu-west")
-    if what == "a removed server":
+    before = plan(servers[:1], region="us-east" if reason == "another region" else "eu-west")
+    if reason == "a removed server":
         web = before.balancer.pools["web"]
         gone = {"web": replace(web, servers=(replace(web.servers[0], id="web-9"),))}
         before = replace(before, balancer=replace(before.balancer, pools=gone))
-    other = await node(before, redis.url, key="another key" if what == "another key" else KEY)
+    other = await node(before, redis.url, key="another key" if reason == "another key" else KEY)
     assert {await ask(other, user) for user in users} == {0}
     await recorded(redis, 12)
     second = await node(here, redis.url)
@@ -327,7 +329,7 @@ async def test_a_request_is_forwarded_to_the_region_of_its_record(by, node, back
             running.port, b"POST / HTTP/1.1\r\nHost: www.example.com\r\n%b\r\nhello" % fields
         )
         assert parsed(answer).status == 200
-        return [len(one.bodies) for one in (*servers["eu-west"], *servers["us-east"])]
+        return [len(server.bodies) for server in (*servers["eu-west"], *servers["us-east"])]
 
     home = await region("eu-west", {})
     assert await post(home) == [1, 0]
@@ -357,16 +359,16 @@ async def test_a_draining_region_keeps_the_sessions_that_only_another_node_knows
     servers = {name: [await backend()] for name in ("eu-west", "us-east")}
 
     async def region(name: str, ports: dict[str, int], **more: object) -> RunningProxy:
-        made = replace(
+        new_plan = replace(
             region_plan(name, servers[name], ports, by="header:X-User"), session_records=True
         )
-        running = await node(made, redis.url)
-        running.proxy.swap(World(made, status(**more)))
+        running = await node(new_plan, redis.url)
+        running.proxy.swap(World(new_plan, status(**more)))
         return running
 
     async def ask_for(running: RunningProxy, user: str) -> list[int]:
         await talk(running.port, get(user).replace(b"Host: a", b"Host: www.example.com"))
-        return [len(one.heads) for one in (*servers["eu-west"], *servers["us-east"])]
+        return [len(server.heads) for server in (*servers["eu-west"], *servers["us-east"])]
 
     assert await ask_for(await region("eu-west", {}), "ann") == [1, 0]
     await recorded(redis, 1)
@@ -387,16 +389,16 @@ async def test_a_new_worker_looks_up_whether_the_sessions_that_it_gets_have_move
     servers = {name: [await backend() for _ in range(2)] for name in ("eu-west", "us-east")}
 
     async def region(name: str, ports: dict[str, int]) -> RunningProxy:
-        made = replace(
+        new_plan = replace(
             region_plan(name, servers[name], ports, by="header:X-User"), session_records=True
         )
-        running = await node(made, redis.url)
-        running.proxy.swap(World(made, status()))
+        running = await node(new_plan, redis.url)
+        running.proxy.swap(World(new_plan, status()))
         return running
 
     async def ask_for(running: RunningProxy, user: str) -> list[int]:
         await talk(running.port, get(user).replace(b"Host: a", b"Host: www.example.com"))
-        return [len(one.heads) for one in (*servers["eu-west"], *servers["us-east"])]
+        return [len(server.heads) for server in (*servers["eu-west"], *servers["us-east"])]
 
     there = await region("us-east", {})
     assert sum((await ask_for(there, "ann"))[2:]) == 1
@@ -412,19 +414,20 @@ async def test_a_new_worker_looks_up_whether_the_sessions_that_it_gets_have_move
 
 
 @pytest.mark.needs("redis-server")
-@pytest.mark.parametrize("named", ["each other", "a region that is no more"])
-async def test_records_that_lead_nowhere_end_where_the_request_came(named, node, backend):
+@pytest.mark.parametrize("records_point_to", ["each other", "a region that is no more"])
+async def test_records_that_lead_nowhere_end_where_the_request_came(
+    records_point_to, node, backend
+):
     """At most after one hop: two regions that each think that a session is the other's make no loop."""
     names = "eu-west", "us-east"
-    servers, signer, now = (
-        {name: [await backend()] for name in names},
-        Signer("test", [KEY]),
-        int(time.time()),
-    )
+    servers = {name: [await backend()] for name in names}
+    signer = Signer("test", [KEY])
+    now = int(time.time())
     with RedisServer() as west, RedisServer() as east:
-        stores, nodes = dict(zip(names, (west, east), strict=True)), {}
+        stores = dict(zip(names, (west, east), strict=True))
+        nodes = {}
         for name, other in (names, names[::-1]):
-            region = other if named == "each other" else "ap-north"
+            region = other if records_point_to == "each other" else "ap-north"
             sessions = RedisSessions(stores[name].url, signer)
             await sessions.write(
                 [SessionRecord("web", hashed(b"ann").hex(), region, "web-1", now, now + 3600)]
@@ -438,15 +441,17 @@ async def test_records_that_lead_nowhere_end_where_the_request_came(named, node,
                 name, servers[name], {other: nodes[other].port}, by="header:X-User"
             )
             nodes[name].proxy.swap(World(replace(served, session_records=True), status()))
-        heard = []
+        counts = []
         for _ in range(3):
             answer = await talk(
                 nodes["eu-west"].port, get("ann").replace(b"Host: a", b"Host: www.example.com")
             )
             assert parsed(answer).status == 200
-            heard.append([len(servers[name][0].heads) for name in names])
-        assert heard == (
-            [[0, 1], [0, 2], [0, 3]] if named == "each other" else [[1, 0], [2, 0], [3, 0]]
+            counts.append([len(servers[name][0].heads) for name in names])
+        assert counts == (
+            [[0, 1], [0, 2], [0, 3]]
+            if records_point_to == "each other"
+            else [[1, 0], [2, 0], [3, 0]]
         )
 
 
@@ -457,7 +462,8 @@ async def test_records_that_lead_nowhere_end_where_the_request_came(named, node,
 async def alone(start, servers, monkeypatch):
     """A proxy, and the keys that it looks up; the test answers."""
     monkeypatch.setattr(sessions, "WAIT_MAX_S", 0.05)
-    running, wanted = await start(plan(servers)), []
+    running = await start(plan(servers))
+    wanted = []
     running.proxy.lookups.send = lambda _pool, keys: wanted.extend(keys) or True
     return running, wanted
 
@@ -495,7 +501,8 @@ async def test_a_late_answer_costs_one_request_and_not_the_session(alone):
 
 async def test_without_a_link_to_control_nobody_waits(alone):
     running, wanted = alone
-    link, running.proxy.lookups.send = running.proxy.lookups.send, lambda _pool, _keys: False
+    link = running.proxy.lookups.send
+    running.proxy.lookups.send = lambda _pool, _keys: False
     await ask(running, "ann")
     running.proxy.lookups.send = link
     waiting = asyncio.create_task(ask(running, "bob"))
@@ -508,7 +515,10 @@ async def test_without_a_link_to_control_nobody_waits(alone):
 async def test_many_requests_for_a_key_that_nobody_finds_cost_few_look_ups_and_little_memory(alone):
     """Control has the key and doesn't answer: few requests wait, the others go on at once."""
     running, wanted = alone
-    lookups, key, waiting, resumed = running.proxy.lookups, hashed(b"ann"), 0, []
+    lookups = running.proxy.lookups
+    key = hashed(b"ann")
+    waiting = 0
+    resumed = []
     request = SimpleNamespace(attempt=1, pause=lambda _deadline: None)
     for _ in range(50_000):
         lookup = lookups.look_up("web", key)

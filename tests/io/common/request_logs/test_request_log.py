@@ -41,7 +41,8 @@ async def opened():
 
 async def test_lines_of_two_workers_stay_whole_over_a_rotation(opened, tmp_path, monkeypatch):
     monkeypatch.setattr(request_log, "MOVED_S", 0.0)
-    file, old = tmp_path / "access.log", tmp_path / "access.log.1"
+    file = tmp_path / "access.log"
+    old = tmp_path / "access.log.1"
     logs = [opened(file), opened(file)]
     for number in range(2000):
         for log, letter in zip(logs, (b"a", b"b"), strict=True):
@@ -52,11 +53,11 @@ async def test_lines_of_two_workers_stay_whole_over_a_rotation(opened, tmp_path,
             await until(file.exists)
             file.rename(old)  # as logrotate does; nobody gets a signal
     await until(lambda: sum(log._written for log in logs) == 4000)
-    found = (old.read_bytes() + file.read_bytes()).splitlines()
+    all_lines = (old.read_bytes() + file.read_bytes()).splitlines()
     assert len(file.read_bytes()) > 0
     for letter in (b"a", b"b"):
         wanted = [letter * (number % 300) + b"%d" % number for number in range(2000)]
-        assert [line for line in found if line[:1] == letter] == [
+        assert [line for line in all_lines if line[:1] == letter] == [
             line for line in wanted if line[:1] == letter
         ]
     assert oct(file.stat().st_mode & 0o777) == "0o640"
@@ -88,12 +89,13 @@ async def test_a_pipe_that_nobody_reads_costs_lines_and_no_time(opened, tmp_path
     os.close(reader)
 
 
-async def test_records_that_wait_are_bounded(opened, tmp_path):
-    log, most = opened(tmp_path / "access.log"), request_log.WAITING_MAX
-    for _ in range(2 * most):
+async def test_records_that_wait_are_limited(opened, tmp_path):
+    log = opened(tmp_path / "access.log")
+    waiting_max = request_log.WAITING_MAX
+    for _ in range(2 * waiting_max):
         log.add((b"x",))
-    await until(lambda: log._written == most)
-    assert log._unqueued == most
+    await until(lambda: log._written == waiting_max)
+    assert log._unqueued == waiting_max
 
 
 async def test_a_full_disk_is_reported_and_recovered_from(opened, tmp_path, caplog):

@@ -15,8 +15,8 @@ NAME = "app.example.com"
 
 @pytest.fixture
 def names():
-    with DnsServer() as found:
-        yield found
+    with DnsServer() as server:
+        yield server
 
 
 @pytest.fixture
@@ -25,7 +25,7 @@ def hasty(monkeypatch):
 
 
 def at(*names):
-    return [("127.0.0.1", one.port) for one in names]
+    return [("127.0.0.1", server.port) for server in names]
 
 
 async def test_an_answer_over_udp(names):
@@ -38,7 +38,7 @@ async def test_an_answer_over_udp(names):
 async def test_what_does_not_fit_comes_over_tcp(names):
     names.records[NAME, "A"] = 60, [f"10.0.0.{n}" for n in range(100)]
     assert len((await lookup(at(names), NAME, "A")).addresses) == 100
-    assert [how for _, _, how in names.queries] == ["udp", "tcp"]
+    assert [transport for _, _, transport in names.queries] == ["udp", "tcp"]
 
 
 async def test_the_next_resolver_is_asked(names, hasty):
@@ -54,10 +54,10 @@ async def test_nobody_answers(names, hasty):
     names.rcode = dns.rcode.SERVFAIL
     with DnsServer() as silent:
         silent.silent = True
-        with pytest.raises(NoReply) as told:
+        with pytest.raises(NoReply) as caught:
             await lookup(at(names, silent), NAME, "A")
-        assert "SERVFAIL" in str(told.value)
-        assert "no answer within" in str(told.value)
+        assert "SERVFAIL" in str(caught.value)
+        assert "no answer within" in str(caught.value)
         assert (len(names.queries), len(silent.queries)) == (2, 2)
     with pytest.raises(NoReply, match="no resolver"):
         await lookup([], NAME, "A")
@@ -72,7 +72,7 @@ async def test_targets_and_their_addresses(names):
     names.records["b.example.com", "A"] = 40, ["192.0.2.2"]
     servers, ttl_s = await resolve(rule)
     assert ttl_s == 30
-    assert [(one.id, one.priority) for one in servers] == [
+    assert [(server.id, server.priority) for server in servers] == [
         ("192.0.2.1:8080", 0),
         ("[2001:db8::1]:8080", 0),
         ("192.0.2.2:8081", 1),

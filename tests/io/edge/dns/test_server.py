@@ -1,4 +1,4 @@
-"""DNS over real sockets, asked by dnspython and dig: UDP, TCP with pipelining, bounds, and what clients do wrong."""
+"""DNS over real sockets, queried by dnspython and dig: UDP, pipelined TCP, limits, bad clients."""
 
 from __future__ import annotations
 
@@ -138,10 +138,10 @@ async def is_served(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) 
 
 async def served_of(clients: list[tuple[asyncio.StreamReader, asyncio.StreamWriter]]) -> list[bool]:
     """Which of these connections are still served. Closes all of them."""
-    found = await asyncio.gather(*(is_served(*client) for client in clients))
+    served = await asyncio.gather(*(is_served(*client) for client in clients))
     for _, writer in clients:
         writer.close()
-    return found
+    return served
 
 
 def on_both_loops(test):
@@ -186,7 +186,7 @@ async def test_what_is_cut_over_udp_is_whole_over_tcp():
         assert len(answer.answer[0][0].strings) == 12
 
 
-async def dig(edge: Edge, *words: str) -> str:
+async def dig(edge: Edge, *args: str) -> str:
     process = await asyncio.create_subprocess_exec(
         "dig",
         "+tries=1",
@@ -194,7 +194,7 @@ async def dig(edge: Edge, *words: str) -> str:
         f"@{edge.host}",
         "-p",
         str(edge.port),
-        *words,
+        *args,
         stdout=subprocess.PIPE,
     )
     out, _ = await process.communicate()
@@ -264,11 +264,11 @@ async def test_in_a_flood_prepared_answers_are_sent_and_other_clients_come_over_
                 answers = [
                     dns.message.from_wire(await loop.sock_recv(client, 4096)) for _ in range(200)
                 ]
-        truncated = [one.id for one in answers if one.flags & dns.flags.TC]
+        truncated = [answer.id for answer in answers if answer.flags & dns.flags.TC]
         # it is seen after 32 packets; then 33, 34, 35 and 37 are the four of a batch
         assert min(truncated) == 38
         assert max(truncated) < 199  # the end of the flood is seen, too
-        assert all(one.answer or one.id % 4 for one in answers)
+        assert all(answer.answer or answer.id % 4 for answer in answers)
         assert edge.reached(BuiltinLimit.DNS_UDP_QUEUE)
         query = dns.message.make_query("nx.example.com", "A")
         answer, _ = await dns.asyncquery.udp_with_fallback(query, edge.host, DEADLINE_S, edge.port)
@@ -280,7 +280,8 @@ async def test_a_burst_is_not_sent_to_tcp_unless_it_follows_another_one(monkeypa
     """Scaled to the smallest buffer that a kernel allows us: 416 KiB, of which these packets take a third."""
     monkeypatch.setattr(server_module, "QUEUE_BYTES_MAX", 1 << 14)
     monkeypatch.setattr(server_module, "BURST_MAX", 160)
-    now, loop = 0.0, asyncio.get_running_loop()
+    now = 0.0
+    loop = asyncio.get_running_loop()
     async with Edge() as edge:
         edge.udp_sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 20)
         monkeypatch.setattr(edge.udp, "_now", lambda: now)
@@ -296,7 +297,7 @@ async def test_a_burst_is_not_sent_to_tcp_unless_it_follows_another_one(monkeypa
                         dns.message.from_wire(await loop.sock_recv(client, 4096))
                         for _ in range(160)
                     ]
-            return any(one.flags & dns.flags.TC for one in answers)
+            return any(answer.flags & dns.flags.TC for answer in answers)
 
         assert not await is_truncated()
         assert not edge.reached(BuiltinLimit.DNS_UDP_QUEUE)
@@ -381,7 +382,8 @@ async def test_a_client_that_pipelines_leaves_their_turns_to_others(monkeypatch)
         monkeypatch.setattr(
             edge.responder, "settle", lambda *batch: (turns.append(batch[1]), settle(*batch))
         )
-        (reader, writer), (other, other_writer) = await edge.open(), await edge.open()
+        (reader, writer) = await edge.open()
+        (other, other_writer) = await edge.open()
         writer.write(b"".join(framed("www.example.com", ident=ident) for ident in range(1000)))
         other_writer.write(framed("www.example.com"))
         await read_answer(other)
@@ -394,8 +396,8 @@ async def test_a_client_that_pipelines_leaves_their_turns_to_others(monkeypatch)
         for ident in range(5):
             assert await read_id(reader) == ident
         assert turns == [1] * 5
-        for each in (writer, other_writer):
-            each.close()
+        for open_writer in (writer, other_writer):
+            open_writer.close()
 
 
 @on_both_loops
@@ -430,7 +432,8 @@ async def test_idle_connections_end_and_busy_ones_stay(monkeypatch):
     monkeypatch.setattr(server_module, "IDLE_TIMEOUT_S", 0.5 * patience())
     monkeypatch.setattr(server_module, "SWEEP_INTERVAL_S", 0.05)
     async with Edge() as edge:
-        (idle, idle_writer), (busy, busy_writer) = await edge.open(), await edge.open()
+        (idle, idle_writer) = await edge.open()
+        (busy, busy_writer) = await edge.open()
         ended = asyncio.ensure_future(idle.read())
         while not ended.done():
             busy_writer.write(framed("www.example.com"))
@@ -473,7 +476,7 @@ async def test_without_room_idle_connections_are_closed_before_active_ones(monke
 
 
 @on_both_loops
-async def test_the_buffers_of_clients_that_do_not_read_are_bounded(monkeypatch):
+async def test_the_buffers_of_clients_that_do_not_read_are_limited(monkeypatch):
     monkeypatch.setattr(server_module, "BUFFERING_MAX", 2)
     monkeypatch.setattr(server_module, "IDLE_TIMEOUT_S", DEADLINE_S)
     async with Edge() as edge:
@@ -523,7 +526,7 @@ def padded(size: int) -> bytes:
     ("size", "rcode"), [(4096, "NOERROR"), (4097, "FORMERR"), (65_535, "FORMERR")]
 )
 @on_both_loops
-async def test_a_query_over_the_bound_gets_formerr_and_the_connection_goes_on(size, rcode):
+async def test_a_query_over_the_limit_gets_formerr_and_the_connection_goes_on(size, rcode):
     async with Edge() as edge:
         reader, writer = await edge.open()
         writer.write(
@@ -535,7 +538,7 @@ async def test_a_query_over_the_bound_gets_formerr_and_the_connection_goes_on(si
 
 
 @on_both_loops
-async def test_the_buffers_of_long_messages_that_never_end_are_bounded(monkeypatch):
+async def test_the_buffers_of_long_messages_that_never_end_are_limited(monkeypatch):
     monkeypatch.setattr(server_module, "BUFFERING_MAX", 2)
     monkeypatch.setattr(server_module, "IDLE_TIMEOUT_S", DEADLINE_S)
     message = struct.pack("!H", 60_000) + padded(60_000)

@@ -80,10 +80,10 @@ def made_up(rng: random.Random, origin: str) -> str:
             or (kind == "DS" and not delegated)
         ):
             continue
-        found = MasterFileReader(wire_name(origin), 300, builder.add, lambda _: ("", b"")).read(
+        summary = MasterFileReader(wire_name(origin), 300, builder.add, lambda _: ("", b"")).read(
             "", line.encode()
         )
-        if not found.count and not found.merged:
+        if not summary.count and not summary.merged:
             lines.append(line)
             delegated += [owner] if alone else []
     return "\n".join(lines) + "\n"
@@ -93,7 +93,8 @@ def plain(answer: dns.message.Message) -> tuple[object, ...]:
     """What must be equal: the order of records doesn't matter. Additional records are a server's own choice."""
     sets = [
         sorted(
-            (str(one.name).lower(), one.ttl, one.rdtype, sorted(map(str, one))) for one in section
+            (str(rrset.name).lower(), rrset.ttl, rrset.rdtype, sorted(map(str, rrset)))
+            for rrset in section
         )
         for section in (answer.answer, answer.authority)
     ]
@@ -102,17 +103,17 @@ def plain(answer: dns.message.Message) -> tuple[object, ...]:
 
 def ask_knot(sock: socket.socket, queries: Sequence[bytes]) -> list[bytes]:
     """The answers to queries that are sent at once. Each has its position as its ID."""
-    found: dict[int, bytes] = {}
+    replies: dict[int, bytes] = {}
     for _ in range(20):
         # the latter: of a query before Knot had begun
         with contextlib.suppress(TimeoutError, ConnectionRefusedError):
             for number, query in enumerate(queries):
-                if number not in found:
+                if number not in replies:
                     sock.send(number.to_bytes(2, "big") + query[2:])
-            while len(found) < len(queries):
+            while len(replies) < len(queries):
                 answer = sock.recv(65_535)
-                found[int.from_bytes(answer[:2], "big")] = answer
-            return [found[number] for number in range(len(queries))]
+                replies[int.from_bytes(answer[:2], "big")] = answer
+            return [replies[number] for number in range(len(queries))]
     raise AssertionError("Knot doesn't answer")
 
 
@@ -153,24 +154,24 @@ def query_for(name: str, kind: str) -> bytes:
 
 
 def compare(
-    responder: Responder, sock: socket.socket, asked: Sequence[tuple[str, str]]
+    responder: Responder, sock: socket.socket, questions: Sequence[tuple[str, str]]
 ) -> Iterator[str]:
     """For each question "" if the answers are equal, else both. Nothing if Knot has refused the zone's file."""
-    queries = [query_for(*question) for question in asked]
+    queries = [query_for(*question) for question in questions]
     answers = [
-        one
+        reply
         for at in range(0, len(queries), AT_ONCE)
-        for one in ask_knot(sock, queries[at : at + AT_ONCE])
+        for reply in ask_knot(sock, queries[at : at + AT_ONCE])
     ]
     if answers[0][3] & 15:
         return
-    for question, query, wire in zip(asked, queries, answers, strict=True):
+    for question, query, wire in zip(questions, queries, answers, strict=True):
         our_wire = responder.respond(query, "127.0.0.1", "udp", 1.0) or b""
         if our_wire[2:] == wire[2:]:  # to parse them takes most of this test's time
             yield ""
             continue
         answer = dns.message.from_wire(wire)
-        if sum(one.rdtype == dns.rdatatype.CNAME for one in answer.answer) >= CHAIN_MAX:
+        if sum(rrset.rdtype == dns.rdatatype.CNAME for rrset in answer.answer) >= CHAIN_MAX:
             continue  # Knot gives up earlier than we do
         ours = plain(dns.message.from_wire(our_wire))
         yield (
@@ -199,7 +200,7 @@ def test_our_answers_are_those_of_knot(tmp_path):
     responder = responder_of(
         Plan("test", 1, {}, {}, {origin: served(origin, text) for origin, text in zones.items()})
     )
-    found = []
+    differences = []
     with serving(tmp_path, zones) as sock:
         for origin, text in zones.items():
             owners = {line.split()[0] for line in text.splitlines()[1:]} | {
@@ -210,13 +211,16 @@ def test_our_answers_are_those_of_knot(tmp_path):
                 "q.q.b",
             }
             names = [origin if owner == "@" else f"{owner}.{origin}" for owner in sorted(owners)]
-            asked = [
+            questions = [
                 (origin, "SOA"),
                 *((name, kind) for name in names for kind in rng.sample(ASKED, 5)),
             ]
-            found += [one and f"{one}\n{text}" for one in compare(responder, sock, asked)]
-    assert not any(found), "\n".join(filter(None, found))[:5000]
-    assert len(found) > 20 * ZONES
+            differences += [
+                difference and f"{difference}\n{text}"
+                for difference in compare(responder, sock, questions)
+            ]
+    assert not any(differences), "\n".join(filter(None, differences))[:5000]
+    assert len(differences) > 20 * ZONES
 
 
 @pytest.mark.needs("named-compilezone")
@@ -238,11 +242,11 @@ def test_the_zone_of_a_large_site_loads_at_the_first_run(tmp_path):
     zones = {zone.origin: replace(zone, serial=zone.file_serial)}
     plan = replace(plan, services={}, forwarding=Forwarding(), zones=zones)
     types = dict(ZoneImage(zone.image.data).types())
-    asked = [
+    questions = [
         (decode_name(name), type_name(kind)) for name, kinds in types.items() for kind in kinds
     ]
-    asked += [(f"x.{name}", "A") for name, _ in asked[::5]]
+    questions += [(f"x.{name}", "A") for name, _ in questions[::5]]
     with serving(tmp_path / "knot", {"example.com": (tmp_path / "dump").read_text()}) as sock:
-        found = list(compare(responder_of(plan), sock, asked))
-    assert not any(found), "\n".join(filter(None, found))[:5000]
-    assert len(found) > 3000
+        differences = list(compare(responder_of(plan), sock, questions))
+    assert not any(differences), "\n".join(filter(None, differences))[:5000]
+    assert len(differences) > 3000

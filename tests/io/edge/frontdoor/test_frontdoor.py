@@ -38,7 +38,8 @@ from tests.support.counters import local_counters
 EU = Region("eu", Location(53.34, -6.26, "IE"), ("192.0.2.10",), (), "http://eu.example.net:8101")
 US = Region("us", Location(39.0, -77.5, "US"), ("192.0.2.20",), (), "https://us.example.net/")
 LOOP = Region("loop", Location(0.0, 0.0), ("192.0.2.30",), (), "http://loop.example.com")
-LONDON, NEW_YORK = Location(51.5, -0.1, "GB", "EU"), Location(40.7, -74.0, "US", "NA")
+LONDON = Location(51.5, -0.1, "GB", "EU")
+NEW_YORK = Location(40.7, -74.0, "US", "NA")
 AUTHORITIES = {"eu.example.net:8101", "us.example.net"}
 
 
@@ -58,7 +59,12 @@ def plan(trusted=()) -> Plan:
     )
     regions = {region.name: region for region in (EU, US, LOOP)}
     return Plan(
-        "test", 1, regions, {one.name: one for one in services}, {}, trusted_proxies=tuple(trusted)
+        "test",
+        1,
+        regions,
+        {service.name: service for service in services},
+        {},
+        trusted_proxies=tuple(trusted),
     )
 
 
@@ -66,7 +72,8 @@ class Running:
     """A front door on a uvloop in a thread of its own."""
 
     def __init__(self, world: World, clock=time.monotonic) -> None:
-        self.world, self.clock = world, clock
+        self.world = world
+        self.clock = clock
         self.counters = local_counters(world.plan)
         self.errors: list[dict] = []
         self._ready = threading.Event()
@@ -135,10 +142,10 @@ BY_FORWARDED = World(replace(TRUSTING.plan, real_ip_header="forwarded"), UP)
 
 @pytest.fixture(scope="module")
 def running():
-    one = Running(PLAIN)
-    yield one
-    one.stop()
-    assert one.errors == []
+    front_door = Running(PLAIN)
+    yield front_door
+    front_door.stop()
+    assert front_door.errors == []
 
 
 @pytest.fixture(autouse=True)
@@ -161,16 +168,16 @@ def get(
 
 def parse(data: bytes) -> list[tuple[int, dict[str, str]]]:
     """Status and fields of every response, by its Content-Length."""
-    found = []
+    responses = []
     while data:
         head, _, data = data.partition(b"\r\n\r\n")
         line, *lines = head.decode().split("\r\n")
         fields = {
-            name.lower(): value for name, _, value in (each.partition(": ") for each in lines)
+            name.lower(): value for name, _, value in (line.partition(": ") for line in lines)
         }
-        found.append((int(line.split()[1]), fields))
+        responses.append((int(line.split()[1]), fields))
         data = data[int(fields["content-length"]) :]
-    return found
+    return responses
 
 
 def test_the_url_of_a_wildcard_keeps_the_name(door):
@@ -186,15 +193,18 @@ def test_the_url_of_a_wildcard_keeps_the_name(door):
         urls={"eu": "http://*.example.net"},
     )
     services = {apps.name: apps, near.name: near}
-    known = replace(PLAIN.plan, services=services, aliases={name: name for name in services})
-    door.swap(World(known, UP))
+    new_plan = replace(PLAIN.plan, services=services, aliases={name: name for name in services})
+    door.swap(World(new_plan, UP))
     names = ["shop.apps.example.com", "a.b.apps.example.com", "SHOP.apps.example.com"] * 2
-    asked = [get("/x", names[0]), *(get("/x", name, "Accept: */*") for name in names[1:4])]
-    asked += [get("/x", name) for name in names]
-    found = [one["location"] for _, one in parse(b"".join(door.exchange(each) for each in asked))]
+    requests = [get("/x", names[0]), *(get("/x", name, "Accept: */*") for name in names[1:4])]
+    requests += [get("/x", name) for name in names]
+    locations = [
+        fields["location"]
+        for _, fields in parse(b"".join(door.exchange(request) for request in requests))
+    ]
     wanted = ["shop", "a.b", "shop", "shop", "shop", "a.b", "shop", "shop", "a.b", "shop"]
-    assert [one.removeprefix("https://").rsplit(".", 3)[0] for one in found] == wanted
-    assert {one.rsplit(".", 3)[1] for one in found} == {"eu", "us"}
+    assert [location.removeprefix("https://").rsplit(".", 3)[0] for location in locations] == wanted
+    assert {location.rsplit(".", 3)[1] for location in locations} == {"eu", "us"}
     with door.connect() as sock:
         for name in ("one", "two"):
             sock.sendall(get("/", f"{name}.apps.example.com"))
@@ -211,7 +221,7 @@ def test_the_url_of_a_wildcard_keeps_the_name(door):
     ("method", "status"), [("GET", 302), ("HEAD", 302), ("POST", 307), ("DELETE", 307)]
 )
 def test_curl(door, method, status):
-    how = ["-I"] if method == "HEAD" else ["-X", method]
+    method_options = ["-I"] if method == "HEAD" else ["-X", method]
     body = ["-d", "a=1"] if method == "POST" else []
     host, port = door.address
     ran = subprocess.run(
@@ -222,7 +232,7 @@ def test_curl(door, method, status):
             "/dev/null",
             "-D",
             "-",
-            *how,
+            *method_options,
             *body,
             "--resolve",
             f"www.example.com:{port}:{host}",
@@ -273,9 +283,9 @@ def test_curl_follows_the_redirect(door):
 
 def test_keep_alive_and_pipelining_in_order(door):
     targets = [f"/{i}" for i in range(300)]
-    found = parse(door.exchange(b"".join(map(get, targets))))
-    assert [fields["location"] for _, fields in found] == [
-        f"http://eu.example.net:8101{each}" for each in targets
+    responses = parse(door.exchange(b"".join(map(get, targets))))
+    assert [fields["location"] for _, fields in responses] == [
+        f"http://eu.example.net:8101{target}" for target in targets
     ]
 
 
@@ -293,15 +303,15 @@ def test_the_hot_path_answers_like_the_parser(door):
             together.append(sock.recv(65536))
     alone = [door.exchange(request) for request in requests]
     undated = re.compile(rb"Date: [^\r]*")
-    assert [undated.sub(b"", each) for each in together] == [
-        undated.sub(b"", each) for each in alone
+    assert [undated.sub(b"", response) for response in together] == [
+        undated.sub(b"", response) for response in alone
     ]
 
 
 def test_empty_lines_before_a_request_are_ignored(door):
     """RFC 9112 §2.2: some clients send one after a body."""
-    found = parse(door.exchange(b"\r\n" + get("/1") + b"\r\n\r\n" + get("/2") + b"\r\n"))
-    assert [fields["location"][-2:] for _, fields in found] == ["/1", "/2"]
+    responses = parse(door.exchange(b"\r\n" + get("/1") + b"\r\n\r\n" + get("/2") + b"\r\n"))
+    assert [fields["location"][-2:] for _, fields in responses] == ["/1", "/2"]
     with door.connect() as sock:
         for target in ("/1", "/2"):
             sock.sendall(b"\r\n")
@@ -343,8 +353,8 @@ def test_all_down_still_redirects(door):
 
 
 def test_redirects_rotate_on_one_connection(door):
-    found = parse(door.exchange(get("/", "turns.example.com") * 10))
-    assert [fields["x-gslb-region"] for _, fields in found].count("us") == 5
+    responses = parse(door.exchange(get("/", "turns.example.com") * 10))
+    assert [fields["x-gslb-region"] for _, fields in responses].count("us") == 5
     with door.connect() as sock:
         seen = []
         for _ in range(10):
@@ -372,8 +382,8 @@ def test_redirects_rotate_on_one_connection(door):
 )
 def test_the_client_behind_proxies(door, world, fields, region):
     door.swap(world)
-    found = parse(door.exchange(get("/", "www.example.com", *fields) * 2))
-    assert [each["x-gslb-region"] for _, each in found] == [region] * 2
+    responses = parse(door.exchange(get("/", "www.example.com", *fields) * 2))
+    assert [fields["x-gslb-region"] for _, fields in responses] == [region] * 2
 
 
 def test_one_connection_many_clients(door):
@@ -521,10 +531,10 @@ def test_a_body_is_not_read_and_does_not_reset_the_response(door, fields):
         if "3000000" in fields[0]
         else b"2dc6c0\r\n" + b"x" * 3_000_000 + b"\r\n0\r\n\r\n"
     )
-    ((status, found),) = parse(
+    ((status, response_fields),) = parse(
         door.exchange(get("/", "www.example.com", *fields, method="POST") + body, end=False)
     )
-    assert (status, found["connection"]) == (307, "close")
+    assert (status, response_fields["connection"]) == (307, "close")
 
 
 def test_expect_100_continue_is_answered_at_once(door):
@@ -547,15 +557,15 @@ def test_connection_close(door, request_head):
 def test_slow_heads_get_408_and_idle_connections_end(monkeypatch):
     monkeypatch.setattr(redirect_server, "SWEEP_INTERVAL_S", 0.01)
     now = [0.0]
-    one = Running(PLAIN, lambda: now[0])
+    front_door = Running(PLAIN, lambda: now[0])
 
     def after_a_long_time(data: bytes) -> bytes:
         """Our side stays open: the front door doesn't wait for it for ever."""
-        with one.connect() as sock:
+        with front_door.connect() as sock:
             sock.sendall(data)
-            while not one.call(lambda: one.door.active):
+            while not front_door.call(lambda: front_door.door.active):
                 time.sleep(0.005)
-            while one.call(lambda: one.door.active):  # by now it has read the data
+            while front_door.call(lambda: front_door.door.active):  # by now it has read the data
                 now[0] += 100
                 time.sleep(0.005)
             return b"".join(iter(lambda: sock.recv(65536), b""))
@@ -571,8 +581,8 @@ def test_slow_heads_get_408_and_idle_connections_end(monkeypatch):
             == 307
         )
     finally:
-        one.stop()
-    assert one.errors == []
+        front_door.stop()
+    assert front_door.errors == []
 
 
 def test_a_slow_client_is_paused(door):
@@ -581,14 +591,19 @@ def test_a_slow_client_is_paused(door):
     stream = request * 100
     with door.connect() as sock:
         sock.settimeout(0.1)
-        sent, paused = 0, []
+        sent = 0
+        paused = []
         while not paused:
             with contextlib.suppress(TimeoutError):
                 while sent < 60_000_000:
                     # it may take a part: the next goes on from there
                     sent += sock.send(stream[sent % len(stream) :])
             assert sent < 60_000_000
-            paused = door.call(lambda: [one for one in door.door.connections if one.write_paused])
+            paused = door.call(
+                lambda: [
+                    connection for connection in door.door.connections if connection.write_paused
+                ]
+            )
         [connection] = paused
         assert door.call(lambda: len(connection._buffer)) < 1_000_000
         assert door.call(connection.transport.get_write_buffer_size) < 1_000_000
@@ -600,7 +615,8 @@ def test_a_slow_client_is_paused(door):
 
 def test_a_client_that_pipelines_leaves_their_turns_to_others(door):
     """It is not read from until its requests are answered, a few in each turn of the event loop."""
-    in_turns, reading = [0], []
+    in_turns = [0]
+    reading = []
 
     class Transport(asyncio.Transport):
         def set_protocol(self, protocol):
@@ -638,27 +654,34 @@ def test_a_client_that_pipelines_leaves_their_turns_to_others(door):
 
 
 def test_drain_closes_idle_connections_and_finishes_others():
-    one = Running(PLAIN)
+    front_door = Running(PLAIN)
     try:
-        with one.connect() as idle, one.connect() as busy:
+        with front_door.connect() as idle, front_door.connect() as busy:
             idle.sendall(get())
             assert b" 302 " in idle.recv(65536)
             busy.sendall(get()[:10])
-            while one.call(lambda: sum(bool(each._buffer) for each in one.door.connections)) != 1:
+            while (
+                front_door.call(
+                    lambda: sum(
+                        bool(connection._buffer) for connection in front_door.door.connections
+                    )
+                )
+                != 1
+            ):
                 time.sleep(0.005)
-            one.call(one.door.drain)
+            front_door.call(front_door.door.drain)
             assert idle.recv(65536) == b""
             busy.sendall(get()[10:])
             assert b"Connection: close" in busy.recv(65536)
         assert (
-            json.loads(one.exchange(get("/.well-known/gslb", "x")).partition(b"\r\n\r\n")[2])[
-                "state"
-            ]
+            json.loads(
+                front_door.exchange(get("/.well-known/gslb", "x")).partition(b"\r\n\r\n")[2]
+            )["state"]
             == "draining"
         )
     finally:
-        one.stop()
-    assert one.errors == []
+        front_door.stop()
+    assert front_door.errors == []
 
 
 def test_a_new_client_gets_in_and_the_longest_idle_connection_closes(door):
@@ -841,11 +864,11 @@ def test_sessions_follow_a_region_to_its_new_name(door):
     both_up = dict.fromkeys(regions, RegionStatus(State.UP))
     door.swap(World(replace(SESSIONS, regions=regions), Status(1, both_up)))
     sessions = [Session(bytes([number]) * 9, "ohio", b"t" * 6, NOW) for number in range(8)]
-    assert {sent_to(door, session_of(one)) for one in sessions} == {"us"}
+    assert {sent_to(door, session_of(session)) for session in sessions} == {"us"}
 
 
 def test_sessions_and_others_on_one_connection(door):
     door.swap(World(SESSIONS, UP))
     requests = [get("/", "www.example.com", *fields) for fields in [(), (session_of(THERE),)] * 3]
-    found = parse(door.exchange(b"".join(requests)))
-    assert [fields["x-gslb-region"] for _, fields in found] == ["eu", "us"] * 3
+    responses = parse(door.exchange(b"".join(requests)))
+    assert [fields["x-gslb-region"] for _, fields in responses] == ["eu", "us"] * 3

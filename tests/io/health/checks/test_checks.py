@@ -57,9 +57,9 @@ def redis():
     ],
 )
 async def test_a_redis_is_asked(redis, check, ok, reason):
-    found = await verdict(check, redis.port, timeout_s=0.4 if "no answer" in reason else 60.0)
-    assert found[0] is ok
-    assert reason in found[1]
+    result = await verdict(check, redis.port, timeout_s=0.4 if "no answer" in reason else 60.0)
+    assert result[0] is ok
+    assert reason in result[1]
 
 
 async def test_a_server_may_speak_first_and_slowly():
@@ -91,7 +91,7 @@ def test_escapes(text, meant):
 
 
 @pytest.mark.parametrize("text", [r"\q", r"\x1", "\\", r"\xzz", "x" * 2000])
-def test_what_means_nothing_is_told(text):
+def test_what_means_nothing_is_reported(text):
     for word in ("send", "expect"):
         with pytest.raises(ValueError, match=word):
             TcpCheck(**{word: text})
@@ -102,10 +102,10 @@ def test_what_means_nothing_is_told(text):
 
 @pytest.fixture
 def names():
-    with DnsServer() as found:
-        found.records["www.example.com", "A"] = 60, ["192.0.2.1", "192.0.2.2"]
-        found.records["_http._tcp.example.com", "SRV"] = 60, ["1 2 3 A.example.com."]
-        yield found
+    with DnsServer() as server:
+        server.records["www.example.com", "A"] = 60, ["192.0.2.1", "192.0.2.2"]
+        server.records["_http._tcp.example.com", "SRV"] = 60, ["1 2 3 A.example.com."]
+        yield server
 
 
 @pytest.mark.parametrize(
@@ -119,9 +119,9 @@ def names():
     ],
 )
 async def test_a_resolver_is_asked(names, check, ok, reason):
-    found = await verdict(check, names.port)
-    assert found[0] is ok
-    assert reason in found[1]
+    result = await verdict(check, names.port)
+    assert result[0] is ok
+    assert reason in result[1]
     assert names.queries[0][2] == "tcp"
 
 
@@ -182,14 +182,14 @@ async def secure(authority):
 async def test_a_certificate_is_looked_at(secure, authority, names, days, check, ok, reason):
     port = await secure(*names, days=days)
     keys = TlsSecrets({}, {"here": authority.file.read_bytes()})
-    found = await verdict(check, port, "https", keys=keys, tls=ServerTls(ca="here"))
-    assert found[0] is ok, found
-    assert reason in found[1]
+    result = await verdict(check, port, "https", keys=keys, tls=ServerTls(ca="here"))
+    assert result[0] is ok, result
+    assert reason in result[1]
 
 
 async def test_the_system_s_authorities_do_not_know_ours(secure):
-    found = await verdict(TlsCheck(), await secure("127.0.0.1"))
-    assert found == (
+    result = await verdict(TlsCheck(), await secure("127.0.0.1"))
+    assert result == (
         False,
         "TLS failed: its certificate is signed by an unknown CA: add that CA to `ca`",
     )
@@ -221,7 +221,8 @@ def grpc_health(authority):
     servicer.set("", health_pb2.HealthCheckResponse.SERVING)
     servicer.set("shop.Cart", health_pb2.HealthCheckResponse.NOT_SERVING)
     issued = authority.issue("127.0.0.1", "localhost")
-    key, certificate = Path(issued.key).read_bytes(), Path(issued.certificate).read_bytes()
+    key = Path(issued.key).read_bytes()
+    certificate = Path(issued.certificate).read_bytes()
     server, bare = (grpc.server(ThreadPoolExecutor(2)) for _ in range(2))
     health_pb2_grpc.add_HealthServicer_to_server(servicer, server)
     ports = {
@@ -250,9 +251,9 @@ def grpc_health(authority):
     ],
 )
 async def test_a_grpc_server_says_how_it_is(grpc_health, which, check, ok, reason):
-    found = await verdict(check, grpc_health[which])
-    assert found[0] is ok, found
-    assert reason in found[1]
+    result = await verdict(check, grpc_health[which])
+    assert result[0] is ok, result
+    assert reason in result[1]
 
 
 async def test_a_grpc_server_over_tls_is_asked_for_http_2(grpc_health, authority):
@@ -290,24 +291,24 @@ def script(tmp_path, text):
 )
 async def test_a_program_says_how_it_is(tmp_path, monkeypatch, text, ok, reason):
     monkeypatch.setenv("GSLB_SECRET", "not for checks")
-    found = await verdict(script(tmp_path, text), 1234)
-    assert found[0] is ok, found
-    assert reason in found[1]
+    result = await verdict(script(tmp_path, text), 1234)
+    assert result[0] is ok, result
+    assert reason in result[1]
 
 
 async def test_a_program_that_is_not_there_fails():
-    found = await verdict(ExecCheck(("/nowhere/check",)), 1234)
-    assert found == (False, "can't be run: No such file or directory")
+    result = await verdict(ExecCheck(("/nowhere/check",)), 1234)
+    assert result == (False, "can't be run: No such file or directory")
 
 
 async def test_a_program_that_takes_too_long_is_ended_with_all_that_it_started(tmp_path):
-    found = await verdict(script(tmp_path, "sleep 61.25 & sleep 61.25"), 1234, timeout_s=0.3)
-    assert found == (False, "no answer within 0.3 s")
+    result = await verdict(script(tmp_path, "sleep 61.25 & sleep 61.25"), 1234, timeout_s=0.3)
+    assert result == (False, "no answer within 0.3 s")
 
     def left():
-        for one in Path("/proc").glob("[0-9]*"):
+        for process in Path("/proc").glob("[0-9]*"):
             with contextlib.suppress(OSError):  # it has ended meanwhile
-                if b"61.25" in (one / "cmdline").read_bytes():
+                if b"61.25" in (process / "cmdline").read_bytes():
                     return True
         return False
 

@@ -52,11 +52,11 @@ class Backend:
 
 @asynccontextmanager
 async def backend(reply: bytes | None = OK):
-    one = Backend(reply)
-    server = await asyncio.start_server(one.serve, "127.0.0.1", 0)
-    one.url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+    http_backend = Backend(reply)
+    server = await asyncio.start_server(http_backend.serve, "127.0.0.1", 0)
+    http_backend.url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
     try:
-        yield one
+        yield http_backend
     finally:
         server.close()
 
@@ -120,8 +120,8 @@ async def first_result(reply: bytes | None, check=None) -> tuple:
     ],
 )
 async def test_one_probe(reply, check, ok, reason):
-    key, found, reported, rtt_s, body, now = await first_result(reply, check)
-    assert (key, found) == ("a", ok), reported
+    key, passed, reported, rtt_s, body, now = await first_result(reply, check)
+    assert (key, passed) == ("a", ok), reported
     assert reason in reported
     assert 0 <= rtt_s < 1
     assert now <= now_s()
@@ -137,7 +137,7 @@ class Odd(HttpCheck):
         return HttpCheck.evaluate(self, reply)
 
 
-async def test_a_reply_that_a_check_cannot_judge_is_a_failure_and_the_next_one_counts():
+async def test_a_reply_that_a_check_cannot_evaluate_is_a_failure_and_the_next_one_counts():
     odd = OK.replace(b"ready", b"[[[[[")
     async with backend(odd) as server, running({"a": target(server.url, Odd())}) as (_, results):
         await until(lambda: len(results) > 1)
@@ -224,21 +224,21 @@ async def test_one_probe_for_all_that_ask_the_same():
 
 
 async def test_new_targets_leave_the_others_alone():
-    async with backend() as one, backend() as two:
-        stays = target(one.url, interval_s=60)
+    async with backend() as first, backend() as second:
+        stays = target(first.url, interval_s=60)
         async with running({"a": stays}) as (runner, results):
             await until(lambda: results)
-            runner.set_targets({"a": stays, "b": target(two.url, interval_s=60)})
+            runner.set_targets({"a": stays, "b": target(second.url, interval_s=60)})
             await until(lambda: len(results) == 2)
             runner.set_targets({"a": stays, "a2": stays})
             runner.set_targets({"a": stays})
             await asyncio.sleep(0.05)
-        assert (one.connections, two.connections) == (1, 1)
+        assert (first.connections, second.connections) == (1, 1)
 
 
 async def test_a_new_target_gets_the_last_result_of_an_equal_one_at_once():
-    async with backend() as one:
-        stays = target(one.url, interval_s=60)
+    async with backend() as server:
+        stays = target(server.url, interval_s=60)
         async with running({"a": stays}) as (runner, results):
             await until(lambda: results)
             runner.set_targets({"a": stays, "b": stays})
@@ -271,7 +271,7 @@ async def test_never_two_probes_of_one_target_at_once():
         assert server.most_open == 1
 
 
-async def test_probes_under_way_are_bounded():
+async def test_probes_under_way_are_limited():
     async with backend(None) as server:
         targets = {
             i: target(server.url, HttpCheck(path=f"/{i}"), timeout_s=0.05) for i in range(20)
@@ -286,7 +286,8 @@ async def test_7_the_traffic_is_the_same_at_no_and_at_all_failures():
     async with backend() as gone:
         refusing = gone.url
     async with backend() as good, backend(None) as frozen:
-        urls, interval_s = {"good": good.url, "frozen": frozen.url, "refusing": refusing}, 0.2
+        urls = {"good": good.url, "frozen": frozen.url, "refusing": refusing}
+        interval_s = 0.2
         targets = {
             name: target(url, interval_s=interval_s, timeout_s=interval_s / 2)
             for name, url in urls.items()
@@ -303,7 +304,7 @@ def test_a_stall_of_our_own_is_not_a_targets_failure(loop, ok):
     """The answer arrived in time, while this process stood still: it counts. What never came is still a failure."""
 
     async def stalling(server, url):
-        found = []
+        outcomes = []
         for count in range(3):
             server.silent.set()
             async with running({"a": target(url)}) as (_, results):
@@ -312,13 +313,13 @@ def test_a_stall_of_our_own_is_not_a_targets_failure(loop, ok):
                     server.silent.clear()  # it answers in its thread, at once
                 time.sleep(0.4)  # past the time limit: that is the point
                 await until(lambda results=results: results)
-            found.append(results[0][1:3])
-        return found
+            outcomes.append(results[0][1:3])
+        return outcomes
 
     port = free_port()
     with faulty_servers(port) as (server,), asyncio.Runner(loop_factory=loop) as runner:
-        found = runner.run(stalling(server, f"http://127.0.0.1:{port}"))
-    assert found == [(ok, "status 200" if ok else "no answer within 0.2 s")] * 3
+        results = runner.run(stalling(server, f"http://127.0.0.1:{port}"))
+    assert results == [(ok, "status 200" if ok else "no answer within 0.2 s")] * 3
 
 
 def test_too_many_targets_are_refused(monkeypatch):
@@ -351,8 +352,8 @@ async def test_probes_of_a_region_that_has_failed_do_not_overlap():
 
 async def test_own_addresses_are_probed_in_turn_and_the_name_is_not_resolved():
     """One address refuses, one swallows packets: only probes that begin with the last one fail."""
-    async with backend() as one:
-        port = int(one.url.rpartition(":")[2])
+    async with backend() as server:
+        port = int(server.url.rpartition(":")[2])
         silent = await asyncio.start_server(Backend(None).serve, "127.0.0.3", port)
         addresses = "127.0.0.2", "127.0.0.1", "127.0.0.3"
         region = replace(target(f"http://no.such.name.invalid:{port}"), addresses=addresses)
@@ -361,7 +362,7 @@ async def test_own_addresses_are_probed_in_turn_and_the_name_is_not_resolved():
         silent.close()
         assert [ok for _, ok, *_ in results[:6]] == [True, True, False] * 2
         assert results[2][2] == "127.0.0.3: no answer within 0.2 s"
-        assert f"Host: no.such.name.invalid:{port}".encode() in one.heads[0]
+        assert f"Host: no.such.name.invalid:{port}".encode() in server.heads[0]
 
 
 @pytest.mark.parametrize(
@@ -381,7 +382,7 @@ async def test_a_failure_names_the_address_if_there_are_several(check, reason):
         assert results[0][1:3] == (False, f"{addresses[0]}: {reason}")
 
 
-async def test_the_rate_of_probes_is_bounded():
+async def test_the_rate_of_probes_is_limited():
     """However many targets there are, and however many of them are in doubt."""
     async with backend() as server:
         many = {

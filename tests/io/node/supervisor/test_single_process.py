@@ -79,8 +79,8 @@ def reported_tasks(control):
     [problems] = (
         component for component in control.components.all if isinstance(component, ProblemList)
     )
-    found = problems.update(time.monotonic())
-    return {problem.component for problem in found if problem.rule == "task_failed"}
+    current = problems.update(time.monotonic())
+    return {problem.component for problem in current if problem.rule == "task_failed"}
 
 
 async def test_the_events_and_failures_of_two_nodes_stay_apart(box):

@@ -69,7 +69,8 @@ def forked(function):
 @contextlib.contextmanager
 def supervisor(more, control, worker):
     """Runs a supervisor with `more` code; gives the process, whose `stdout` are the lines that the workers write."""
-    (out, to_out), (err, to_err) = os.pipe(), os.pipe()
+    (out, to_out) = os.pipe()
+    (err, to_err) = os.pipe()
 
     def run():
         os.dup2(to_out, 1)
@@ -89,7 +90,7 @@ def supervisor(more, control, worker):
 
 
 @pytest.mark.parametrize(("worker", "code"), [("idle", 0), ("fails", 3)])
-def test_a_child_without_a_handler_yet_stops_well_and_one_that_fails_does_not(worker, code):
+def test_a_child_without_a_handler_yet_stops_cleanly_and_one_that_fails_does_not(worker, code):
     with supervisor("", "idle", worker) as process:
         for _ in range(2):
             assert process.stdout.readline() == b"begun\n"

@@ -1,4 +1,4 @@
-"""Dynamic updates on their way through a worker: bounds, a lost control, and clients that are half gone."""
+"""How a worker relays dynamic updates: limits, an unreachable control, and half-closed clients."""
 
 import asyncio
 import dataclasses
@@ -51,9 +51,9 @@ IDS = itertools.count()  # random ones would sometimes make two messages equal
 @pytest.fixture(autouse=True)
 def clock(monkeypatch):
     """The relay's limits don't depend on how fast the test runs."""
-    made = SimpleNamespace(now=1000.0)
-    monkeypatch.setattr(update_relay, "time", SimpleNamespace(monotonic=lambda: made.now))
-    return made
+    fake_clock = SimpleNamespace(now=1000.0)
+    monkeypatch.setattr(update_relay, "time", SimpleNamespace(monotonic=lambda: fake_clock.now))
+    return fake_clock
 
 
 def signed(value="x", keyring=KEYRING):
@@ -71,12 +71,10 @@ class Worker:
         self.plan = Plan(
             "test", 1, {}, {}, {ZONE.origin: dataclasses.replace(ZONE, updates=(KEY, other))}
         )
-        self.counters, self.sent, self.replies, self.linked = (
-            local_counters(self.plan),
-            [],
-            [],
-            linked,
-        )
+        self.counters = local_counters(self.plan)
+        self.sent = []
+        self.replies = []
+        self.linked = linked
         self.responder = Responder(World(self.plan, Status()), Locator(None, {}), self.counters)
         self.relay = UpdateRelay(self.responder, self.plan, self._send, lambda: int(time.time()))
 
@@ -95,9 +93,10 @@ class Worker:
         self.relay.answered(DnsUpdateAnswer(update.mac, update.is_forwarded, result))
 
     def _count(self, names, metric, label):
-        index, cells = self.counters.index, self.counters.cells
-        found = {name: cells[index(metric, **{label: name})] for name in names}
-        return {name: count for name, count in found.items() if count}
+        index = self.counters.index
+        cells = self.counters.cells
+        counts = {name: cells[index(metric, **{label: name})] for name in names}
+        return {name: count for name, count in counts.items() if count}
 
     def counted(self):
         """How many answers had each RCODE."""
@@ -110,10 +109,11 @@ class Worker:
 
 def test_strangers_reach_control_with_nothing(caplog):
     """And their flood has few lines in the log, which don't hide those with a valid signature."""
-    worker, wrong = Worker(), {dns.name.from_text("k"): dns.tsig.Key("k", b"wrong")}
+    worker = Worker()
+    wrong_keyring = {dns.name.from_text("k"): dns.tsig.Key("k", b"wrong")}
     for _ in range(100):
         worker.forward()
-        worker.forward(signed(keyring=wrong))
+        worker.forward(signed(keyring=wrong_keyring))
     assert (worker.sent, len(worker.replies)) == ([], 200)
     assert worker.counted() == {"REFUSED": 100, "NOTAUTH": 100}
     assert worker.results() == {"REFUSED": 100, "BADSIG": 100}
@@ -121,7 +121,7 @@ def test_strangers_reach_control_with_nothing(caplog):
     worker.forward(wire)
     worker.forward(wire, "192.0.2.2")
     assert len(caplog.records) == update_relay.LOG_LINES.burst + 1
-    assert [one.reason for one in (caplog.records[0], caplog.records[-1])] == [
+    assert [record.reason for record in (caplog.records[0], caplog.records[-1])] == [
         "it is not signed",
         "a replay",
     ]
@@ -139,7 +139,8 @@ def test_a_key_has_its_own_limit(monkeypatch):
 
 def test_control_gets_a_message_once():
     """Whoever has recorded one could else send it as often as he likes."""
-    worker, wire = Worker(), signed()
+    worker = Worker()
+    wire = signed()
     for _ in range(update_relay.REPLIES_MAX + 100):
         worker.forward(wire)
     worker.forward(wire, "192.0.2.2")
@@ -150,18 +151,19 @@ def test_control_gets_a_message_once():
     worker.forward(wire)
     assert (len(worker.sent), worker.results()["NOERROR"]) == (1, update_relay.REPLIES_MAX + 1)
     worker.forward(b"xx" + wire[2:], "192.0.2.53")  # as another edge forwards it
-    assert [one.is_forwarded for one in worker.sent] == [False, True]
+    assert [message.is_forwarded for message in worker.sent] == [False, True]
 
 
 def test_an_update_without_an_answer_is_sent_again_later(monkeypatch):
-    worker, wire = Worker(), signed()
+    worker = Worker()
+    wire = signed()
     worker.forward(wire)
     monkeypatch.setattr(update_relay, "WAITING_S", -1.0)
     worker.forward(wire)
     assert len(worker.sent) == 2
 
 
-def test_known_updates_have_a_bound(monkeypatch):
+def test_known_updates_have_a_limit(monkeypatch):
     monkeypatch.setattr(update_relay, "KNOWN_MAX", 5)
     worker = Worker()
     for _ in range(20):
@@ -180,7 +182,8 @@ def test_a_key_may_send_a_wave_of_1000_updates_at_once():
 
 
 def test_an_update_with_which_control_died_is_not_given_to_the_next_one():
-    worker, wires = Worker(), [signed(), signed()]
+    worker = Worker()
+    wires = [signed(), signed()]
     for wire in wires:
         worker.forward(wire)
     worker.answer(0)
@@ -195,7 +198,8 @@ def test_an_update_with_which_control_died_is_not_given_to_the_next_one():
 
 
 def test_without_control_clients_get_servfail():
-    worker, wire = Worker(linked=False), signed()
+    worker = Worker(linked=False)
+    wire = signed()
     worker.forward(wire)
     assert worker.counted() == {"SERVFAIL": 1}
     assert dns.message.from_wire(worker.replies[0], keyring=False).rcode() == 2
@@ -235,7 +239,8 @@ def large(records, value_bytes, keyring=KEYRING):
     ],
 )
 def test_the_signature_is_checked_before_the_size(records, secret, result):
-    worker, keyring = Worker(), {dns.name.from_text("k"): dns.tsig.Key("k", secret)}
+    worker = Worker()
+    keyring = {dns.name.from_text("k"): dns.tsig.Key("k", secret)}
     update = large(records, 4, keyring)
     worker.forward(update.to_wire())
     assert (len(worker.sent), worker.results()) == (0 if result else 1, result)
@@ -308,7 +313,8 @@ def tasks():
 
 
 async def test_a_tcp_client_that_has_closed_its_side_gets_the_answer(tasks):
-    loop, sock = asyncio.get_running_loop(), socket.create_server(("127.0.0.1", 0))
+    loop = asyncio.get_running_loop()
+    sock = socket.create_server(("127.0.0.1", 0))
     sock.setblocking(False)
     port = sock.getsockname()[1]
     server = TcpServer(
@@ -361,9 +367,12 @@ async def test_the_idle_timeout_spares_a_waiting_update_for_a_limited_time(
 
 async def test_other_clients_have_their_turn_between_the_queries_of_one():
     """A client may pipeline as much as it likes, of what costs most."""
-    loop, sock = asyncio.get_running_loop(), socket.create_server(("127.0.0.1", 0))
+    loop = asyncio.get_running_loop()
+    sock = socket.create_server(("127.0.0.1", 0))
     sock.setblocking(False)
-    turn, turns, wire = 0, Counter(), bytes(1000)
+    turn = 0
+    turns = Counter()
+    wire = bytes(1000)
     port = sock.getsockname()[1]
     server = TcpServer(
         sock,
@@ -436,10 +445,8 @@ def test_other_sockets_have_their_turn_between_long_updates_over_udp(udp):
 
 def test_a_flood_of_long_updates_over_udp_is_refused_unread(caplog):
     """Short ones and those over TCP still reach control."""
-    worker, forged = (
-        Worker(),
-        large(20, 250, {dns.name.from_text("k"): dns.tsig.Key("k", b"wrong")}).to_wire(),
-    )
+    worker = Worker()
+    forged = large(20, 250, {dns.name.from_text("k"): dns.tsig.Key("k", b"wrong")}).to_wire()
     for _ in range(60):
         worker.forward(forged)
     assert worker.results() == {"BADSIG": 50, "REFUSED": 10}

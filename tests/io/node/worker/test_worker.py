@@ -25,7 +25,10 @@ class Plane(DataPlane):
     active = 0
 
     def __init__(self, *_):
-        self.worlds, self.drained, self.closed, self.refuse = [], False, False, ""
+        self.worlds = []
+        self.drained = False
+        self.closed = False
+        self.refuse = ""
 
     async def swap(self, world, _secret):
         if world.plan.cluster == self.refuse:
@@ -63,33 +66,40 @@ async def pair(monkeypatch):
     """A worker, its control's end of the link, and what each was told."""
     monkeypatch.setattr(dns_plane, "DnsPlane", Plane)
     scoreboard = Scoreboard(2, counter_cells=8, serves=[DNS])
-    asked, links = [], []
+    stop_requests = []
+    links = []
     tasks.current_tasks.set(tasks.BackgroundTasks())  # the test inherits it, as a node would
-    made = Worker(SimpleNamespace(role="edge"), 0, scoreboard.rows[1], lambda: asked.append(True))
+    worker = Worker(
+        SimpleNamespace(role="edge"), 0, scoreboard.rows[1], lambda: stop_requests.append(True)
+    )
 
     async def link():
         ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-        told = []
-        control = Link(ours, told.append, lambda: None)
+        messages = []
+        control = Link(ours, messages.append, lambda: None)
         links.append(control)
-        made.connect(theirs)
-        await seen(lambda: told)
-        return control, told
+        worker.connect(theirs)
+        await seen(lambda: messages)
+        return control, messages
 
-    await made.start()
+    await worker.start()
     yield SimpleNamespace(
-        worker=made, plane=made.plane, header=scoreboard.rows[1].header, asked=asked, link=link
+        worker=worker,
+        plane=worker.plane,
+        header=scoreboard.rows[1].header,
+        asked=stop_requests,
+        link=link,
     )
-    made.stop()
-    await made.stopped()
-    for each in links:
-        each.close()
+    worker.stop()
+    await worker.stopped()
+    for open_link in links:
+        open_link.close()
     await asyncio.sleep(0.01)
 
 
 async def test_worlds_in_order_and_never_an_older_plan(pair):
-    control, told = await pair.link()
-    assert isinstance(told[0], Hello)
+    control, messages = await pair.link()
+    assert isinstance(messages[0], Hello)
     control.send(plan(2))
     control.send(FullStatus(7, Status(1)))
     control.send(StatusChange(8, 2, stale=True))
@@ -106,11 +116,11 @@ async def test_worlds_in_order_and_never_an_older_plan(pair):
 
 
 async def test_a_gap_is_asked_for_and_changes_nothing(pair):
-    control, told = await pair.link()
+    control, messages = await pair.link()
     control.send(plan(1))
     control.send(FullStatus(1, Status(1)))
     control.send(StatusChange(3, 9))
-    await seen(lambda: WantFull(1) in told)
+    await seen(lambda: WantFull(1) in messages)
     assert pair.plane.worlds[-1].status.generation == 1
 
 
@@ -153,15 +163,15 @@ async def test_a_lost_link_is_asked_for_once_and_the_worker_serves_on(pair):
 
 
 async def test_an_overflow_asks_for_everything_anew(pair):
-    _, told = await pair.link()
+    _, messages = await pair.link()
     for number in range(worker_module.MESSAGES_MAX + 5):
         pair.worker._receive(StatusChange(number, number))
-    await seen(lambda: sum(isinstance(message, Hello) for message in told) >= 2)
-    assert sum(isinstance(message, Hello) for message in told) == 2
+    await seen(lambda: sum(isinstance(message, Hello) for message in messages) >= 2)
+    assert sum(isinstance(message, Hello) for message in messages) == 2
 
 
-async def test_a_message_that_fails_does_not_end_the_worker_and_control_hears_of_it(pair):
-    control, told = await pair.link()
+async def test_a_message_that_fails_does_not_end_the_worker_and_is_reported_to_control(pair):
+    control, messages = await pair.link()
     swap = pair.plane.swap
 
     async def broken(*_):
@@ -174,9 +184,9 @@ async def test_a_message_that_fails_does_not_end_the_worker_and_control_hears_of
     control.send(StatusChange(2, 2))
     await seen(lambda: pair.header[STATUS_NUMBER] == 2)
     reports = asyncio.create_task(pair.worker.report_failures())
-    await seen(lambda: isinstance(told[-1], FailedTasks))
+    await seen(lambda: isinstance(messages[-1], FailedTasks))
     reports.cancel()
-    assert [(one.task, one.error) for one in told[-1].tasks] == [
+    assert [(failure.task, failure.error) for failure in messages[-1].tasks] == [
         ("messages from control", "RuntimeError: a bug")
     ]
 

@@ -118,10 +118,10 @@ class Edge:
         for server in self.servers:
             server.close()
 
-    def fetch(self, serial=None, **words):
+    def fetch(self, serial=None, **options):
         """The zone, as a secondary has it after a transfer."""
         zone = dns.zone.Zone("example.com")
-        query, _ = dns.xfr.make_query(dns.zone.Zone("example.com"), keyring=KEYRING, **words)
+        query, _ = dns.xfr.make_query(dns.zone.Zone("example.com"), keyring=KEYRING, **options)
         dns.query.inbound_xfr("127.0.0.1", zone, query, port=self.port, timeout=60)
         return zone
 
@@ -173,9 +173,9 @@ async def test_a_secondary_gets_all_names_and_steered_ones_in_their_static_view(
 async def test_one_that_has_the_version_gets_the_soa_alone():
     async with Edge() as edge:
 
-        def ask(**words):
-            answer = edge.ask("IXFR", **words)
-            return sum(len(one) for one in answer.answer), answer.answer[0][0].serial
+        def ask(**options):
+            answer = edge.ask("IXFR", **options)
+            return sum(len(rrset) for rrset in answer.answer), answer.answer[0][0].serial
 
         assert await asyncio.to_thread(ask, serial=8) == (1, 8)
         assert await asyncio.to_thread(ask, serial=9) == (1, 8)
@@ -185,7 +185,7 @@ async def test_one_that_has_the_version_gets_the_soa_alone():
 
 
 @pytest.mark.parametrize(
-    ("words", "rcode"),
+    ("options", "rcode"),
     [
         ({"keyring": None}, 5),
         ({"udp": True}, 5),
@@ -200,10 +200,10 @@ async def test_one_that_has_the_version_gets_the_soa_alone():
         ),
     ],
 )
-async def test_nobody_else_gets_it(words, rcode):
+async def test_nobody_else_gets_it(options, rcode):
     async with Edge() as edge:
         try:
-            answer = await asyncio.to_thread(lambda: edge.ask("AXFR", **words))
+            answer = await asyncio.to_thread(lambda: edge.ask("AXFR", **options))
         except dns.tsig.PeerBadKey:
             assert rcode == 9
         else:
@@ -261,15 +261,20 @@ async def test_a_zone_without_its_first_view_is_not_transferred():
 
 def large(count):
     return tuple(
-        Record(f"host-{one}.example.com", "A", 60, f"10.{one >> 16}.{one >> 8 & 255}.{one & 255}")
-        for one in range(count)
+        Record(
+            f"host-{number}.example.com",
+            "A",
+            60,
+            f"10.{number >> 16}.{number >> 8 & 255}.{number & 255}",
+        )
+        for number in range(count)
     )
 
 
 def command(port, program="dig"):
     """`dig AXFR` in a process of its own."""
     secret = base64.b64encode(KEY.secret).decode()
-    words = [
+    args = [
         program,
         "@127.0.0.1",
         "-p",
@@ -279,7 +284,7 @@ def command(port, program="dig"):
         "example.com",
         "AXFR",
     ]
-    return asyncio.create_subprocess_exec(*words, "+timeout=60", stdout=subprocess.PIPE)
+    return asyncio.create_subprocess_exec(*args, "+timeout=60", stdout=subprocess.PIPE)
 
 
 @pytest.mark.needs("dig")
@@ -287,12 +292,10 @@ def command(port, program="dig"):
 async def test_a_large_zone_does_not_delay_other_clients():
     """`dig` gets each record once, and is told that the signatures are right, while the event loop turns on."""
     async with Edge(large(6_000)) as edge:
-        client, began, used, turns = (
-            await command(edge.port),
-            time.monotonic(),
-            time.thread_time(),
-            0,
-        )
+        client = await command(edge.port)
+        began = time.monotonic()
+        used = time.thread_time()
+        turns = 0
         output = asyncio.create_task(client.stdout.read())
         while not output.done():
             await asyncio.sleep(0.001)
@@ -301,9 +304,9 @@ async def test_a_large_zone_does_not_delay_other_clients():
         share = (time.thread_time() - used) / (time.monotonic() - began)
     assert share < 0.8, "it would be 1 without pauses"
     assert turns > 50, "others had their turns between the messages"
-    found = output.result().decode()
-    assert len({line for line in found.splitlines() if line.startswith("host-")}) == 6_000
-    assert "Couldn't verify" not in found and "XFR size" in found, found[-500:]
+    text = output.result().decode()
+    assert len({line for line in text.splitlines() if line.startswith("host-")}) == 6_000
+    assert "Couldn't verify" not in text and "XFR size" in text, text[-500:]
 
 
 @pytest.mark.parametrize(("load", "share"), [(0.0, 0.5), (0.4, 0.5), (0.6, 0.1), (1.0, 0.1)])
@@ -341,16 +344,16 @@ def requests(count):
         query = dns.message.make_query("example.com", "AXFR")
         query.use_tsig(KEYRING)
         wires.append(query.to_wire())
-    return b"".join(len(one).to_bytes(2, "big") + one for one in wires)
+    return b"".join(len(wire).to_bytes(2, "big") + wire for wire in wires)
 
 
 async def rcodes(reader, count):
     """How many of the first `count` messages have each RCODE."""
-    found = collections.Counter()
+    rcode_counts = collections.Counter()
     for _ in range(count):
         size = int.from_bytes(await reader.readexactly(2), "big")
-        found[(await reader.readexactly(size))[3] & 15] += 1
-    return found
+        rcode_counts[(await reader.readexactly(size))[3] & 15] += 1
+    return rcode_counts
 
 
 async def test_a_secondary_that_asks_without_end_waits_or_is_refused(caplog, monkeypatch):
@@ -362,8 +365,8 @@ async def test_a_secondary_that_asks_without_end_waits_or_is_refused(caplog, mon
         writer.write(requests(300))
         flood = asyncio.create_task(rcodes(reader, 300))
         assert (await asyncio.to_thread(edge.ask, "MX", keyring=None, udp=True)).rcode() == 0
-        found = await flood
-        assert found[0] >= zone_transfers.WAITING_MAX and found[5] > 0, found
+        rcode_counts = await flood
+        assert rcode_counts[0] >= zone_transfers.WAITING_MAX and rcode_counts[5] > 0, rcode_counts
         async with asyncio.timeout(60):
             while edge.transfers._queues:  # the last answer has just been sent
                 await asyncio.sleep(0.01)
@@ -378,14 +381,14 @@ async def test_one_that_does_not_read_is_closed_and_the_next_has_its_turn(monkey
     monkeypatch.setattr(server_module, "WRITE_BYTES_MAX", 1 << 16)
     data = " ".join(['"' + "x" * 250 + '"'] * 20)
     async with Edge(
-        [Record(f"text-{one}.example.com", "TXT", 60, data) for one in range(200)]
+        [Record(f"text-{number}.example.com", "TXT", 60, data) for number in range(200)]
     ) as edge:
         edge.servers[0]._sock.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 1 << 16)
         # 1 MB: more than all buffers
         with socket.create_connection(("127.0.0.1", edge.port)) as sock:
             sock.sendall(requests(1))
             async with asyncio.timeout(60):
-                while not any(one._blocked for one in edge.servers[0].connections):
+                while not any(connection._blocked for connection in edge.servers[0].connections):
                     await asyncio.sleep(0.01)
                 client = await command(edge.port)
                 assert await client.stdout.readuntil(b"text-7.")
@@ -397,5 +400,5 @@ async def test_one_that_does_not_read_is_closed_and_the_next_has_its_turn(monkey
 async def test_kdig_gets_it_too():
     async with Edge() as edge:
         client = await command(edge.port, "kdig")
-        found = (await client.communicate())[0].decode()
-    assert found.count("SOA") == 2 and "Received" in found, found
+        text = (await client.communicate())[0].decode()
+    assert text.count("SOA") == 2 and "Received" in text, text

@@ -18,12 +18,13 @@ from tests.support.sandbox import Sandbox, until
 
 def test_a_signal_waits_until_a_new_process_is_known():
     # a background job ignores it
-    known, before = [], signal.signal(signal.SIGINT, signal.default_int_handler)
+    started = []
+    before = signal.signal(signal.SIGINT, signal.default_int_handler)
 
     def start():
         with _deferred_signals():
             signal.raise_signal(signal.SIGINT)
-            known.append("the process")
+            started.append("the process")
 
     try:
         with pytest.raises(KeyboardInterrupt):
@@ -31,7 +32,7 @@ def test_a_signal_waits_until_a_new_process_is_known():
         assert signal.getsignal(signal.SIGINT) is signal.default_int_handler
     finally:
         signal.signal(signal.SIGINT, before)
-    assert known
+    assert started
 
 
 def test_servers_that_were_scaled_up_die_with_their_region(tmp_path):
@@ -86,7 +87,8 @@ def test_a_process_has_not_ended_while_one_of_its_threads_still_has_its_files():
 
 def test_the_node_of_a_region_starts_only_when_its_servers_listen(tmp_path, monkeypatch):
     monkeypatch.setattr("gslb.tools.demo.cluster.SERVERS_START_S", 120.0)
-    box, listening = Sandbox(tmp_path), []
+    box = Sandbox(tmp_path)
+    listening = []
     cluster = box.cluster()
 
     def launch(command, **options):

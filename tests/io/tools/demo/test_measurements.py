@@ -17,10 +17,12 @@ class Demo:
     """A cluster without processes, whose edge always gives eu-west. `state`: what its node says; None: no answer."""
 
     def __init__(self, folder, monkeypatch):
-        self.config, self.edges = load(Sandbox(folder).config, environment={}), ["edge-1"]
+        self.config = load(Sandbox(folder).config, environment={})
+        self.edges = ["edge-1"]
         names = [name for region in self.config.regions for name in (region, f"{region}-backends")]
         self.members = {name: SimpleNamespace(running=True) for name in (*names, *self.edges)}
-        self.now, self.state = 100.0, None
+        self.now = 100.0
+        self.state = None
         monkeypatch.setattr(buttons, "time", SimpleNamespace(monotonic=lambda: self.now))
         monkeypatch.setattr(buttons, "query_dns", lambda *_: ([ADDRESS], 30, 0))
         monkeypatch.setattr(buttons, "get", self.get)

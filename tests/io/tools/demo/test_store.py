@@ -29,23 +29,23 @@ def sockets_of_store(folder):
     for process in Path("/proc").glob("[0-9]*"):
         with contextlib.suppress(OSError):
             if (process / "fd/2").readlink() == folder / "store.log":
-                targets = [str(one.readlink()) for one in (process / "fd").iterdir()]
+                targets = [str(descriptor.readlink()) for descriptor in (process / "fd").iterdir()]
                 return {
-                    one.removeprefix("socket:[").removesuffix("]")
-                    for one in targets
-                    if "socket:" in one
+                    target.removeprefix("socket:[").removesuffix("]")
+                    for target in targets
+                    if "socket:" in target
                 }
     return set()
 
 
 async def check_store(store, folder):
     """It passes hints on, and has no socket but Unix sockets, which are closed to other users."""
-    one, other = (RedisStore(store.url, SIGNER, timeout_s=60) for _ in range(2))
-    hints = one.hints()
-    heard = asyncio.ensure_future(anext(hints))
-    while not heard.done():  # a hint before the subscription is lost
-        await other.hint()
-    await heard
+    first, second = (RedisStore(store.url, SIGNER, timeout_s=60) for _ in range(2))
+    hints = first.hints()
+    next_hint = asyncio.ensure_future(anext(hints))
+    while not next_hint.done():  # a hint before the subscription is lost
+        await second.hint()
+    await next_hint
     # The connections are still open, so the store's descriptors don't change now.
     tables = [Path("/proc/net", name) for name in ("tcp", "tcp6", "udp", "udp6")]
     network = {
@@ -57,8 +57,8 @@ async def check_store(store, folder):
     assert (sockets := sockets_of_store(folder)) and sockets.isdisjoint(network)
     assert stat.S_IMODE((folder / "store.sock").stat().st_mode) & 0o077 == 0
     await hints.aclose()
-    await one.close()
-    await other.close()
+    await first.close()
+    await second.close()
 
 
 @pytest.mark.parametrize("name", ["a b?#%41", "long" * 40], ids=["odd name", "long name"])
@@ -103,7 +103,7 @@ def test_only_folders_that_a_killed_demo_has_left_are_removed(tmp_path, monkeypa
     (tmp_path / "gslb-demo-link").symlink_to("elsewhere")
     with private_folder() as running, private_folder():
         assert (running / "demo.pid").read_text() == f"{os.getpid()}\n"
-    left = {one.name for one in tmp_path.iterdir()}
+    left = {path.name for path in tmp_path.iterdir()}
     assert left == {"gslb-demo-starting", "gslb-demo-notes", "gslb-demo-link", "elsewhere"}
     assert (tmp_path / "elsewhere/demo.pid").exists()
 

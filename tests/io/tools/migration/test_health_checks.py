@@ -1,4 +1,7 @@
-"""The checks that `gslb import` writes, sent by an edge's monitors to real servers: they judge as Route 53 does."""
+"""The health checks that `gslb import` writes give the same results as those of Route 53.
+
+An edge's monitors send them to real servers.
+"""
 
 import asyncio
 import contextlib
@@ -13,7 +16,9 @@ from gslb.health.probing.prober import Prober
 from tests.support.certificates import Authority
 from tests.support.route53_exports import WWW, ZONE, Imported, health_check, record, run_import
 
-PRIMARY, STANDBY, MONITOR = "127.0.0.2", "127.0.0.3", "127.0.0.4"
+PRIMARY = "127.0.0.2"
+STANDBY = "127.0.0.3"
+MONITOR = "127.0.0.4"
 
 
 @contextlib.asynccontextmanager
@@ -60,10 +65,8 @@ async def primary_is_up(folder, check):
 
 
 def self_signed(folder):
-    issued, context = (
-        Authority(folder).issue("other.example.net", days=-1),
-        ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER),
-    )
+    issued = Authority(folder).issue("other.example.net", days=-1)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(issued.certificate, issued.key)
     return context
 
@@ -111,12 +114,12 @@ async def test_the_check_of_a_service_in_shared_regions_has_the_same_options(tmp
         }
         places = ["eu-west-1", "us-east-1"] * 2
         records = [
-            record(servers[one], one, check=one, Region=at)
-            for one, at in zip(servers, places, strict=True)
+            record(servers[name], name, check=name, Region=at)
+            for name, at in zip(servers, places, strict=True)
         ]
         checks = [
-            health_check(one, Type="HTTPS", Port=port, FullyQualifiedDomainName=WWW)
-            for one in servers
+            health_check(name, Type="HTTPS", Port=port, FullyQualifiedDomainName=WWW)
+            for name in servers
         ]
         assert run_import(tmp_path, records, checks).exit_code == 0
         main = tmp_path / "regions/gslb.yaml"

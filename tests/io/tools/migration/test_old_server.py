@@ -17,11 +17,12 @@ from gslb.tools.migration.dns_answers import DnsAnswer, Question
 from gslb.tools.migration.old_server import FAILED_MAX, NO_ANSWER, PER_SECOND, OldServer
 from tests.support.dns_server import DnsServer
 
-ZONE, WWW = "example.com", Question("www.example.com", "A")
+ZONE = "example.com"
+WWW = Question("www.example.com", "A")
 
 
-def ask(port, count=1, told=lambda _: None):
-    old = OldServer(queries.ServerAddress("old", "127.0.0.1", port), told)
+def ask(port, count=1, on_query=lambda _: None):
+    old = OldServer(queries.ServerAddress("old", "127.0.0.1", port), on_query)
     return asyncio.run(old.answers(ZONE, [(WWW, "")] * count))
 
 
@@ -30,9 +31,9 @@ def test_it_gets_no_more_queries_than_promised():
     with DnsServer() as server:
         server.records = {WWW: (60, ["192.0.2.1"])}
         started = time.monotonic()
-        found = ask(server.port, 50, sent.append)
+        answers = ask(server.port, 50, sent.append)
         took_s = time.monotonic() - started
-    assert found == [DnsAnswer(frozenset({"192.0.2.1"}), 60)] * 50
+    assert answers == [DnsAnswer(frozenset({"192.0.2.1"}), 60)] * 50
     assert sent == list(range(1, 51))
     assert took_s >= 49 / PER_SECOND
 
@@ -93,7 +94,7 @@ def endless() -> bytes:
 @pytest.mark.parametrize(
     "message", [endless(), b"", b"\0" * 12, b"\xff" * 600], ids=["endless", "empty", "0", "odd"]
 )
-def test_a_transfer_is_bounded(message, monkeypatch):
+def test_a_transfer_is_limited(message, monkeypatch):
     monkeypatch.setattr(old_server, "TRANSFER_BYTES_MAX", 1 << 16)
     with Flood(message) as port:
         assert (

@@ -31,7 +31,9 @@ class Server:
     """A TCP server whose connections a coroutine serves."""
 
     def __init__(self, handler):
-        self.handler, self.peers, self.tasks = handler, [], set()
+        self.handler = handler
+        self.peers = []
+        self.tasks = set()
 
     async def start(self):
         self.server = await asyncio.start_server(self._serve, "127.0.0.1", 0)
@@ -66,20 +68,18 @@ async def server():
         return started[-1]
 
     yield start
-    for one in started:
-        await one.stop()
+    for tcp_server in started:
+        await tcp_server.stop()
     await asyncio.sleep(0.02)
 
 
 class Running:
     def __init__(self, forwarder, plan, counters, port, proxy):
-        self.forwarder, self.plan, self.counters, self.port, self.proxy = (
-            forwarder,
-            plan,
-            counters,
-            port,
-            proxy,
-        )
+        self.forwarder = forwarder
+        self.plan = plan
+        self.counters = counters
+        self.port = port
+        self.proxy = proxy
 
     def count(self, name, **labels):
         return self.counters.read(name, pool="web", **labels)
@@ -92,7 +92,7 @@ class Running:
 @pytest.fixture
 async def start():
     """Starts TCP mode over a pool."""
-    made = []
+    proxies = []
 
     async def run(pool, listener=None, **timeouts):
         sock = open_socket("127.0.0.1", 0, socket.SOCK_STREAM)
@@ -105,15 +105,15 @@ async def start():
         forwarder.open(sock, listener, 1.0)
         forwarder.swap(plan, counters)
         forwarder.connect_s = timeouts.get("connect_s", 0.5)
-        made.append(Running(forwarder, plan, counters, port, proxy))
-        return made[-1]
+        proxies.append(Running(forwarder, plan, counters, port, proxy))
+        return proxies[-1]
 
     yield run
-    for one in made:
-        for listener in one.forwarder.listeners.values():
+    for running in proxies:
+        for listener in running.forwarder.listeners.values():
             listener.close()
-        one.forwarder.close()
-        one.proxy.close()
+        running.forwarder.close()
+        running.proxy.close()
     await asyncio.sleep(0.02)
 
 
@@ -131,12 +131,12 @@ async def whole(reader, writer, data):
         writer.write_eof()
 
     sending = asyncio.create_task(send())
-    found = b""
+    received = b""
     async with asyncio.timeout(60):
         while piece := await reader.read(1 << 20):
-            found += piece
+            received += piece
         await sending
-    return found
+    return received
 
 
 @pytest.mark.parametrize(
@@ -176,30 +176,30 @@ async def test_a_client_that_half_closes_still_gets_the_answer(start, server):
 
 
 async def test_a_server_may_send_first_and_close_first(start, server):
-    got = asyncio.Event()
+    has_received = asyncio.Event()
 
     async def greets(reader, writer):
         writer.write(b"220 hello\r\n")
         writer.write_eof()
         assert await reader.read() == b"still here"
-        got.set()
+        has_received.set()
 
     running = await start(pool_of([(await server(greets)).port]))
     reader, writer = await connect(running)
     assert await asyncio.wait_for(reader.read(), 60) == b"220 hello\r\n"
     writer.write(b"still here")
     writer.write_eof()
-    await asyncio.wait_for(got.wait(), 60)
+    await asyncio.wait_for(has_received.wait(), 60)
     await until(lambda: running.forwarder.active == 0)
     writer.close()
 
 
-@pytest.mark.parametrize("who", ["client", "server"])
-async def test_a_reset_is_relayed_as_a_reset(start, server, who):
+@pytest.mark.parametrize("resetting_side", ["client", "server"])
+async def test_a_reset_is_relayed_as_a_reset(start, server, resetting_side):
     seen = asyncio.Queue()
 
     async def handler(reader, writer):
-        if who == "server":
+        if resetting_side == "server":
             await reader.readexactly(1)
             writer.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, RESET)
             writer.transport.abort()
@@ -211,8 +211,8 @@ async def test_a_reset_is_relayed_as_a_reset(start, server, who):
 
     running = await start(pool_of([(await server(handler)).port]))
     reader, writer = await connect(running)
-    writer.write(b"x" if who == "server" else b"")
-    if who == "client":
+    writer.write(b"x" if resetting_side == "server" else b"")
+    if resetting_side == "client":
         await until(lambda: running.count("gslb_tcp_connections_total", result="ok") == 1)
         writer.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, RESET)
         writer.transport.abort()
@@ -237,7 +237,8 @@ async def test_back_pressure(start, server):
     running = await start(pool_of([(await server(sleepy)).port]))
     client = socket.create_connection(("127.0.0.1", running.port))
     client.setblocking(False)
-    sent, quiet = 0, 0
+    sent = 0
+    quiet = 0
     while quiet < 20:
         try:
             sent += client.send(b"x" * 1_000_000)
@@ -279,10 +280,10 @@ async def test_no_client_reaches_the_admin_api_of_a_node(start, server):
     running.forwarder.swap(replace(running.plan, balancer=balancer), running.counters)
     reader, writer = await connect(running)
     writer.write(b"GET /status HTTP/1.0\r\n\r\n")
-    got = b""
+    received = b""
     with contextlib.suppress(ConnectionError):
-        got = await reader.read()
-    assert got == b""
+        received = await reader.read()
+    assert received == b""
     writer.close()
 
 
@@ -303,7 +304,8 @@ async def test_without_a_server_the_connection_is_closed(start, server, free_por
 async def test_least_connections_counts_open_connections(start, server):
     servers = [await server(), await server()]
     pool = replace(
-        pool_of([one.port for one in servers]), algorithm=ALGORITHMS.get("least_connections")()
+        pool_of([server.port for server in servers]),
+        algorithm=ALGORITHMS.get("least_connections")(),
     )
     running = await start(pool)
     writers = [(await connect(running))[1] for _ in range(6)]
@@ -315,13 +317,15 @@ async def test_least_connections_counts_open_connections(start, server):
 
 async def test_ip_hash_sends_a_client_to_the_same_server(start, server):
     servers = [await server() for _ in range(4)]
-    pool = replace(pool_of([one.port for one in servers]), algorithm=ALGORITHMS.get("ip_hash")())
+    pool = replace(
+        pool_of([server.port for server in servers]), algorithm=ALGORITHMS.get("ip_hash")()
+    )
     running = await start(pool)
     for _ in range(8):
         reader, writer = await connect(running)
         assert await whole(reader, writer, b"x") == b"x"
         writer.close()
-    assert sorted(len(one.peers) for one in servers) == [0, 0, 0, 8]
+    assert sorted(len(server.peers) for server in servers) == [0, 0, 0, 8]
 
 
 async def test_max_connections(start, server):
@@ -336,7 +340,8 @@ async def test_max_connections(start, server):
 
 
 async def test_a_removed_server_keeps_its_connections(start, server):
-    first, second = await server(), await server()
+    first = await server()
+    second = await server()
     running = await start(pool_of([first.port]))
     reader, writer = await connect(running)
     writer.write(b"a")
@@ -362,14 +367,14 @@ async def test_a_removed_server_keeps_its_connections(start, server):
 
 @pytest.mark.parametrize("version", ["v1", "v2"])
 async def test_a_proxy_header_for_the_server(start, server, version):
-    got = asyncio.Queue()
+    headers = asyncio.Queue()
 
     async def tell(reader, writer):
         if version == "v1":
-            got.put_nowait(await reader.readline())
+            headers.put_nowait(await reader.readline())
         else:
             head = await reader.readexactly(16)
-            got.put_nowait(head + await reader.readexactly(int.from_bytes(head[14:16], "big")))
+            headers.put_nowait(head + await reader.readexactly(int.from_bytes(head[14:16], "big")))
         writer.write(await reader.readexactly(2))
 
     running = await start(replace(pool_of([(await server(tell)).port]), proxy_protocol=version))
@@ -377,7 +382,7 @@ async def test_a_proxy_header_for_the_server(start, server, version):
     port = writer.get_extra_info("sockname")[1]
     writer.write(b"hi")
     assert await asyncio.wait_for(reader.readexactly(2), 60) == b"hi"
-    header = await got.get()
+    header = await headers.get()
     if version == "v1":
         assert header == b"PROXY TCP4 127.0.0.1 127.0.0.1 %d %d\r\n" % (port, running.port)
     else:
@@ -388,14 +393,16 @@ async def test_a_proxy_header_for_the_server(start, server, version):
 
 async def test_a_proxy_header_from_the_client(start, server):
     servers = [await server() for _ in range(3)]
-    pool = replace(pool_of([one.port for one in servers]), algorithm=ALGORITHMS.get("ip_hash")())
+    pool = replace(
+        pool_of([server.port for server in servers]), algorithm=ALGORITHMS.get("ip_hash")()
+    )
     running = await start(pool, Listener("", proxy_networks=("127.0.0.0/8",)))
     for host in range(40):
         reader, writer = await connect(running)
         writer.write(b"PROXY TCP4 198.51.%d.7 192.0.2.1 4000 25\r\n" % host)
         assert await whole(reader, writer, b"x") == b"x"
         writer.close()
-    assert all(one.peers for one in servers)  # by the addresses in the headers
+    assert all(server.peers for server in servers)  # by the addresses in the headers
 
 
 async def test_idle_connections_are_closed(start, server):
@@ -433,8 +440,8 @@ async def test_connections_are_limited(start, server):
     reader, writer = await connect(running)
     writer.write(b"x")
     assert await asyncio.wait_for(reader.readexactly(1), 60) == b"x"
-    for _, each in (*clients, (reader, writer)):
-        each.close()
+    for _, open_writer in (*clients, (reader, writer)):
+        open_writer.close()
 
 
 async def test_a_unix_socket(start, server, tmp_path):
@@ -483,14 +490,14 @@ def free_port():
 
 
 async def test_the_count_of_a_pool_that_lost_its_listener_ends_at_zero(start, server):
-    one = (await server()).port
-    running = await start(pool_of([one]))
+    port = (await server()).port
+    running = await start(pool_of([port]))
     reader, writer = await connect(running)
     writer.write(b"a")
     await reader.readexactly(1)
     await until(lambda: running.count("gslb_tcp_active_connections") == 1)
     (listener,) = running.plan.listeners
-    plan = plan_of(pool_of([one]), pool_of([one], name="other"), generation=2)
+    plan = plan_of(pool_of([port]), pool_of([port], name="other"), generation=2)
     running.forwarder.swap(
         replace(plan, listeners=(replace(listener, pool="other"),)), running.counters
     )
