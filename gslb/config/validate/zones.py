@@ -275,19 +275,15 @@ class ZoneCheck:
         )
         result = reader.read(name, files.main())
         default_remedy = f"the file of the zone {self._origin}; its form is that of RFC 1035 §5.1"
-        for error in result.mistakes:
+        for error in result.errors:
             self._document.problems.append(
                 ConfigProblem(
                     error.file, error.line, "", error.message, error.remedy or default_remedy
                 )
             )
-        if result.count > len(result.mistakes):
-            message = (
-                f"{result.count:,} errors in total; these are the first {len(result.mistakes)}"
-            )
-            self._document.problems.append(
-                ConfigProblem(name, result.mistakes[-1].line, "", message)
-            )
+        if result.count > len(result.errors):
+            message = f"{result.count:,} errors in total; these are the first {len(result.errors)}"
+            self._document.problems.append(ConfigProblem(name, result.errors[-1].line, "", message))
         for description, (count, lines) in result.merged.items():
             more = f" and {count - len(lines):,} more" if count > len(lines) else ""
             self.notes.append(f"{self._origin}: {description}: {', '.join(lines)}{more}")

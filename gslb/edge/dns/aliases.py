@@ -1,4 +1,9 @@
-"""Finds the ALIAS targets and host names that must resolve before a new Plan is used."""
+"""Finds the ALIAS targets and host names that must resolve before a new Plan is used.
+
+The addresses of an ALIAS record, or of a region with host names as its targets, come from DNS
+lookups. The configuration alone doesn't prove that there are any, so such names are called
+"unproven" here. Control looks them up before it applies the Plan.
+"""
 
 from __future__ import annotations
 
@@ -27,23 +32,27 @@ class NewAlias(NamedTuple):
 
 def alias_targets(plan: Plan) -> set[str]:
     """Return the ALIAS targets outside our zones, whose addresses have to be resolved."""
-    return set(_zones(plan).outside.values())
+    return set(_zones_if_aliased(plan).external_targets.values())
 
 
 def unproven_aliases(old: Plan, new: Plan) -> list[NewAlias]:
     """Return the new ALIAS records for which the configuration alone gives no address."""
-    old_zones = _zones(old)
-    new_zones = _zones(new)
+    old_zones = _zones_if_aliased(old)
+    new_zones = _zones_if_aliased(new)
     updates_may_set_addresses = any(
         key.types & {A, AAAA} for zone in new.zones.values() for key in zone.updates
     )
     aliases = []
     for owner, target in new_zones.aliases.items():
         has_same_target = target == old_zones.aliases.get(owner)
-        if has_same_target and new_zones.outside.get(owner) == old_zones.outside.get(owner):
+        if has_same_target and new_zones.external_targets.get(
+            owner
+        ) == old_zones.external_targets.get(owner):
             continue
-        if owner in new_zones.outside:
-            aliases.append(NewAlias(name_text(owner), new_zones.outside[owner], is_outside=True))
+        if owner in new_zones.external_targets:
+            aliases.append(
+                NewAlias(name_text(owner), new_zones.external_targets[owner], is_outside=True)
+            )
         elif not updates_may_set_addresses and not _has_address(new_zones, owner):
             aliases.append(NewAlias(name_text(owner), name_text(target), is_outside=False))
     return aliases
@@ -69,6 +78,7 @@ def host_names(service: Service) -> set[str]:
 
 
 def _without_literal_addresses(plan: Plan) -> dict[str, Service]:
+    """Return the services whose regions have only host names, also by their ALIAS names."""
     services = {
         name: service
         for name, service in plan.services.items()
@@ -76,7 +86,7 @@ def _without_literal_addresses(plan: Plan) -> dict[str, Service]:
     }
     if not services:
         return {}
-    zones = _zones(plan)
+    zones = _zones_if_aliased(plan)
     aliased = {}
     for owner in zones.aliases:
         steered = resolve(zones, owner, A, CLASS_IN).steered
@@ -85,7 +95,8 @@ def _without_literal_addresses(plan: Plan) -> dict[str, Service]:
     return services | aliased
 
 
-def _zones(plan: Plan) -> Zones:
+def _zones_if_aliased(plan: Plan) -> Zones:
+    """Compile the zones of a Plan, but skip this work if none has an ALIAS record."""
     if any(zone.aliases for zone in plan.zones.values()):
         return Zones(plan.zones.values(), plan.services.values())
     return Zones((), ())

@@ -52,8 +52,9 @@ from gslb.edge.dns.wire import (
 from gslb.edge.dns.zones import CHAIN_MAX, EMPTY, CompiledZone, Zones
 from gslb.model import Service
 
-ADDITIONAL_MAX = 16  # names of a record set whose addresses are added
-HEADS_CACHED = 1024
+# The additional section has the addresses of at most this many hosts of one record set.
+ADDITIONAL_MAX = 16
+HEADS_CACHED = 1024  # the size of the cache of encoded headers
 # Extended DNS errors (RFC 8914)
 EDE_PROHIBITED = 18
 EDE_NOT_AUTHORITATIVE = 20
@@ -61,21 +62,25 @@ RFC8482_TTL_S = 3600
 _FAMILIES = {A: 4, AAAA: 6}
 # By type, the offset in the rdata of a host name whose addresses go into the additional section.
 _HOST_OFFSETS = {NS: 0, MX: 2, SRV: 6, SVCB: 2, HTTPS: 2}
+# The data of the HINFO record that answers a query of the type ANY (RFC 8482 §4.2).
 _HINFO = b"\x07RFC8482\0"
 _VERSION = b"gslb"
 
 
 @dataclass(slots=True)
 class Response:
-    """An answer as record sets.
+    """The result of looking up a question, before it is encoded.
+
+    For most names it is complete. For a steered name it lacks the addresses, which depend on the
+    client; `steered` then names the service that provides them.
 
     Attributes:
-        steered: For a steered name, (service, family, owner). The service's addresses follow
-            `answer`, with this owner.
-        negative: The zone's SOA, for the case that the regions of a steered name have no address.
-        may_alias: Whether a CNAME may answer for the steered name.
-        exists: The name is configured itself, not through a wildcard.
-        ede: An extended error code (RFC 8914).
+        steered: For a steered name, the service, the address family, and the owner name of the
+            address records. These records follow those in `answer`.
+        negative: The zone's SOA record, which is sent if no region of the service has an address.
+        may_alias: Whether the steered name may be answered with a CNAME to a region's host name.
+        exists: Whether the name itself is configured, as opposed to matching a wildcard.
+        ede: An extended DNS error code (RFC 8914).
         valid_until: When the answer expires, on the clock of `Responder.respond`.
     """
 
@@ -103,7 +108,7 @@ def resolve(zones: Zones, name: bytes, kind: int, cls: int, node_id: bytes = b""
         node_id: The answer to id.server. If it is empty, that query is refused.
     """
     if cls == CLASS_CH:
-        return _chaos(name, kind, node_id)
+        return _answer_chaos_query(name, kind, node_id)
     zone = zones.find(name)
     if cls != CLASS_IN or zone is None:
         return Response(REFUSED, authoritative=False, ede=EDE_NOT_AUTHORITATIVE)
@@ -116,7 +121,7 @@ def resolve(zones: Zones, name: bytes, kind: int, cls: int, node_id: bytes = b""
     seen = set()
     for _ in range(CHAIN_MAX + 1):
         seen.add(name)
-        target = _step(zones, zone, name, kind, response)
+        target = _look_up_name(zones, zone, name, kind, response)
         if target is None or target in seen:
             break
         next_zone = zones.find(target)
@@ -127,7 +132,7 @@ def resolve(zones: Zones, name: bytes, kind: int, cls: int, node_id: bytes = b""
     return response
 
 
-def _step(
+def _look_up_name(
     zones: Zones, zone: CompiledZone, name: bytes, kind: int, response: Response
 ) -> bytes | None:
     """Add the records of `name` in `zone` to `response`.
@@ -137,7 +142,7 @@ def _step(
     """
     cut = zone.cut(name) if zone.has_cuts else None
     if cut is not None and cut.type == DNAME:
-        return _below_dname(cut, name, kind, response)
+        return _synthesize_cname(cut, name, kind, response)
     if cut is not None and not (kind == DS and name == cut.owner):
         response.authoritative = bool(response.answer)  # AA is about the first name
         response.authority.append(cut)
@@ -180,7 +185,7 @@ def _step(
     return None
 
 
-def _below_dname(dname: RRset, name: bytes, kind: int, response: Response) -> bytes | None:
+def _synthesize_cname(dname: RRset, name: bytes, kind: int, response: Response) -> bytes | None:
     """Answer for a name below a DNAME with a synthesized CNAME (RFC 6672 §3.1)."""
     target = name[: -len(dname.owner)] + dname.rdatas[0]
     response.answer.append(dname)
@@ -202,7 +207,7 @@ def _follow_alias(
         ttl_s = min(ttl_s, alias.ttl_s)
         target_zone = zones.find(target)
         if target_zone is None or (target_zone.has_cuts and target_zone.cut(target) is not None):
-            resolved = zones.elsewhere.get(name_text(target))
+            resolved = zones.external_addresses.get(name_text(target))
             if resolved is None:
                 break
             if addresses := resolved.packed(family):
@@ -249,7 +254,7 @@ def _additional_addresses(zones: Zones, rrset: RRset) -> list[RRset]:
     return list(additional.values())
 
 
-def _chaos(name: bytes, kind: int, node_id: bytes) -> Response:
+def _answer_chaos_query(name: bytes, kind: int, node_id: bytes) -> Response:
     """Answer version.bind and id.server (RFC 4892), and their aliases."""
     texts = {
         b"\7version\4bind\0": _VERSION,
@@ -292,8 +297,13 @@ def variant_of(flags: int, *, edns: bool) -> int:
     return (1 if flags & RD else 0) | (2 if edns else 0)
 
 
-# An encoded record set: its section (0 answer, 1 authority, 2 additional), the number of its
-# records, and their bytes.
+# The sections of a message that contain records, in their order.
+ANSWER_SECTION = 0
+AUTHORITY_SECTION = 1
+ADDITIONAL_SECTION = 2
+
+# An encoded record set: its section, the number of its records, and their bytes. It is a plain
+# tuple because one is created for each query in a flood of random names.
 Piece = tuple[int, int, bytes]
 
 
@@ -309,7 +319,7 @@ def pieces(
     """
     # The usual negative answer has a fast path, because of floods of queries for random names.
     if response.authority and not response.answer and response.authority[0].type == SOA:
-        return [(1, 1, _encode_negative(response.authority[0], question_name))]
+        return [(AUTHORITY_SECTION, 1, _encode_negative(response.authority[0], question_name))]
     composer = Composer(question_name)
     answer = response.answer
     if response.steered is not None and addresses is not None:
@@ -350,11 +360,11 @@ def fit(parts: Sequence[Piece], room: int) -> tuple[list[Piece], bool]:
     size = sum(len(wire) for _, _, wire in parts)
     remaining = list(parts)
     truncated = False
-    is_referral = not any(section == 0 for section, _, _ in parts)
+    is_referral = not any(section == ANSWER_SECTION for section, _, _ in parts)
     while size > room and remaining:
         section, _, wire = remaining.pop()
         size -= len(wire)
-        truncated = truncated or section < 2 or is_referral
+        truncated = truncated or section < ADDITIONAL_SECTION or is_referral
     return remaining, truncated
 
 

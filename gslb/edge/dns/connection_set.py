@@ -21,11 +21,16 @@ C = TypeVar("C", bound=HasClient)
 
 
 class ConnectionSet(Generic[C]):
-    """Connections in the order in which they were last added, and by client."""
+    """A set of connections that is ordered by last use, and grouped by client.
+
+    `TcpConnections` calls `add` whenever a connection makes progress, and `next_to_close` when it
+    needs room for another one. Both take constant time.
+    """
 
     def __init__(self) -> None:
         self._added_at: OrderedDict[C, float] = OrderedDict()
         self._by_client: defaultdict[bytes, OrderedDict[C, None]] = defaultdict(OrderedDict)
+        # Groups the clients by their number of connections, to find the one that has the most.
         self._clients_by_count: defaultdict[int, OrderedDict[bytes, None]] = defaultdict(
             OrderedDict
         )
@@ -45,7 +50,7 @@ class ConnectionSet(Generic[C]):
             self._added_at.move_to_end(connection)
         else:
             connections[connection] = None
-            self._recount(connection.client, len(connections) - 1, len(connections))
+            self._update_count(connection.client, len(connections) - 1, len(connections))
         self._added_at[connection] = now
 
     def discard(self, connection: C) -> None:
@@ -53,7 +58,7 @@ class ConnectionSet(Generic[C]):
             return
         connections = self._by_client[connection.client]
         del connections[connection]
-        self._recount(connection.client, len(connections) + 1, len(connections))
+        self._update_count(connection.client, len(connections) + 1, len(connections))
         if not connections:
             del self._by_client[connection.client]
 
@@ -71,7 +76,7 @@ class ConnectionSet(Generic[C]):
         client = next(iter(self._clients_by_count[self._largest_count]))
         return next(iter(self._by_client[client]))
 
-    def _recount(self, client: bytes, before: int, after: int) -> None:
+    def _update_count(self, client: bytes, before: int, after: int) -> None:
         """Record that a client's number of connections has changed by one."""
         if before:
             del self._clients_by_count[before][client]

@@ -30,7 +30,9 @@ SERVER_COOKIE_BYTES_MIN = 8
 SERVER_COOKIE_BYTES_MAX = 32
 STAMP_INTERVAL_S = 10.0  # time between two timestamps of server cookies
 ADDRESS_BITS = {1: 32, 2: 128}  # address length by the address families of RFC 7871
-OPT_BYTES_MAX = 63  # our OPT record on the fast path: 11, a client subnet of 24, a cookie of 28
+# The longest OPT record that the fast path sends: 11 fixed bytes, 24 for a client subnet, and 28
+# for a cookie.
+OPT_BYTES_MAX = 63
 
 
 class Subnet(NamedTuple):
@@ -196,13 +198,14 @@ class Cookies:
     verified, since none is ever refused: each answer has a new one.
     """
 
-    __slots__ = ("_base", "_hasher", "_refresh_at", "_stamp")
+    __slots__ = ("_keyed_hasher", "_refresh_at", "_stamped_hasher", "_version_and_timestamp")
 
     def __init__(self, secret: bytes) -> None:
         """`secret` has any length, and is the same on every node of the cluster."""
-        self._base = hashlib.blake2b(
+        self._keyed_hasher = hashlib.blake2b(
             digest_size=8, key=hashlib.blake2b(secret, digest_size=32).digest()
         )
+        # Start with the timestamp 0, and let the first real call of `refresh` replace it.
         self._refresh_at = -math.inf
         self.refresh(0.0)
         self._refresh_at = -math.inf
@@ -213,12 +216,12 @@ class Cookies:
         if self._refresh_at - STAMP_INTERVAL_S <= now < self._refresh_at:
             return
         self._refresh_at = now + STAMP_INTERVAL_S
-        self._stamp = b"\1\0\0\0" + (int(now) & 0xFFFFFFFF).to_bytes(4, "big")
-        self._hasher = self._base.copy()
-        self._hasher.update(self._stamp)
+        self._version_and_timestamp = b"\1\0\0\0" + (int(now) & 0xFFFFFFFF).to_bytes(4, "big")
+        self._stamped_hasher = self._keyed_hasher.copy()
+        self._stamped_hasher.update(self._version_and_timestamp)
 
     def option(self, client: bytes, source: str) -> bytes:
         """Encode the COOKIE option for a client's cookie and address."""
-        hasher = self._hasher.copy()
+        hasher = self._stamped_hasher.copy()
         hasher.update(client + source.encode())
-        return b"\0\x0a\0\x18" + client + self._stamp + hasher.digest()
+        return b"\0\x0a\0\x18" + client + self._version_and_timestamp + hasher.digest()

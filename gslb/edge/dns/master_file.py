@@ -24,14 +24,22 @@ BYTES_MAX = 64 << 20
 GENERATED_MAX = 65_536  # records of one $GENERATE: a zone for the reverse names of a /16
 TEMPLATE_MAX = 1024  # characters of one $GENERATE
 DEPTH_MAX = 16  # files that include each other
-LISTED_MAX = 100  # errors that are listed; the others are only counted
-LINES_MAX = 3  # lines that a note names
-WORD_MAX = 64  # length of a TTL, a class or a type
+LISTED_MAX = 100  # at most this many errors are listed; the others are only counted
+LINES_MAX = 3  # a note names at most this many lines as examples
+WORD_MAX = 64  # the maximum length of a TTL, a class or a type
 _WORDS_CACHED = 4096
 
 _NEEDS_TOKENIZER = re.compile(r"""["();\\$\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\xff]""").search
 _INDENTS = frozenset(" \t\xc2")  # a no-break space has two bytes
-_CONTINUED = ("", " ", "\t", ")", ";", "\r", "\n")  # what a line inside parentheses begins with
+_CONTINUATION_STARTS = (
+    "",
+    " ",
+    "\t",
+    ")",
+    ";",
+    "\r",
+    "\n",
+)  # what a line inside parentheses begins with
 _UNCLOSED_MESSAGE = "unmatched '('"
 _BOM = b"\xef\xbb\xbf"
 _TTL = re.compile(r"(?:\d++[smhdw]?)+", re.IGNORECASE | re.ASCII)
@@ -39,9 +47,9 @@ _UNIT_S = {"": 1, "s": 1, "m": 60, "h": 3600, "d": 86400, "w": 604800}
 _OTHER_CLASSES = frozenset({"CH", "HS", "CS", "CHAOS", "HESIOD", "NONE", "ANY"})
 _CLASSES = frozenset({"IN", "CLASS1"})
 # An entry without an owner name, after any empty lines and comments.
-_NAMELESS = re.compile(r"(?:[ \t\r\f\v]*+(?:;[^\n]*+)?\n)*[ \t]++[^\s;]")
-_RANGE = re.compile(r"(\d{1,10})-(\d{1,10})(?:/(\d{1,10}))?", re.ASCII).fullmatch
-_COUNTER = re.compile(
+_ENTRY_WITHOUT_OWNER = re.compile(r"(?:[ \t\r\f\v]*+(?:;[^\n]*+)?\n)*[ \t]++[^\s;]")
+_GENERATE_RANGE = re.compile(r"(\d{1,10})-(\d{1,10})(?:/(\d{1,10}))?", re.ASCII).fullmatch
+_GENERATE_COUNTER = re.compile(
     r"\\\$|\$\$|\$(?:\{([+-]?\d{1,10})(?:,(\d{1,3})(?:,([doxXnN]))?)?\})?", re.ASCII
 )
 
@@ -60,22 +68,23 @@ class Findings:
     """The errors and notes from reading a zone's files.
 
     Attributes:
-        mistakes: The first LISTED_MAX errors.
+        errors: The first LISTED_MAX errors.
         count: The number of all errors.
         merged: Irregular records that were accepted, as other servers do. For each description of
             what was done with them, their number and the first few locations.
     """
 
-    mistakes: list[MasterFileProblem] = field(default_factory=list)
+    errors: list[MasterFileProblem] = field(default_factory=list)
     count: int = 0
     merged: dict[str, tuple[int, list[str]]] = field(default_factory=dict)
 
     def add(self, error: MasterFileProblem) -> None:
         self.count += 1
-        if len(self.mistakes) < LISTED_MAX:
-            self.mistakes.append(error)
+        if len(self.errors) < LISTED_MAX:
+            self.errors.append(error)
 
     def merge(self, note: str, file: str, line: int) -> None:
+        """Record that an irregular record was accepted. `note` says what was done with it."""
         count, lines = self.merged.get(note, (0, []))
         if len(lines) < LINES_MAX:
             lines.append(f"{file}:{line}")
@@ -83,7 +92,7 @@ class Findings:
 
 
 @dataclass(slots=True)
-class _Context:
+class _FileState:
     """The state that the lines of one file inherit from those above them.
 
     `owner` is None if there was no owner name yet, or if the last one was invalid.
@@ -99,7 +108,11 @@ class _Context:
 
 
 class MasterFileReader:
-    """Reads the files of one zone."""
+    """Reads the master file of one zone, and the files that it includes.
+
+    The reader does no I/O and stores no records: it gets included files from one callback, and
+    passes each record to another. Create one reader for each zone, and call `read` once.
+    """
 
     def __init__(
         self,
@@ -120,21 +133,21 @@ class MasterFileReader:
         self.findings = Findings()
         self._zone = zone
         self._ttl_s = ttl_s
-        self._add = add
-        self._include = include
-        self._records = 0
-        self._bytes = 0
+        self._add_record = add
+        self._load_include = include
+        self._record_count = 0
+        self._byte_count = 0
         self._open_files: list[str] = []
 
     def read(self, file: str, data: bytes) -> Findings:
         """Read the zone's main file, and all files that it includes."""
-        self._read(_Context(file, self._zone), data)
+        self._read(_FileState(file, self._zone), data)
         return self.findings
 
-    def _read(self, context: _Context, data: bytes) -> None:
+    def _read(self, context: _FileState, data: bytes) -> None:
         self._open_files.append(context.file)
-        entries = _Entries(data.removeprefix(_BOM).decode("latin-1"))
-        while entries.at < entries.size and self._records <= RECORDS_MAX:
+        entries = _EntryScanner(data.removeprefix(_BOM).decode("latin-1"))
+        while entries.offset < entries.size and self._record_count <= RECORDS_MAX:
             context.line = entries.line
             try:
                 tokens = entries.next()
@@ -143,7 +156,7 @@ class MasterFileReader:
             except ValueError as error:
                 remedy = entries.add_owner_warning(getattr(error, "remedy", ""))
                 self.findings.add(MasterFileProblem(context.file, context.line, str(error), remedy))
-        if self._records > RECORDS_MAX and not self._open_files[1:]:
+        if self._record_count > RECORDS_MAX and len(self._open_files) == 1:
             message = f"the zone has more than {RECORDS_MAX:,} records"
             self.findings.add(
                 MasterFileProblem(context.file, context.line, message, "split the zone")
@@ -152,10 +165,10 @@ class MasterFileReader:
 
     # Entries
 
-    def _read_entry(self, context: _Context, tokens: list[str], *, indented: bool) -> None:
+    def _read_entry(self, context: _FileState, tokens: list[str], *, indented: bool) -> None:
         """Read a record or a directive. Raises ValueError."""
         if tokens[0][0] == "$":
-            self._directive(context, tokens)
+            self._read_directive(context, tokens)
             return
         index = 0
         if not indented:
@@ -175,10 +188,10 @@ class MasterFileReader:
             index += 1
             if len(token) > WORD_MAX:
                 break
-            kind, seconds = _meaning(token)
+            kind, seconds = _classify_token(token)
             if kind:
                 escaped = not indented and "\\" in tokens[0]
-                self._record(context, kind, ttl_s, tokens[index:], escaped=escaped)
+                self._read_record(context, kind, ttl_s, tokens[index:], escaped=escaped)
                 return
             if seconds is not None and ttl_s is None:
                 ttl_s = seconds
@@ -188,8 +201,8 @@ class MasterFileReader:
                 type_number(token)  # raises a ValueError that explains the problem
         raise ValueError("a record without a type")
 
-    def _record(
-        self, context: _Context, kind: int, ttl_s: int | None, data: list[str], *, escaped: bool
+    def _read_record(
+        self, context: _FileState, kind: int, ttl_s: int | None, data: list[str], *, escaped: bool
     ) -> None:
         owner = context.owner
         assert owner is not None
@@ -204,12 +217,12 @@ class MasterFileReader:
             ttl_s = context.last_ttl_s
         if ttl_s is None:
             ttl_s = self._ttl_s
-        self._records += 1
+        self._record_count += 1
         if not owner.endswith(self._zone) or (escaped and self._zone not in suffixes(owner)):
             self.findings.merge("records outside the zone are left out", context.file, context.line)
             return
         try:
-            self._add(RR(owner, kind, ttl_s, rdata))
+            self._add_record(RR(owner, kind, ttl_s, rdata))
         except RecordConflict as conflict:
             if not conflict.note:
                 raise
@@ -217,7 +230,7 @@ class MasterFileReader:
 
     # Directives
 
-    def _directive(self, context: _Context, tokens: list[str]) -> None:
+    def _read_directive(self, context: _FileState, tokens: list[str]) -> None:
         name = tokens[0].upper()
         if name == "$ORIGIN" and len(tokens) == 2:
             context.origin = encode_name(tokens[1], context.origin).lower()
@@ -233,34 +246,34 @@ class MasterFileReader:
                 "$GENERATE range name type data are supported"
             )
 
-    def _generate(self, context: _Context, tokens: list[str]) -> None:
+    def _generate(self, context: _FileState, tokens: list[str]) -> None:
         """Read the records that a $GENERATE expands to. Raises ValueError."""
         if sum(map(len, tokens)) > TEMPLATE_MAX:
             raise ValueError(f"this $GENERATE has more than {TEMPLATE_MAX} characters")
         for entry in _expand_generate(tokens):
             if entry[0].startswith("$"):
                 raise ValueError(f"$GENERATE can only generate records, not {entry[0]}")
-            self._bytes += sum(map(len, entry))
-            if self._bytes > BYTES_MAX:
+            self._byte_count += sum(map(len, entry))
+            if self._byte_count > BYTES_MAX:
                 raise ValueError(
                     f"the zone's generated records and included files have "
                     f"over {BYTES_MAX >> 20} MiB"
                 )
             self._read_entry(context, entry, indented=False)
-            if self._records > RECORDS_MAX:
+            if self._record_count > RECORDS_MAX:
                 break
 
-    def _read_included(self, context: _Context, tokens: list[str]) -> None:
+    def _read_included(self, context: _FileState, tokens: list[str]) -> None:
         """Read an included file.
 
         The origin and the owner name that it sets apply only within it. Its TTLs also apply to the
         rest of the including file.
         """
-        file, data = self._include(tokens[1].strip('"'))
-        self._bytes += len(data)
+        file, data = self._load_include(tokens[1].strip('"'))
+        self._byte_count += len(data)
         if file in self._open_files:
             raise ValueError(f"{file} includes itself")
-        if len(self._open_files) >= DEPTH_MAX or self._bytes > BYTES_MAX:
+        if len(self._open_files) >= DEPTH_MAX or self._byte_count > BYTES_MAX:
             raise ValueError(
                 f"more than {DEPTH_MAX} files include each other, "
                 f"or they have over {BYTES_MAX >> 20} MiB"
@@ -268,28 +281,34 @@ class MasterFileReader:
         origin = context.origin
         if len(tokens) == 3:
             origin = encode_name(tokens[2], context.origin).lower()
-        included = _Context(file, origin, context.default_ttl_s, context.last_ttl_s, context.owner)
+        included = _FileState(
+            file, origin, context.default_ttl_s, context.last_ttl_s, context.owner
+        )
         self._read(included, data)
         context.default_ttl_s = included.default_ttl_s
         context.last_ttl_s = included.last_ttl_s
 
 
-class _Entries:
-    """Splits a text into entries, and each entry into tokens.
+class _EntryScanner:
+    """Splits the text of a master file into entries, and each entry into tokens.
 
-    If a parenthesis is never closed, parentheses end at the next line that begins with a name.
+    An entry is a record or a directive. It takes one line, or several if they are in parentheses.
+    Once a parenthesis turns out never to be closed, an entry also ends at the next line that begins
+    with a name, so that the rest of the file can still be checked.
 
     Attributes:
-        at: The offset of the next entry.
-        line: Its line number.
+        offset: The position of the next entry in the text.
+        line: The line number of the next entry.
+        size: The length of the text.
+        is_indented: Whether the last entry began with white space, and so has no owner name.
     """
 
-    __slots__ = ("_text", "_unclosed", "at", "is_indented", "line", "size")
+    __slots__ = ("_text", "_unclosed", "is_indented", "line", "offset", "size")
 
     def __init__(self, text: str) -> None:
         self._text = text
         self.size = len(text)
-        self.at = 0
+        self.offset = 0
         self.line = 1
         self.is_indented = False
         self._unclosed = False
@@ -297,25 +316,25 @@ class _Entries:
     def next(self) -> list[str]:
         """Return the tokens of the next entry. Skips a malformed one, and raises ValueError."""
         text = self._text
-        start = self.at
+        start = self.offset
         end = self._line_end()
         self.is_indented = text[start] in _INDENTS
         if _NEEDS_TOKENIZER(text, start, end) is not None:
-            return self._tokens()
-        self.at = end + 1
+            return self._tokenize()
+        self.offset = end + 1
         self.line += 1
         return text[start:end].split()
 
-    def _tokens(self) -> list[str]:
+    def _tokenize(self) -> list[str]:
         """Tokenize an entry with quotes, comments, escapes, or parentheses, which join lines."""
         text = self._text
-        start_offset = self.at
+        start_offset = self.offset
         start_line = self.line
         depth = 0
         problem = ""
         tokens: list[str] = []
-        while not problem and (match := TOKEN.match(text, self.at)):
-            self.at = match.end()
+        while not problem and (match := TOKEN.match(text, self.offset)):
+            self.offset = match.end()
             mark = match["mark"]
             if match["text"] is not None:
                 tokens.append(match["text"])
@@ -323,36 +342,39 @@ class _Entries:
                 self.line += 1
                 if not depth:
                     return tokens
-                if self._unclosed and text[self.at : self.at + 1] not in _CONTINUED:
+                if (
+                    self._unclosed
+                    and text[self.offset : self.offset + 1] not in _CONTINUATION_STARTS
+                ):
                     raise ValueError(_UNCLOSED_MESSAGE)
             elif mark == ";":
-                self.at = self._line_end()
+                self.offset = self._line_end()
             elif mark == "(" or (mark == ")" and depth):
                 depth += 1 if mark == "(" else -1
             else:
                 problem = f"unmatched {mark or match['bad']!r}"
         if problem:
-            self.at = self._line_end() + 1
+            self.offset = self._line_end() + 1
             self.line += 1
             raise ValueError(problem)
         if depth and not self._unclosed:
             # Start over only once in a file, or this would take quadratic time.
             self._unclosed = True
-            self.at = start_offset
+            self.offset = start_offset
             self.line = start_line
-            return self._tokens()
-        self.at = self.size
+            return self._tokenize()
+        self.offset = self.size
         if depth:
             raise ValueError(_UNCLOSED_MESSAGE)
         return tokens
 
     def _line_end(self) -> int:
-        end = self._text.find("\n", self.at)
+        end = self._text.find("\n", self.offset)
         return end if end >= 0 else self.size
 
     def add_owner_warning(self, remedy: str) -> str:
         """Extend the last entry's `remedy` by a warning if the next entry inherits its owner."""
-        nameless = None if self.is_indented else _NAMELESS.match(self._text, self.at)
+        nameless = None if self.is_indented else _ENTRY_WITHOUT_OWNER.match(self._text, self.offset)
         if nameless is None:
             return remedy
         line = self.line + nameless[0].count("\n")
@@ -361,7 +383,7 @@ class _Entries:
 
 
 @lru_cache(maxsize=_WORDS_CACHED)
-def _meaning(token: str) -> tuple[int, int | None]:
+def _classify_token(token: str) -> tuple[int, int | None]:
     """Classify a token before the rdata: (type, None), (0, TTL), or (0, None) if it is neither."""
     if _TTL.fullmatch(token):
         return 0, parse_ttl(token)
@@ -394,12 +416,15 @@ def _expand_generate(tokens: list[str]) -> Iterator[list[str]]:
             f"{tokens[1]} are over {GENERATED_MAX:,} records: use several $GENERATE, or a wildcard"
         )
     for number in range(first, last + 1, step):
-        yield [_COUNTER.sub(partial(_substitute_counter, number), token) for token in tokens[2:]]
+        yield [
+            _GENERATE_COUNTER.sub(partial(_substitute_counter, number), token)
+            for token in tokens[2:]
+        ]
 
 
 def _parse_range(text: str) -> tuple[int, int, int]:
     """Parse `first-last` or `first-last/step`. Raises ValueError."""
-    match = _RANGE(text)
+    match = _GENERATE_RANGE(text)
     if match is not None:
         first = int(match[1])
         last = int(match[2])

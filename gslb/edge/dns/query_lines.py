@@ -35,29 +35,34 @@ FIELDS = {
 
 
 class QueryLines:
-    """Formats log records.
+    """Turns the records of the query log into lines of text.
 
-    A record has the time in Unix seconds, the client's address, the transport, the query, and the
-    answer or None.
+    To save time, the server only stores five raw values for each logged query: the Unix time, the
+    client's address, the transport, the query, and the answer or None. The log later calls this
+    object with a batch of them, and only then are the messages parsed.
+
+    Attributes:
+        regions: The name of the region of each address, for the field `region`. The owner of the
+            log keeps it up to date.
     """
 
-    width = 5  # values of a record
+    width = 5  # the number of values in a record
 
     def __init__(self, template: str) -> None:
         """`template` is JSON or a LineFormat template. Raises ValueError if it is invalid."""
         self._format = LineFormat(json_template(FIELDS) if template == JSON else template, FIELDS)
-        self.regions: Mapping[str, str] = {}  # names by address
+        self.regions: Mapping[str, str] = {}
 
     def __call__(self, values: list[Any]) -> bytes:
         """Format records whose values are concatenated in one flat list."""
         records = zip(*[iter(values)] * self.width, strict=True)
-        return self._format([value for record in records for value in self._values(*record)])
+        return self._format([value for record in records for value in self._field_values(*record)])
 
-    def _values(
+    def _field_values(
         self, unix_s: float, client: str, transport: str, query: bytes, answer: bytes | None
     ) -> tuple[Any, ...]:
-        name, kind, subnet = _question(query)
-        addresses = _addresses(answer) if answer is not None else []
+        name, kind, subnet = _parse_question(query)
+        addresses = _answer_addresses(answer) if answer is not None else []
         region = next(
             (self.regions[address] for address in addresses if address in self.regions), ""
         )
@@ -66,7 +71,7 @@ class QueryLines:
         return iso_time(unix_s), *map(str.encode, texts), len(answer or b"")
 
 
-def _question(wire: bytes) -> tuple[str, str, str]:
+def _parse_question(wire: bytes) -> tuple[str, str, str]:
     """Return the name, type and client subnet of a query, or empty strings if it is invalid."""
     try:
         query = parse_query(wire)
@@ -82,7 +87,7 @@ def _question(wire: bytes) -> tuple[str, str, str]:
     return decode_name(query.name).replace("\\", "\\\\"), type_name(query.type), subnet
 
 
-def _addresses(answer: bytes) -> list[str]:
+def _answer_addresses(answer: bytes) -> list[str]:
     """Return the addresses in the answer section of one of our responses."""
     addresses = []
     offset = skip_name(answer, HEADER_BYTES) + 4 if answer[5] else HEADER_BYTES

@@ -43,11 +43,15 @@ TYPES = (
     "NS", "PTR", "SRV", "SSHFP", "SVCB", "TLSA", "TXT", "URI",
 )  # fmt: skip
 GENERIC = r"\#"  # begins data in hexadecimal digits (RFC 3597 §5)
-_ONE_NAME = frozenset({NS, CNAME, PTR, DNAME, ALIAS})
-_FIELDS = {A: 1, AAAA: 1, MX: 2, SRV: 4, CAA: 3, **dict.fromkeys(_ONE_NAME, 1)}
+# The types whose data is one domain name.
+_SINGLE_NAME_TYPES = frozenset({NS, CNAME, PTR, DNAME, ALIAS})
+# How many fields the data of a type has in a master file, if that number is fixed.
+_FIELD_COUNTS = {A: 1, AAAA: 1, MX: 2, SRV: 4, CAA: 3, **dict.fromkeys(_SINGLE_NAME_TYPES, 1)}
 _TYPES_CACHED = 1024
 
 _BLANK = r"(?:[ \t\r\f\v]|\xc2\xa0)"  # also the no-break space, which word processors leave
+# Matches the next token of a master file. The group `text` is a word or a quoted string, `mark` is
+# a parenthesis, a semicolon or a line break, and `bad` is any other character.
 TOKEN = re.compile(
     rf'{_BLANK}*(?:(?P<text>"(?:\\.|[^"\\\n])*"|(?:\\.|(?!\xc2\xa0)[^\s"();\\])+'
     # also alpn="h2,h3", as dig prints it
@@ -148,7 +152,7 @@ def encode_rdata(kind: int, data: Sequence[str], origin: bytes) -> bytes:
     Raises:
         ValueError: The data is invalid for this type.
     """
-    field_count = _FIELDS.get(kind, 0)
+    field_count = _FIELD_COUNTS.get(kind, 0)
     if data and data[0] == GENERIC:
         return _encode_with_dnspython(kind, data, origin)
     if not data or (field_count and len(data) != field_count):
@@ -162,24 +166,24 @@ def encode_rdata(kind: int, data: Sequence[str], origin: bytes) -> bytes:
         return bytes(map(int, data[0].split(".")))
     if kind == AAAA:
         return ipaddress.IPv6Address(data[0]).packed
-    if kind in _ONE_NAME:
-        return _name(data[0], origin)
+    if kind in _SINGLE_NAME_TYPES:
+        return _encode_name_token(data[0], origin)
     if kind == MX:
-        return _number(data[0]) + _name(data[1], origin)
+        return _encode_uint16(data[0]) + _encode_name_token(data[1], origin)
     if kind == TXT:
         return b"".join(map(_character_string, data))
     if kind == SRV:
-        return b"".join(map(_number, data[:3])) + _name(data[3], origin)
+        return b"".join(map(_encode_uint16, data[:3])) + _encode_name_token(data[3], origin)
     if kind == CAA:
-        return _caa(*data)
+        return _encode_caa(*data)
     return _encode_with_dnspython(kind, data, origin)
 
 
-def _name(token: str, origin: bytes) -> bytes:
+def _encode_name_token(token: str, origin: bytes) -> bytes:
     return encode_name(token[1:-1] if token[0] == '"' else token, origin)
 
 
-def _number(token: str) -> bytes:
+def _encode_uint16(token: str) -> bytes:
     if not (token.isascii() and token.isdigit() and int(token[:6]) < 1 << 16 and len(token) < 6):
         raise ValueError(f"{token!r} is not a number from 0 to 65535")
     return int(token).to_bytes(2, "big")
@@ -212,7 +216,7 @@ def _character_string(token: str) -> bytes:
     return bytes((len(text),)) + text
 
 
-def _caa(flags: str, tag: str, value: str) -> bytes:
+def _encode_caa(flags: str, tag: str, value: str) -> bytes:
     """Encode the data of a CAA record (RFC 8659 §4.1)."""
     are_flags_valid = flags.isdigit() and flags.isascii() and len(flags) < 4 and int(flags) < 256
     is_tag_valid = tag.isascii() and tag.isalnum() and len(tag) < 256
@@ -240,13 +244,13 @@ def _encode_with_dnspython(kind: int, data: Sequence[str], origin: bytes) -> byt
     return wire
 
 
-def parse_rdata(kind: int, wire: bytes, at: int, length: int) -> bytes:
+def parse_rdata(kind: int, wire: bytes, offset: int, length: int) -> bytes:
     """Read a record's data from a message, with its names uncompressed and in lower case.
 
     Args:
         kind: The record type.
         wire: The whole message.
-        at: The offset of the data.
+        offset: The offset of the data.
         length: The length of the data in bytes.
 
     Raises:
@@ -255,7 +259,7 @@ def parse_rdata(kind: int, wire: bytes, at: int, length: int) -> bytes:
     import dns.rdata  # noqa: PLC0415 - see above
 
     try:
-        rdata = dns.rdata.from_wire("IN", dns.rdatatype.RdataType.make(kind), wire, at, length)
+        rdata = dns.rdata.from_wire("IN", dns.rdatatype.RdataType.make(kind), wire, offset, length)
         return rdata.to_digestable()
     except (dns.exception.DNSException, ValueError, IndexError, struct.error) as error:
         raise ValueError(f"this is not valid {type_name(kind)} data: {error}") from None

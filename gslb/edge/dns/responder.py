@@ -88,9 +88,19 @@ _CACHEABLE_FLAGS = 0x0130  # RD, AD, CD: with any other flag set a query takes t
 
 
 class QueryShape:
-    """What a query's fixed bytes determine: answer or steered name, header variant, OPT record.
+    """A cache entry for queries that are equal except for their ID, letter case and EDNS options.
 
-    A shape is cached only if every answer to it fits into a UDP packet.
+    It holds everything that the fast path needs to answer them. A shape is cached only if every
+    answer to it fits into a UDP packet.
+
+    Attributes:
+        answer: The answer for all clients, or None if the name is steered.
+        steered: The steered name, or None if there is one `answer` for all clients.
+        ready: The dictionary of this name in `steered`. This reference saves a lookup, as do `keys`
+            and `blocks`.
+        variant: The index into `CachedAnswer.heads`.
+        options_bytes: The total length of the query's EDNS options.
+        opt: The response's OPT record without options, or b"" if the query has no EDNS.
     """
 
     __slots__ = (
@@ -133,7 +143,16 @@ class QueryShape:
 
 
 class Responder:
-    """Answers queries according to a World. Not thread-safe."""
+    """Turns DNS queries into responses, according to the current Plan and Status.
+
+    Each DNS worker has one Responder, which its UDP and TCP servers share. They call `respond` for
+    each packet, and `settle` after each batch of packets. The worker calls `swap` when control
+    publishes a new Plan or Status. The class does no I/O, and is not thread-safe.
+
+    Attributes:
+        counters: The counters of queries and answers, which the servers use, too.
+        takes_updates: Whether any zone accepts dynamic updates.
+    """
 
     def __init__(
         self,

@@ -142,7 +142,11 @@ def logged(respond: Respond, query_log: RequestLog[QueryLines] | None) -> Respon
 
 
 class UdpServer:
-    """Answers the packets of one bound, non-blocking UDP socket."""
+    """Answers the queries that arrive at one bound, non-blocking UDP socket.
+
+    After `start`, the event loop calls it whenever the socket is readable. Packets that the
+    responder can't answer, such as dynamic updates, are passed to `relay`.
+    """
 
     def __init__(
         self,

@@ -1,7 +1,18 @@
 """Caches the steering engine's answers for the clients of steered names.
 
-Only `gslb.edge.dns.responder` uses this module. It holds every `SteeredName`, and limits the number
-of clients in their caches.
+A steered name is the name of a service, whose addresses depend on the client. Running the steering
+engine for each query would be too slow, so answers are cached in two steps:
+
+1. The client's address is mapped to its class. All clients of a class look the same to the
+   service's policies (see `gslb.steering.geo.locate`). This stays valid as long as the Plan and the
+   GeoIP database do.
+2. The class is mapped to an encoded answer. This stays valid until the Status changes, or the
+   engine's decision expires.
+
+Some policies spread the clients of one class over several regions, by a hash of the client's "hash
+unit": its /24 or /48. Their answers are cached for each class and hash unit.
+
+Only `gslb.edge.dns.responder` uses this module.
 """
 
 from __future__ import annotations
@@ -16,7 +27,15 @@ from itertools import islice
 from typing import TypeVar
 
 from gslb.common.telemetry import Counters
-from gslb.edge.dns.answers import Piece, Response, counts, flags_of, heads, pieces
+from gslb.edge.dns.answers import (
+    AUTHORITY_SECTION,
+    Piece,
+    Response,
+    counts,
+    flags_of,
+    heads,
+    pieces,
+)
 from gslb.edge.dns.counters import SCRATCH_CELL
 from gslb.edge.dns.edns import Subnet
 from gslb.edge.dns.wire import CNAME, SERVFAIL, RRset
@@ -27,24 +46,39 @@ from gslb.steering.geo.locate import Locator
 from gslb.steering.geo.prefixes import ClassTable
 from gslb.steering.hashing import UNIT_BITS, client_unit
 
-CLIENTS_MAX = 100_000  # cached source addresses, hash units and /16s, of all services together
-STEERED_MAX = 16_384  # services × families × CNAME chains that lead to them, with DO and without
-PACKED_CACHED = 16_384
-SAMPLED_MAX = 100  # clients of each kind of cache in a sample, which takes less than a millisecond
+# The limit on cached source addresses, hash units and /16 networks, for all services together.
+CLIENTS_MAX = 100_000
+# The limit on SteeredName objects. There is one for each combination of a service, an address
+# family, a CNAME chain that leads to the service, and the DO bit.
+STEERED_MAX = 16_384
+# The size of the cache of addresses in wire form.
+PACKED_ADDRESSES_MAX = 16_384
+
+# A sample of recent clients takes this many from each kind of cache, and from this many names, so
+# that it needs less than a millisecond.
+SAMPLED_MAX = 100
 SAMPLED_NAMES_MAX = 50
 # The first client subnets after each sample are recorded for the next one. Recording all of them
 # would cost a busy worker 2 % of its time.
 SUBNETS_MAX = 1000
+
+# The prefix length of the IPv4 networks in `SteeredName.blocks`.
 _BLOCK_BITS = 16
-_ANY_NAME = b"\1*\0"  # stands for each name below a wildcard
-_FIXED_BYTES = 12  # fixed part of a record: a pointer to its owner, type, class, TTL, length
+# The name `*.` in wire form. In the cache, it stands for every name below a wildcard.
+_WILDCARD_NAME = b"\1*\0"
+# What precedes the data of a record: a pointer to its owner, its type, class, TTL and length.
+_RECORD_HEADER_BYTES = 12
+
+# These two save an allocation for each query. `_BYTE_STRINGS[n]` is `bytes((n,))`, and looking up a
+# class method such as `int.from_bytes` creates an object each time.
+_BYTE_STRINGS = tuple(bytes((number,)) for number in range(256))
+_from_bytes = int.from_bytes
+
 T = TypeVar("T")
-_BYTE = tuple(bytes((number,)) for number in range(256))
-_from_bytes = int.from_bytes  # looking up a class method creates an object each time
 
 
-@lru_cache(maxsize=PACKED_CACHED)
-def _packed(address: str) -> bytes:
+@lru_cache(maxsize=PACKED_ADDRESSES_MAX)
+def _pack_address(address: str) -> bytes:
     return ip_address(address).packed
 
 
@@ -54,7 +88,7 @@ def _sample(items: Collection[T], position: float, size: int) -> Iterator[T]:
     return islice(items, first, first + size)
 
 
-def _uncompressed(authority: Iterable[RRset]) -> list[Piece]:
+def _encode_uncompressed(authority: Iterable[RRset]) -> list[Piece]:
     """Encode records with uncompressed names, so that they can follow a question of any length."""
     parts = []
     for rrset in authority:
@@ -64,24 +98,32 @@ def _uncompressed(authority: Iterable[RRset]) -> list[Piece]:
             + rrset.cls.to_bytes(2, "big")
             + rrset.ttl_s.to_bytes(4, "big")
         )
-        parts += [(1, 1, head + len(data).to_bytes(2, "big") + data) for data in rrset.rdatas]
+        for rdata in rrset.rdatas:
+            record = head + len(rdata).to_bytes(2, "big") + rdata
+            parts.append((AUTHORITY_SECTION, 1, record))
     return parts
 
 
 class NotPreparedError(Exception):
-    """During a flood, too many queries have no cached answer. The client has to retry over TCP."""
+    """Raised during a flood, when too many queries had no cached answer.
+
+    The UDP server then sends a truncated response, so that the client retries over TCP.
+    """
 
 
 class CachedAnswer:
-    """An encoded answer.
+    """An answer that is encoded once and sent many times.
+
+    To send it, the responder joins the query's ID, one of `heads`, the question as it was received,
+    `tail` and the OPT record.
 
     Attributes:
-        heads: Bytes 2 to 12 of the header, for each variant of a query.
-        parts: The encoded record sets.
-        tail: All of them joined: the bytes after the question, without the OPT record.
-        cell: The index of the answer's counter.
-        hashed: The answer depends on a hash of the client, so its scope is at least as long as the
-            prefix that is hashed.
+        heads: The header without its ID, for each variant of a query (see `variant_of`).
+        parts: The encoded record sets, from which a truncated answer can be built.
+        tail: All record sets joined: the bytes after the question, without the OPT record.
+        cell: The index of the counter that is incremented each time the answer is sent.
+        hashed: Whether the answer depends on a hash of the client. If so, its scope is at least as
+            long as the prefix that is hashed.
         valid_until: When the answer expires.
     """
 
@@ -105,20 +147,33 @@ class CachedAnswer:
 
 
 class SteeredName:
-    """The answers of one service for one address family, at its name or at the end of CNAMEs.
+    """The cached answers of one service for one address family.
+
+    A question may reach the service directly or through a chain of CNAME records. The chain is part
+    of the answer, so each chain has its own instance.
+
+    This class only holds the caches. `SteeredAnswers` fills them, and the responder's fast path
+    reads `keys`, `blocks` and `ready` directly. It keeps references to these dictionaries, so they
+    are cleared but never replaced.
+
+    Args:
+        response: The result of `resolve`, which has the records that precede the addresses.
+        name: The name in the question, in wire form and lower case.
 
     Attributes:
-        ready: The answers by key. The key is the client's class, or (class, hash unit) for the
-            classes in `hashed`.
+        ready: Maps a cache key to its answer. The key is the client's class, or a pair of the class
+            and the hash unit if the class is in `hashed`.
+        rotations: Maps a cache key to the answers that the policy `weighted` rotates through.
         hashed: The classes whose answers depend on a hash of the client.
-        rotations: By key, the answers that the policy `weighted` rotates through.
-        keys: The key of each cached source address.
-        blocks: The class and the scope of each cached IPv4 /16 that lies within one class.
-        table: The prefix table of the service's chain, once it is built.
+        keys: Maps a source address to its cache key.
+        blocks: Maps the first two bytes of an IPv4 address to its class and its scope, if the whole
+            /16 lies within one class.
+        table: The service's prefix table, or None until it is built.
         longest: The maximum size of an answer after the question, without its OPT record.
     """
 
     __slots__ = (
+        "_rotation_count",
         "blocks",
         "family",
         "hashed",
@@ -128,25 +183,18 @@ class SteeredName:
         "owner",
         "ready",
         "response",
-        "rotated",
         "rotations",
         "service",
         "table",
     )
 
     def __init__(self, response: Response, name: bytes) -> None:
-        """`response` is what precedes the addresses; `name` is the question's, in lower case."""
         assert response.steered is not None
         self.service, self.family, self.owner = response.steered
         self.response = response
         self.name = name
-        self.rotated = 0
-        alias_sizes = (len(region.alias) + 2 for region in self.service.regions)
-        soa = response.negative
-        negative_bytes = len(soa.owner) + len(soa.rdatas[0]) if soa is not None else 0
-        addresses_bytes = ADDRESSES_MAX * (_FIXED_BYTES + (4 if self.family == 4 else 16))
-        self.longest = sum(len(wire) for _, _, wire in pieces(response, name))
-        self.longest += max(addresses_bytes, _FIXED_BYTES + max(negative_bytes, *alias_sizes))
+        self._rotation_count = 0
+        self.longest = self._longest_answer_bytes()
         self.keys: dict[str, Hashable] = {}
         self.blocks: dict[bytes, tuple[int, bytes]] = {}
         self.ready: dict[Hashable, CachedAnswer] = {}
@@ -154,15 +202,30 @@ class SteeredName:
         self.hashed: set[int] = set()
         self.table: ClassTable | None = None
 
+    def _longest_answer_bytes(self) -> int:
+        """Return the size of the longest answer that any client can get for this name."""
+        cname_chain_bytes = sum(len(wire) for _, _, wire in pieces(self.response, self.name))
+
+        # The chain is followed either by addresses, or by a single record: the SOA of a negative
+        # answer, or a CNAME to the host name of a region.
+        address_bytes = 4 if self.family == 4 else 16
+        addresses_bytes = ADDRESSES_MAX * (_RECORD_HEADER_BYTES + address_bytes)
+        soa = self.response.negative
+        soa_bytes = len(soa.owner) + len(soa.rdatas[0]) if soa is not None else 0
+        alias_sizes = (len(region.alias) + 2 for region in self.service.regions)
+        single_record_bytes = _RECORD_HEADER_BYTES + max(soa_bytes, *alias_sizes)
+
+        return cname_chain_bytes + max(addresses_bytes, single_record_bytes)
+
     def answer(self, key: Hashable) -> CachedAnswer | None:
         """Return the cached answer for a key, or the next one if they rotate."""
         rotation = self.rotations.get(key)
         if rotation is None:
             return self.ready.get(key)
-        self.rotated += 1
-        return rotation[self.rotated % len(rotation)]
+        self._rotation_count += 1
+        return rotation[self._rotation_count % len(rotation)]
 
-    def keep(self, key: Hashable, answers: list[CachedAnswer]) -> CachedAnswer:
+    def store_answers(self, key: Hashable, answers: list[CachedAnswer]) -> CachedAnswer:
         """Cache the answers for a key, several if they rotate, and return the first one."""
         if len(answers) > 1:
             self.rotations[key] = answers
@@ -170,7 +233,7 @@ class SteeredName:
             self.ready[key] = answers[0]
         return answers[0]
 
-    def forget(self) -> None:
+    def clear_answers(self) -> None:
         """Drop the answers, which are valid for one Status. The classes of clients stay cached."""
         self.ready.clear()
         self.rotations.clear()
@@ -178,13 +241,21 @@ class SteeredName:
 
 
 class SteeredAnswers:
-    """The answers of all steered names, for one Plan and one Locator.
+    """Finds the answer for a client of a steered name, and caches it.
+
+    The responder first calls `find` to get the `SteeredName` for a question. Then it calls
+    `by_source`, `by_net` or `by_client`, depending on the client subnet in the query. These methods
+    run the steering engine only if no answer is cached for the client's class.
+
+    An instance is valid for one Plan and one Locator. Pass each new Status to `update`.
 
     Attributes:
-        clients: The number of cached clients.
-        valid_until: When the first cached answer expires, steered or not. `Responder.respond` drops
-            it then.
-        unprepared_left: How many more uncached answers are allowed during a flood.
+        locator: Finds the class of a client.
+        clients: The number of cached clients, which is limited to CLIENTS_MAX.
+        valid_until: The earliest time at which any cached answer expires. The responder includes
+            the answers of unsteered names in it, and drops expired answers at that time.
+        unprepared_left: How many more answers may be built that aren't cached. It is infinite
+            except during a flood.
     """
 
     def __init__(self, world: World, locator: Locator, counters: Counters) -> None:
@@ -196,8 +267,8 @@ class SteeredAnswers:
         self._counters = counters
         self._steered: dict[Hashable, SteeredName] = {}
         # Recent client subnets, as (steered name, address, family).
-        self._subnets = deque[tuple[SteeredName, int, int]](maxlen=SUBNETS_MAX)
-        self._subnets_wanted = SUBNETS_MAX
+        self._recent_subnets = deque[tuple[SteeredName, int, int]](maxlen=SUBNETS_MAX)
+        self._subnets_to_record = SUBNETS_MAX
 
     @property
     def is_full(self) -> bool:
@@ -205,13 +276,21 @@ class SteeredAnswers:
         return len(self._steered) >= STEERED_MAX
 
     def prepare(self) -> None:
-        """Count an uncached answer before it is built. Raises NotPreparedError at the limit."""
+        """Count a cache miss, before the work of building its answer is done.
+
+        Raises:
+            NotPreparedError: There is a flood, and no more cache misses are allowed.
+        """
         if self.unprepared_left <= 0:
             raise NotPreparedError
         self.unprepared_left -= 1
 
     def update(self, world: World) -> None:
-        """Use a new Status of the same Plan. Answers are dropped if its generation is new."""
+        """Switch to a new Status of the same Plan.
+
+        Cached answers are dropped only if the Status has a new generation, which means that
+        something has changed that affects steering.
+        """
         if world.status.generation != self._world.status.generation:
             self.forget_answers()
         self._world = world
@@ -219,10 +298,10 @@ class SteeredAnswers:
     def forget_answers(self) -> None:
         """Drop all answers. The classes of clients stay cached."""
         for steered in self._steered.values():
-            steered.forget()
+            steered.clear_answers()
 
-    # The look-ups from here to `_answer` run for each query that misses the responder's fast path.
-    # They are dense on purpose, since each call or allocation costs throughput.
+    # The methods from here to `_get_or_decide` run for each query that misses the responder's fast
+    # path. They are dense on purpose, since each call or allocation costs throughput.
     def find(self, response: Response, name: bytes, *, dnssec: bool) -> SteeredName | None:
         """Return the SteeredName for a response, or None if the response is not steered.
 
@@ -237,7 +316,10 @@ class SteeredAnswers:
             return None
         service, family, _ = response.steered
         if service.is_wildcard and not response.answer:
-            name, response = _ANY_NAME, replace(response, steered=(service, family, _ANY_NAME))
+            name, response = (
+                _WILDCARD_NAME,
+                replace(response, steered=(service, family, _WILDCARD_NAME)),
+            )
         cname_chain = b"".join(wire for _, _, wire in pieces(response, name))
         # These determine every byte after the question.
         key = service.name, family, len(name), cname_chain, dnssec
@@ -249,23 +331,29 @@ class SteeredAnswers:
     def by_client(
         self, steered: SteeredName, subnet: Subnet | None, source: str, now: float
     ) -> tuple[CachedAnswer, int]:
-        """Return a client's answer and its scope. A /0 subnet is ignored (RFC 7871 §7.1.2)."""
+        """Return the answer and its scope for a query with any client subnet, or with none.
+
+        A subnet of length 0 is ignored in favour of the source address (RFC 7871 §7.1.2).
+        """
         if subnet is None or not subnet.source_length:
             return self.by_source(steered, source, now), 0
-        answer, _, scope = self._answer(
+        answer, _, scope = self._get_or_decide(
             steered, subnet.address, subnet.family, subnet.source_length, now
         )
-        if self._subnets_wanted:
+        if self._subnets_to_record:
             self._record_subnet(steered, subnet.address, subnet.family)
         return answer, scope
 
     def by_source(self, steered: SteeredName, source: str, now: float) -> CachedAnswer:
-        """Return the answer for a client without a subnet, and cache the key of its address."""
+        """Return the answer for a query without a client subnet, based on its source address.
+
+        The address is cached, so that the responder's fast path can answer its next query.
+        """
         cached_key = steered.keys.get(source)
         answer = steered.answer(cached_key) if cached_key is not None else None
         if answer is None:
             address = ip_address(source)
-            answer, key, _ = self._answer(
+            answer, key, _ = self._get_or_decide(
                 steered, int(address), address.version, address.max_prefixlen, now
             )
             if cached_key is None:
@@ -274,9 +362,19 @@ class SteeredAnswers:
         return answer
 
     def by_net(self, steered: SteeredName, net: bytes, now: float) -> tuple[CachedAnswer, bytes]:
-        """Return the answer for an IPv4 /24, given as three bytes, and its scope as a byte.
+        """Return the answer for the most common kind of client subnet, an IPv4 /24.
 
-        The enclosing /16 is cached if all of it belongs to one class, once the sample is complete.
+        If the enclosing /16 lies within one class, it is cached for the responder's fast path. This
+        happens only after enough subnets have been recorded for `recent_networks`, because the fast
+        path records none.
+
+        Args:
+            steered: The name that is queried.
+            net: The first three bytes of the subnet's address.
+            now: The time in seconds, on the clock of the Status.
+
+        Returns:
+            The answer, and its scope prefix length as a single byte.
         """
         address = _from_bytes(net) << 8
         table = steered.table
@@ -287,21 +385,29 @@ class SteeredAnswers:
             class_id, scope = table.find(address, 4)
             answer = steered.ready.get(class_id)
             if answer is not None:
-                if self._subnets_wanted:
+                if self._subnets_to_record:
                     self._record_subnet(steered, address, 4)
                 elif scope <= _BLOCK_BITS:
                     self._count_client()
-                    steered.blocks[net[:2]] = class_id, _BYTE[scope]
-                return answer, _BYTE[scope]
-        answer, _, scope = self._answer(steered, address, 4, 24, now)
-        if self._subnets_wanted:
+                    steered.blocks[net[:2]] = class_id, _BYTE_STRINGS[scope]
+                return answer, _BYTE_STRINGS[scope]
+        answer, _, scope = self._get_or_decide(steered, address, 4, 24, now)
+        if self._subnets_to_record:
             self._record_subnet(steered, address, 4)
-        return answer, _BYTE[scope]
+        return answer, _BYTE_STRINGS[scope]
 
-    def _answer(
+    def _get_or_decide(
         self, steered: SteeredName, address: int, family: int, source_length: int, now: float
     ) -> tuple[CachedAnswer, Hashable, int]:
-        """Return a client's answer, its key in `steered`, and the scope in which it is valid."""
+        """Return a client's cached answer, or run the steering engine and cache its decision.
+
+        Returns:
+            The answer, its cache key, and its scope: the length of the prefix around the client for
+            which the answer is valid.
+
+        Raises:
+            NotPreparedError: The answer isn't cached, and a flood leaves no time to build it.
+        """
         service = steered.service
         class_id, views, scope = self.locator.find(service.name, address, family, source_length)
         key: Hashable = class_id
@@ -317,13 +423,9 @@ class SteeredAnswers:
                 self._count_client()
                 steered.hashed.add(class_id)
                 key = class_id, unit
-            answer = steered.keep(
-                key,
-                [
-                    self._encode(steered, regions, decision)
-                    for regions in decision.alternatives or (decision.regions,)
-                ],
-            )
+            rankings = decision.alternatives or (decision.regions,)
+            answers = [self._encode(steered, regions, decision) for regions in rankings]
+            answer = steered.store_answers(key, answers)
         return answer, key, max(scope, UNIT_BITS[family]) if answer.hashed else scope
 
     def _encode(
@@ -346,53 +448,65 @@ class SteeredAnswers:
             alias = RRset(steered.owner, CNAME, decision.ttl_s, (wire_name(region.alias),))
             response = Response(answer=[*response.answer, alias])
         else:
-            texts = decision.addresses or shared_addresses(
+            address_texts = decision.addresses or shared_addresses(
                 regions, steered.family, decision.address_limit
             )
-            addresses = decision.ttl_s, [_packed(text) for text in texts]
-        name = region.name if region is not None else "other"
+            addresses = decision.ttl_s, [_pack_address(text) for text in address_texts]
+        region_label = region.name if region is not None else "other"
         cell = self._counters.index(
-            "gslb_dns_answers_by_region_total", service=steered.service.name, region=name
+            "gslb_dns_answers_by_region_total", service=steered.service.name, region=region_label
         )
-        parts = _uncompressed(response.authority) if steered.name == _ANY_NAME else []
-        parts = parts or pieces(response, steered.name, addresses)
+        if steered.name == _WILDCARD_NAME and response.authority:
+            parts = _encode_uncompressed(response.authority)
+        else:
+            parts = pieces(response, steered.name, addresses)
         return CachedAnswer(response, parts, cell=cell, hashed=decision.hashed)
 
-    def recent_networks(self, where: float) -> dict[str, set[int]]:
-        """Sample the cached clients and the latest client subnets, and begin the next sample.
+    def recent_networks(self, position: float) -> dict[str, set[int]]:
+        """Return a sample of the networks that have recently queried, and begin the next sample.
+
+        Control uses the sample to find out how a new configuration would change the answers of real
+        clients. It is taken from the cached clients and from the recorded client subnets.
 
         Args:
-            where: From 0 to 1, which part of the caches to sample.
+            position: A number from 0 to 1 that selects which part of each cache is sampled.
 
         Returns:
-            By service, the hash units of the networks.
+            The hash units of the networks, by the name of the service.
         """
-        names = tuple(_sample(self._steered.values(), where, SAMPLED_NAMES_MAX))
+        names = tuple(_sample(self._steered.values(), position, SAMPLED_NAMES_MAX))
         networks: dict[str, set[int]] = {}
         for steered in names:
             units = networks.setdefault(steered.service.name, set())
             size = SAMPLED_MAX // len(names)
-            for source in _sample(steered.keys, where, size):
+            for source in _sample(steered.keys, position, size):
                 address = ip_address(source)
                 units.add(client_unit(int(address), address.version))
-            units.update(
-                key[1] for key in _sample(steered.ready, where, size) if isinstance(key, tuple)
-            )
-        for steered, subnet, family in _sample(dict.fromkeys(self._subnets), where, SAMPLED_MAX):
+            for key in _sample(steered.ready, position, size):
+                if isinstance(key, tuple):
+                    _, unit = key
+                    units.add(unit)
+
+        distinct_subnets = dict.fromkeys(self._recent_subnets)
+        for steered, subnet, family in _sample(distinct_subnets, position, SAMPLED_MAX):
             networks.setdefault(steered.service.name, set()).add(client_unit(subnet, family))
         self._begin_sample()
         return networks
 
     def _begin_sample(self) -> None:
-        """Record the next client subnets. Those in a cached /16 would never get here."""
-        self._subnets_wanted = SUBNETS_MAX
+        """Start recording client subnets again.
+
+        The cached /16 networks are dropped. Otherwise the responder's fast path would answer their
+        queries, and they would be missing from the sample.
+        """
+        self._subnets_to_record = SUBNETS_MAX
         for steered in self._steered.values():
             self.clients -= len(steered.blocks)
             steered.blocks.clear()
 
     def _record_subnet(self, steered: SteeredName, address: int, family: int) -> None:
-        self._subnets_wanted -= 1
-        self._subnets.append((steered, address, family))
+        self._subnets_to_record -= 1
+        self._recent_subnets.append((steered, address, family))
 
     def _count_client(self) -> None:
         """Count one more cached client. At the limit, the caches of all clients are emptied."""
@@ -403,4 +517,4 @@ class SteeredAnswers:
             for steered in self._steered.values():
                 steered.keys.clear()
                 steered.blocks.clear()
-                steered.forget()
+                steered.clear_answers()

@@ -91,9 +91,10 @@ CAA = 257
 ALIAS = 65401  # a private type, as in PowerDNS: it is answered as A and AAAA
 PLAIN_NAMES = frozenset({NS, CNAME})  # rdata that is one name and may be compressed
 
-_ONLY_OPT = b"\0\0\0\0\0\0\0\1\0\0\x29"  # the counts, and the beginning of the record
+# The four counts of a message whose only record is OPT, then that record's owner and type.
+_ONLY_OPT = b"\0\0\0\0\0\0\0\1\0\0\x29"
 _ESCAPE = re.compile(rb"\\(\d{3}|.)", re.DOTALL)
-_ATOM = re.compile(rb"(?:\\.|[^\\.])+", re.DOTALL)
+_LABEL = re.compile(rb"(?:\\.|[^\\.])+", re.DOTALL)
 
 
 def encode_name(text: str, origin: bytes = b"\0") -> bytes:
@@ -123,14 +124,14 @@ def encode_name(text: str, origin: bytes = b"\0") -> bytes:
     wire = b""
     absolute = False
     while rest:
-        atom = _ATOM.match(rest)
-        if atom is None:
+        label_match = _LABEL.match(rest)
+        if label_match is None:
             raise ValueError(f"the name {text!r} has an empty label")
-        label = _ESCAPE.sub(_unescape, atom[0])
+        label = _ESCAPE.sub(_unescape, label_match[0])
         if len(label) > LABEL_BYTES_MAX:
             raise ValueError(f"the name {text!r} has a label longer than {LABEL_BYTES_MAX} bytes")
         wire += bytes((len(label),)) + label
-        rest = rest[atom.end() :]
+        rest = rest[label_match.end() :]
         absolute = rest[:1] == b"."
         rest = rest[1:]
     if not wire:
@@ -205,9 +206,10 @@ def error_response(wire: bytes, rcode: int, opt: bytes = b"") -> bytes:
 def only_opt(wire: bytes) -> bytes | None:
     """Return the options of a message that has nothing but an OPT record, otherwise None."""
     start = HEADER_BYTES + 11
-    if wire[4:15] != _ONLY_OPT or len(wire) != start + int.from_bytes(
-        wire[start - 2 : start], "big"
-    ):
+    if wire[4:15] != _ONLY_OPT:
+        return None
+    options_bytes = int.from_bytes(wire[start - 2 : start], "big")
+    if len(wire) != start + options_bytes:
         return None
     return wire[start:]
 
@@ -318,22 +320,22 @@ def question_end(wire: bytes) -> int:
     return end
 
 
-def skip_name(wire: bytes, at: int) -> int:
-    """Return the offset after the name at `at`. A compression pointer is not followed.
+def skip_name(wire: bytes, offset: int) -> int:
+    """Return the offset after the name at `offset`. A compression pointer is not followed.
 
     Raises:
         WireError: FORMERR for a malformed name.
     """
     size = len(wire)
-    while at < size:
-        length = wire[at]
+    while offset < size:
+        length = wire[offset]
         if not length:
-            return at + 1
+            return offset + 1
         if length >= 0xC0:
-            return at + 2
+            return offset + 2
         if length > LABEL_BYTES_MAX:
             break
-        at += 1 + length
+        offset += 1 + length
     raise WireError("truncated name", FORMERR)
 
 
@@ -359,13 +361,16 @@ class Composer:
 
     A pointer into the question takes on the question's letter case, so the same bytes can follow
     the question however it is capitalized.
+
+    Use one instance for each message, and call `rrset` in the order in which the records will be
+    sent: `position` tracks the offset of the next byte in the message.
     """
 
     def __init__(self, question_name: bytes) -> None:
         """`question_name` is in wire form and lower case, at offset 12 of the message."""
         self._offsets: dict[bytes, int] = {}
-        self.at = HEADER_BYTES + len(question_name) + 4
-        self._remember(question_name, HEADER_BYTES)
+        self.position = HEADER_BYTES + len(question_name) + 4
+        self._register_suffixes(question_name, HEADER_BYTES)
 
     def name(self, name: bytes) -> bytes:
         """Encode `name` as labels and a pointer. Later names can point to it."""
@@ -378,18 +383,20 @@ class Composer:
             prefix_bytes += 1 + suffix[0]
         else:
             written = name
-        self._remember(lower, self.at)
-        self.at += len(written)
+        self._register_suffixes(lower, self.position)
+        self.position += len(written)
         return written
 
-    def _remember(self, name: bytes, offset: int) -> None:
+    def _register_suffixes(self, name: bytes, name_offset: int) -> None:
+        """Record the offset of each suffix of a name, as a target for compression pointers."""
         for suffix in suffixes(name):
-            if suffix == b"\0" or suffix in self._offsets or offset > POINTER_OFFSET_MAX:
+            if suffix == b"\0" or suffix in self._offsets or name_offset > POINTER_OFFSET_MAX:
                 break
-            self._offsets[suffix] = offset
-            offset += 1 + suffix[0]
+            self._offsets[suffix] = name_offset
+            name_offset += 1 + suffix[0]
 
     def rrset(self, rrset: RRset) -> bytes:
+        """Encode all records of a set, as the next bytes of the message."""
         fixed = (
             rrset.type.to_bytes(2, "big")
             + rrset.cls.to_bytes(2, "big")
@@ -398,11 +405,11 @@ class Composer:
         parts = []
         for rdata in rrset.rdatas:
             owner = self.name(rrset.owner)
-            self.at += 10
+            self.position += 10
             if rrset.type in PLAIN_NAMES:
                 data = self.name(rdata)
             else:
                 data = rdata
-                self.at += len(data)
+                self.position += len(data)
             parts.append(owner + fixed + len(data).to_bytes(2, "big") + data)
         return b"".join(parts)

@@ -46,7 +46,11 @@ class RecordConflict(ValueError):
 
 
 class ZoneBuilder:
-    """Collects the records of one zone."""
+    """Collects the records of one zone, and checks each against those before it.
+
+    Call `add` for each record and `delegate` for each child zone. Then `build` returns the image
+    (see zone_image.py) from which the zone is served.
+    """
 
     def __init__(
         self,
@@ -70,11 +74,11 @@ class ZoneBuilder:
         self._names: dict[bytes, dict[int, dict[bytes, int]]] = {self._origin: {}}
         self._services = frozenset(map(wire_name, services))
         for record in _name_server_records(origin, nameservers, ttl_s):
-            self._put(record)
-        self._hosts = frozenset(map(wire_name, nameservers))
-        self._reserved = self._hosts | self._services | {self._origin}
+            self._add_unchecked(record)
+        self._name_servers = frozenset(map(wire_name, nameservers))
+        self._configured_names = self._name_servers | self._services | {self._origin}
 
-    def _put(self, record: RR) -> None:
+    def _add_unchecked(self, record: RR) -> None:
         sets = self._names.setdefault(record.owner, {})
         rdatas = sets.setdefault(record.type, {})
         rdatas.setdefault(record.rdata, record.ttl_s)
@@ -91,7 +95,7 @@ class ZoneBuilder:
                 f"{name_text(owner)} has a {type_name(kind)} record, but the zone isn't signed here"
             )
             raise RecordConflict(message, "remove it", "signatures of another server are left out")
-        if owner in self._reserved and self._merge_configured(record):
+        if owner in self._configured_names and self._merge_configured(record):
             return
         sets = self._names.setdefault(owner, {})
         rdatas = sets.get(kind)
@@ -146,7 +150,9 @@ class ZoneBuilder:
                 "addresses and CNAMEs of services in the file are not used, since they are steered"
             )
             raise RecordConflict(message, "remove this record, or the service", note)
-        if (owner == self._origin and kind == NS) or (owner in self._hosts and kind in (A, AAAA)):
+        if (owner == self._origin and kind == NS) or (
+            owner in self._name_servers and kind in (A, AAAA)
+        ):
             configured = self._names[owner].get(kind, {})
             for configured_rdata in configured:
                 if configured_rdata.lower() == rdata.lower():
@@ -180,16 +186,7 @@ class ZoneBuilder:
             if (NS in sets and owner != self._origin) or DNAME in sets
         }
         if cuts:
-            for name in self._services:
-                if any(
-                    cut != name or DNAME not in self._names[cut]
-                    for cut in cuts.intersection(suffixes(name))
-                ):
-                    message = (
-                        f"{name_text(name)} is a service below a delegation: "
-                        "resolvers would not query this server"
-                    )
-                    raise RecordConflict(message, "change or remove the record, or the service")
+            self._check_services_not_delegated(cuts)
         for owner in tuple(self._names):
             if owner != self._origin:
                 self._add_ancestors(owner)
@@ -200,6 +197,18 @@ class ZoneBuilder:
         return pack(
             packed, has_cuts=bool(cuts), has_aliases=any(ALIAS in sets for _, sets in names)
         )
+
+    def _check_services_not_delegated(self, cuts: set[bytes]) -> None:
+        """Raise RecordConflict if a delegation or a DNAME hides a service."""
+        for name in self._services:
+            for cut in cuts.intersection(suffixes(name)):
+                if cut == name and DNAME in self._names[cut]:
+                    continue  # a DNAME affects only the names below its owner
+                message = (
+                    f"{name_text(name)} is a service below a delegation: "
+                    "resolvers would not query this server"
+                )
+                raise RecordConflict(message, "change or remove the record, or the service")
 
     def _add_ancestors(self, owner: bytes) -> None:
         """Create the empty non-terminals above a name (RFC 4592 §2.2.2)."""

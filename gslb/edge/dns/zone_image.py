@@ -26,7 +26,7 @@ _HEADER = struct.Struct("=8s4I")
 _SET = struct.Struct("!HIH")
 _LENGTH = struct.Struct("!H")
 
-# by type: the TTL in seconds, and the records' data
+# The record sets of one name. Maps each type to the TTL in seconds and the data of the records.
 Sets = Mapping[int, tuple[int, tuple[bytes, ...]]]
 
 
@@ -59,7 +59,7 @@ def pack(names: Mapping[bytes, Sets], *, has_cuts: bool, has_aliases: bool = Fal
         table[2 * slot + 1] = offset
         offset += len(node)
         nodes.append(node)
-        depth = max(depth, labels_of(name))
+        depth = max(depth, count_labels(name))
     flags = 0
     if has_cuts:
         flags |= _HAS_CUTS
@@ -68,7 +68,7 @@ def pack(names: Mapping[bytes, Sets], *, has_cuts: bool, has_aliases: bool = Fal
     return b"".join((_HEADER.pack(MAGIC, depth, flags, len(names), slots), table.tobytes(), *nodes))
 
 
-def labels_of(name: bytes) -> int:
+def count_labels(name: bytes) -> int:
     """Count the labels of a name in wire form, without the root."""
     count = 0
     offset = 0
@@ -79,7 +79,15 @@ def labels_of(name: bytes) -> int:
 
 
 class ZoneImage:
-    """Looks names up in an image."""
+    """Looks up names in the bytes that `pack` has produced, without copying them.
+
+    Record sets are decoded on demand, so opening an image is cheap however large the zone is.
+
+    Attributes:
+        names: The number of names in the zone.
+        depth: The number of labels of its longest name.
+        has_cuts: Whether it has delegations or DNAME records.
+    """
 
     __slots__ = ("_data", "_flags", "_mask", "_table", "depth", "has_cuts", "names")
 

@@ -24,7 +24,7 @@ from gslb.edge.dns.wire import (
     suffixes,
 )
 from gslb.edge.dns.zone_builder import wire_name
-from gslb.edge.dns.zone_image import ZoneImage, labels_of
+from gslb.edge.dns.zone_image import ZoneImage, count_labels
 from gslb.model import RegionAddresses, Service, Zone, ZoneUpdates
 
 WILDCARD = b"\1*"
@@ -46,7 +46,21 @@ NO_UPDATES = ZoneUpdates()
 
 
 class CompiledZone:
-    """One zone. `negative` is its SOA for negative answers (RFC 2308 §3)."""
+    """One zone, ready to answer questions.
+
+    It combines four sources: the zone's image with the configured records, the services, the
+    records of dynamic updates, and the generated SOA record. `get` looks up an exact name, `node`
+    also considers wildcards, and `cut` finds delegations. All names are in wire form and lower
+    case.
+
+    Attributes:
+        origin: The name of the zone.
+        services: The services in the zone, by name.
+        aliases: The target of each ALIAS record, by its owner.
+        updates: The dynamic records that are being served.
+        negative: The SOA record for negative answers, which may have a lower TTL (RFC 2308 §3).
+        has_cuts: Whether the zone has delegations or DNAME records.
+    """
 
     def __init__(self, zone: Zone, services: Mapping[bytes, Service]) -> None:
         """Open the zone's image.
@@ -69,7 +83,7 @@ class CompiledZone:
         names -= set(suffixes(self.origin))
         # Steered names and their ancestors, unless they are in the image.
         self._service_names = frozenset(name for name in names if name not in self._image)
-        self._depth = max([self._image.depth, *map(labels_of, services)])
+        self._depth = max([self._image.depth, *map(count_labels, services)])
 
     def update(self, updates: ZoneUpdates) -> None:
         """Serve these dynamic records in addition to those of the image."""
@@ -77,7 +91,7 @@ class CompiledZone:
         zone = self._zone
         self._soa = soa_record(zone, self.origin, zone.soa_serial(updates))
         self.negative = RRset(self.origin, SOA, min(zone.ttl_s, zone.minimum_s), self._soa.rdatas)
-        self._merged: dict[bytes, dict[int, RRset]] = {}  # by name with dynamic records
+        self._merged_rrsets: dict[bytes, dict[int, RRset]] = {}  # by name with dynamic records
         self._find = self._find_with_updates if updates.names else self._image.get
         # The names of dynamic records, and their ancestors.
         self._dynamic_names = {suffix for name in updates.names for suffix in suffixes(name)}
@@ -111,14 +125,16 @@ class CompiledZone:
         updated = self.updates.names.get(name)
         if updated is None:
             return rrsets
-        if name in self._merged:  # one update may look up thousands of values a thousand times
-            return self._merged[name]
+        if (
+            name in self._merged_rrsets
+        ):  # one update may look up thousands of values a thousand times
+            return self._merged_rrsets[name]
         merged = dict(rrsets or {})
         for kind, (ttl_s, rdatas) in updated.items():
             static = merged.get(kind) or RRset(name, kind, ttl_s, ())
             unique_rdatas = tuple(dict.fromkeys((*static.rdatas, *rdatas)))
             merged[kind] = RRset(name, kind, min(ttl_s, static.ttl_s), unique_rdatas)
-        self._merged[name] = merged
+        self._merged_rrsets[name] = merged
         return merged
 
     def node(self, name: bytes) -> Node | None:
@@ -131,7 +147,7 @@ class CompiledZone:
         if exact is not None:
             return exact
         wildcard = None
-        for ancestor in self._possible(name):
+        for ancestor in self._possible_ancestors(name):
             if self._is_configured(ancestor):
                 wildcard = self.get(WILDCARD + ancestor)
                 break
@@ -163,7 +179,7 @@ class CompiledZone:
         In both cases, the zone doesn't answer for the name from its own records.
         """
         topmost = None
-        for ancestor in self._possible(name):
+        for ancestor in self._possible_ancestors(name):
             rrsets = self._image.get(ancestor) or {}
             if ancestor == self.origin:
                 return rrsets.get(DNAME, topmost) if ancestor != name else None
@@ -173,13 +189,24 @@ class CompiledZone:
                 topmost = rrsets[DNAME]
         return topmost
 
-    def _possible(self, name: bytes) -> list[bytes]:
+    def _possible_ancestors(self, name: bytes) -> list[bytes]:
         """List `name` and its ancestors, longest first, except those deeper than the zone."""
         return last_suffixes(name, self._depth)
 
 
 class Zones:
-    """All zones of a Plan."""
+    """All zones of a Plan, with an index that finds the zone of a name.
+
+    Two things change while a Plan is in use: `update` sets the dynamic records, and `resolved` sets
+    the addresses of ALIAS targets. Both return the names whose cached answers must be dropped.
+
+    Attributes:
+        by_origin: The zones, by their names in wire form.
+        aliases: The target of each ALIAS record of any zone, by its owner.
+        external_targets: For each ALIAS record that leads out of our zones, the host name that has
+            to be resolved, by the record's owner.
+        external_addresses: The resolved addresses of these host names.
+    """
 
     def __init__(self, zones: Iterable[Zone], services: Iterable[Service]) -> None:
         """Raise ValueError for an image that can't be read."""
@@ -193,21 +220,19 @@ class Zones:
         self.by_origin = {
             origin: CompiledZone(zone, steered[origin]) for origin, zone in origins.items()
         }
-        self._depth = max(map(labels_of, origins), default=0)
+        self._depth = max(map(count_labels, origins), default=0)
         self._updates: Mapping[str, ZoneUpdates] = {}
-        # By name, the addresses of ALIAS targets outside our zones.
-        self.elsewhere: Mapping[str, RegionAddresses] = {}
+        self.external_addresses: Mapping[str, RegionAddresses] = {}
         self.aliases = {
             owner: target
             for zone in self.by_origin.values()
             for owner, target in zone.aliases.items()
         }
-        # By the owner of an ALIAS record, the external name whose addresses have to be resolved.
-        self.outside: dict[bytes, str] = {}
+        self.external_targets: dict[bytes, str] = {}
         for owner, target in self.aliases.items():
             host = self._external_target(target)
             if host:
-                self.outside[owner] = host
+                self.external_targets[owner] = host
 
     def _external_target(self, target: bytes) -> str:
         """Return the name at which the chain from `target` leaves our zones; "" if it doesn't."""
@@ -222,14 +247,14 @@ class Zones:
             target = next_alias.rdatas[0].lower()
         return ""
 
-    def resolved(self, elsewhere: Mapping[str, RegionAddresses]) -> set[bytes]:
+    def resolved(self, external_addresses: Mapping[str, RegionAddresses]) -> set[bytes]:
         """Set the addresses of ALIAS targets, and return the owners whose addresses changed."""
         changed = {
             owner
-            for owner, name in self.outside.items()
-            if elsewhere.get(name) != self.elsewhere.get(name)
+            for owner, name in self.external_targets.items()
+            if external_addresses.get(name) != self.external_addresses.get(name)
         }
-        self.elsewhere = elsewhere
+        self.external_addresses = external_addresses
         return changed
 
     def update(self, updates: Mapping[str, ZoneUpdates]) -> set[bytes]:
@@ -242,18 +267,15 @@ class Zones:
             zone = self.by_origin.get(wire_name(name))
             if zone is not None and zone.updates != new:
                 old = zone.updates.names
-                changed |= {
-                    zone.origin,
-                    *(
-                        owner
-                        for owner in {**old, **new.names}
-                        if old.get(owner) != new.names.get(owner)
-                    ),
-                }
+                changed.add(zone.origin)
+                for owner in old.keys() | new.names.keys():
+                    if old.get(owner) != new.names.get(owner):
+                        changed.add(owner)
                 zone.update(new)
         self._updates = updates
-        # an ALIAS may lead to a dynamic record
-        return changed | self.aliases.keys() if changed else changed
+        if changed:
+            changed.update(self.aliases)  # any ALIAS may lead to one of the changed records
+        return changed
 
     def find(self, name: bytes) -> CompiledZone | None:
         """Return the most specific zone that contains `name`, or None."""

@@ -1,11 +1,12 @@
-"""Forwards requests of the front door. This is the regions' proxy, with regions as its servers.
+"""Forwards the requests at the front door that can't be redirected.
 
-The difference is who chooses the server. Steering does, as for a redirect. If a request can't be
-served there, steering chooses again as if that region were down. Each request gets the signed field
-of `http/region_hop.py`, so that the region knows its client.
+This module reuses the proxy of the regions, with whole regions in the role of servers. The
+difference is that steering chooses the server, exactly as it would for a redirect. If a request
+can't be served there, steering chooses again as if that region were down. Each request gets the
+signed field of `http/region_hop.py`, so that the region knows its client.
 
-A connection comes here with its first forwarded request, and stays. So its later requests may need
-redirects, too.
+A connection is handed over to this module with its first forwarded request, and never returns. So
+this module also has to redirect later requests on that connection.
 """
 
 from __future__ import annotations
@@ -51,7 +52,17 @@ SILENT_S = 3
 
 
 class ForwardingProxy(Proxy):
-    """The proxy of one worker's front door."""
+    """The proxy with which one worker's front door forwards requests to regions.
+
+    `FrontDoor` creates it, hands connections over to it, and calls `steer` for each new World.
+
+    Attributes:
+        world: The current Plan and Status.
+        redirects: The steering decisions, which it shares with the front door.
+        limit: Limits the rate of forwarded requests.
+        cells: The worker's counters.
+        over_limit: The indexes of the counters for requests over that limit, by their outcome.
+    """
 
     def __init__(
         self,
@@ -64,10 +75,10 @@ class ForwardingProxy(Proxy):
         default_buffer_bytes: int,
         clients: ClientConnections,
     ) -> None:
-        """Need a running event loop. Proxy and `steer` describe the arguments."""
+        """Create the proxy inside a running event loop. See Proxy and `steer` for the arguments."""
         self.limit = ForwardLimit(world.plan.forwarding.max_rate)
         self.world = World(world.plan, Status())
-        self._down: set[str] = set()  # the regions that are down, but not by an override
+        self._down_regions: set[str] = set()  # the regions that are down, but not by an override
         super().__init__(
             _with_balancer(world.plan),
             counters,
@@ -101,10 +112,10 @@ class ForwardingProxy(Proxy):
             for name, status in world.status.regions.items()
             if status.state is State.DOWN and not status.forced
         }
-        newly_down = down - self._down
-        self._down = down
+        newly_down = down - self._down_regions
+        self._down_regions = down
         if newly_down:
-            self._leave_regions(newly_down)
+            self._abandon_regions(newly_down)
 
     def protocol(self, scheme: bytes = b"http", source: str = "") -> asyncio.Protocol:
         return ForwardingConnection(self, self._shared, scheme, source)
@@ -116,19 +127,20 @@ class ForwardingProxy(Proxy):
 
     def _tick(self) -> None:
         super()._tick()
-        if not self._down:
+        if not self._down_regions:
             return
         for pool in self.pools.values():
-            for name in self._down.intersection(pool.state.suspects):
+            for name in self._down_regions.intersection(pool.state.suspects):
                 # Health checks detect when it is back, so the pools don't have to test it, too.
                 pool.state.trust(name)
 
-    def _leave_regions(self, down: Collection[str]) -> None:
-        """End what waits for regions that went down. If their network is lost, nothing else would.
+    def _abandon_regions(self, down: Collection[str]) -> None:
+        """Stop waiting for regions that have just gone down.
 
-        Requests that may be sent twice go to another region. The others may still get their
-        response, since a region is also down while it only lacks servers. For them, the kernel
-        finds out whether the region is reachable.
+        If their network is lost, nothing else would end the connections to them. Idle connections
+        are closed, and requests that may be sent twice go to another region. The other requests may
+        still get their response, since a region is also down while it only lacks servers. For them,
+        the kernel finds out whether the region is reachable.
         """
         for pool in self.pools.values():
             for name in pool.connections.keys() & down:
@@ -166,17 +178,22 @@ class ForwardingConnection(Connection):
 
 
 class ForwardingStream(Stream):
-    """A Stream that chooses its server by steering instead of by routes."""
+    """Handles the requests of one connection, and chooses a region for each by steering.
+
+    `_admit` first decides whether a request is forwarded at all, or is redirected or refused.
+    `dispatch` then sends it to the client's region, and `fail` tries the next region if that is
+    safe.
+    """
 
     __slots__ = (
-        "_admitted",
+        "_admitted_number",
         "_choice",
         "_client_address",
         "_peer_address",
         "_proxy",
-        "_query",
-        "_regions",
         "_service",
+        "_steering_query",
+        "_tried_regions",
     )
     _service: ServiceHost
 
@@ -189,13 +206,13 @@ class ForwardingStream(Stream):
     ) -> None:
         super().__init__(shared, connection, writer)
         self._proxy = proxy
-        self._admitted = 0  # the number of the last request that `_admit` has passed
+        self._admitted_number = 0  # the number of the last request that `_admit` has passed
         self._peer_address = connection.address
         self._client_address: Address = connection.address
-        # The last query to steering, and its result.
-        self._query: object = None
+        # The inputs and the result of the last steering decision, which the next request may reuse.
+        self._steering_query: object = None
         self._choice: PreparedRedirect | None = None
-        self._regions: tuple[str, ...] = ()  # those that were tried
+        self._tried_regions: tuple[str, ...] = ()
 
     def begin(
         self,
@@ -217,16 +234,17 @@ class ForwardingStream(Stream):
         request = self.request
         proxy = self._proxy
         runtime = self._runtime
-        if request.number != self._admitted and not self._admit(target, data, end, specials):
+        if request.number != self._admitted_number and not self._admit(target, data, end, specials):
             return
         pool = proxy.pools.get(Forwarding.pool_of(self._service.service))
         request.started = runtime.clock()
-        self._regions = ()
+        self._tried_regions = ()
         choice = self._choose_region(target, data, end) if pool is not None else None
         if pool is None or choice is None:  # a reload has removed it while the body was buffered
             super().fail("no_route")
             return
-        # This edge can't reach the suspects, whatever other observers report.
+        # Avoid a region to which this edge's last connection has failed or been slow, whatever
+        # other observers report about it.
         if (suspects := pool.state.suspects) and choice.region in suspects:
             choice = self._choose_without(suspects) or choice
         client = region_hop.RegionHop(
@@ -271,14 +289,17 @@ class ForwardingStream(Stream):
             return False
         if self._guard.restricts_clients and self._shed_restricted(None):
             return False
-        self._admitted = request.number
+        self._admitted_number = request.number
         if not proxy.limit.max_rate or proxy.limit.admits(self._runtime.now):
             return True
         self._runtime.limit_log.reached(BuiltinLimit.FORWARD_RATE)
         return not self._redirect_if_harmless(target, data, end)
 
     def _redirect_if_harmless(self, target: bytes, data: bytes, end: int) -> bool:
-        """Redirect a request over the limit if it survives that. Return whether it did."""
+        """Redirect a request if a redirect wouldn't break it, and return whether that was done.
+
+        This sheds load when the request can't be forwarded because of a limit.
+        """
         proxy = self._proxy
         choice = self._choose_region(target, data, end) if survives_redirect(data, end) else None
         if choice is None or choice.leads_back(self._service, self._schemes):
@@ -327,9 +348,9 @@ class ForwardingStream(Stream):
                 return choice
         query = redirects.owner, service, self._client_address
         choice = self._choice
-        if query != self._query or choice is None or choice.valid_until <= runtime.now:
+        if query != self._steering_query or choice is None or choice.valid_until <= runtime.now:
             choice = redirects.find(service, self._client_address, runtime.now)
-            self._query = query
+            self._steering_query = query
             self._choice = choice
         return choice and choice.next_in_rotation()
 
@@ -340,11 +361,12 @@ class ForwardingStream(Stream):
         )
 
     def _send(self, pool: ProxyPool, choice: PreparedRedirect) -> None:
+        """Send the request to the chosen region, as its first try or as a retry."""
         request = self.request
         server = pool.state.session_server(choice.region)
         assert server is not None  # the pool has all regions of its service, and none is down in it
         pool.cells[choice.forwarded_cell] += 1
-        self._regions += (choice.region,)
+        self._tried_regions += (choice.region,)
         if request.retries is None and request.private is None:
             request.try_server(pool, server)
             return
@@ -355,9 +377,9 @@ class ForwardingStream(Stream):
     def next_region(self) -> PreparedRedirect | None:
         """Return the region for the next try; None also if a reload has replaced the pool."""
         pool = self._proxy.pools.get(Forwarding.pool_of(self._service.service))
-        if pool is not self.request.pool or len(self._regions) >= REGIONS_TRIED_MAX:
+        if pool is not self.request.pool or len(self._tried_regions) >= REGIONS_TRIED_MAX:
             return None
-        return self._choose_without(self._regions)
+        return self._choose_without(self._tried_regions)
 
     def can_leave_region(self) -> bool:
         """Whether there is a next region whose last connection has not failed or been slow."""
@@ -390,7 +412,7 @@ class ForwardingStream(Stream):
             return
         if retries is None:  # the region has answered that it has no server
             request.retries = RequestRetries(
-                request, pool, Server(self._regions[0], "", 0), self.successor
+                request, pool, Server(self._tried_regions[0], "", 0), self.successor
             )
         pool.failed(ERROR_LABELS[reason])
         pool.cells[pool.retries] += 1

@@ -38,7 +38,15 @@ from gslb.steering.geo.locate import Locator
 
 
 class FrontDoor(RedirectServer):
-    """All connections of one worker, and the redirects under the current World."""
+    """The HTTP server of one worker at an edge.
+
+    It creates a `FrontDoorConnection` for each client, and holds what the connections share. The
+    worker calls `swap` whenever control publishes a new Plan or Status.
+
+    Attributes:
+        redirects: The cached steering decisions under the current World.
+        proxy: Takes over the connections whose requests must be forwarded.
+    """
 
     def __init__(
         self,
@@ -51,7 +59,7 @@ class FrontDoor(RedirectServer):
         default_buffer_bytes: int = MEMORY_DEFAULT_BYTES,
         clients: ClientConnections | None = None,
     ) -> None:
-        """Need a running event loop. Proxy describes the keyword arguments."""
+        """Create the server inside a running event loop. See Proxy for the keyword arguments."""
         super().__init__(clock, wall_clock, clients)
         self.redirects = Redirects(world, locator, counters)
         self.proxy = ForwardingProxy(
@@ -114,19 +122,29 @@ class FrontDoor(RedirectServer):
             self.access_log.close(wait=True)
 
     def count(self, status: int) -> None:
+        """Count a response with this status code."""
         self.cells[self.counters.index("gslb_frontdoor_requests_total", code=status)] += 1
 
 
 class FrontDoorConnection(RedirectConnection):
-    """One client connection."""
+    """A client connection whose requests are answered with redirects.
+
+    It remembers the redirect of its last plain request, because the next request usually has the
+    same host.
+
+    Attributes:
+        host: The Host field of the last plain request.
+        redirect: The redirect for that host, or None if its requests must be parsed in full.
+        requested: The service that the host names. It is only set if there is a `redirect`.
+    """
 
     __slots__ = ("host", "redirect", "requested")
     runtime: FrontDoor
-    requested: ServiceHost  # of `redirect`
+    requested: ServiceHost
 
     def __init__(self, runtime: FrontDoor, scheme: bytes = b"http", source: str = "") -> None:
         super().__init__(runtime, scheme, source)
-        self.host = b""  # the host of the last plain request, and its redirect
+        self.host = b""
         self.redirect: PreparedRedirect | None = None
 
     # The hot path
@@ -147,7 +165,7 @@ class FrontDoorConnection(RedirectConnection):
                 or redirect.owner is not runtime.redirects.owner
                 or redirect.valid_until < math.inf
             ):
-                redirect = self._find_plain(host)
+                redirect = self._cache_plain_redirect(host)
             if redirect is not None and len(target) <= TARGET_BYTES_MAX:
                 self.deadline = runtime.keepalive_deadline
                 if redirect.is_special:
@@ -164,7 +182,7 @@ class FrontDoorConnection(RedirectConnection):
                 return
         self._parse(data)
 
-    def _find_plain(self, host: bytes) -> PreparedRedirect | None:
+    def _cache_plain_redirect(self, host: bytes) -> PreparedRedirect | None:
         """Cache the redirect for plain requests with this host.
 
         Returns:
@@ -180,7 +198,7 @@ class FrontDoorConnection(RedirectConnection):
             and not redirects.has_session_cookies(service_host.service)
         ):
             with contextlib.suppress(HttpError):
-                self.redirect = self._find(service_host, self.address)
+                self.redirect = self._find_redirect(service_host, self.address)
                 self.requested = service_host
                 if self.runtime.access_log is not None:
                     self.redirect.is_special = True
@@ -212,7 +230,7 @@ class FrontDoorConnection(RedirectConnection):
             redirect = runtime.redirects.find_by_session(
                 service_host.service, request, client, runtime.wall_s
             )
-        redirect = self._find(service_host, client, redirect).next_in_rotation()
+        redirect = self._find_redirect(service_host, client, redirect).next_in_rotation()
         return self._redirect(redirect, head.method, head.target, service_host), redirect.region
 
     def _redirect(
@@ -224,7 +242,7 @@ class FrontDoorConnection(RedirectConnection):
         runtime.cells[runtime.cell_302 if safe else runtime.cell_307] += 1
         return redirect.start(service_host, safe=safe) + target + self.head_end
 
-    def _find(
+    def _find_redirect(
         self, service_host: ServiceHost, client: Address, redirect: PreparedRedirect | None = None
     ) -> PreparedRedirect:
         """Return `redirect`, or else the engine's. Raises HttpError if it can't be used."""

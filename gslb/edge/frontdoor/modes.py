@@ -16,9 +16,11 @@ from gslb.model import FrontDoorMode
 
 SAFE = frozenset({b"GET", b"HEAD"})
 
+# The fields which show that a script or a program sent a request, not a user who opens a page. `%b`
+# stands for the values of Sec-Fetch-Mode that don't count.
 _SCRIPT_FIELDS = rb"origin:|authorization:|upgrade:|sec-fetch-mode:(?![ \t]*+(?:%b)[ \t]*+\r)"
-_is_no_navigation = re.compile(rb"\n(?i:" + _SCRIPT_FIELDS % b"navigate" + rb")").search
-# gRPC clients send TE.
+_has_script_field = re.compile(rb"\n(?i:" + _SCRIPT_FIELDS % b"navigate" + rb")").search
+# Cookies don't survive a redirect either. TE is the mark of a gRPC client.
 _breaks_on_redirect = re.compile(
     rb"\n(?i:cookie:|te:|" + _SCRIPT_FIELDS % b"navigate|no-cors" + rb")"
 ).search
@@ -26,18 +28,18 @@ _breaks_on_redirect = re.compile(
 # The hot path: a plain request without a body that `auto` redirects. The groups are the target and
 # the host. The field names that matter have their own alternatives, by their first letter, so that
 # other fields need no lookahead.
-_OTHER, _ = ordinary_field(REQUEST_SPECIAL, b"acefhkopstux")
-_, _CAREFUL = ordinary_field(REQUEST_SPECIAL, b"cefhkptux")
-_REST = rb"[!#$%&'*+\-.^_`|~0-9A-Za-z]*+:[^\x00-\x08\x0a-\x1f\x7f]*+\r\n"
+_FIELD_WITH_OTHER_INITIAL, _ = ordinary_field(REQUEST_SPECIAL, b"acefhkopstux")
+_, _FIELD_WITH_SPECIAL_INITIAL = ordinary_field(REQUEST_SPECIAL, b"cefhkptux")
+_REST_OF_FIELD = rb"[!#$%&'*+\-.^_`|~0-9A-Za-z]*+:[^\x00-\x08\x0a-\x1f\x7f]*+\r\n"
 PLAIN_NAVIGATION = re.compile(
     plain_request(
         rb"GET|HEAD",
         UNSIGNED_QUERY,
-        rb"[Aa](?!(?i:uthorization:))" + _REST,
-        rb"[Ss](?!(?i:ec-fetch-mode:)(?! navigate\r))" + _REST,
-        _OTHER,
-        rb"[Oo](?!(?i:rigin:))" + _REST,
-        _CAREFUL,
+        rb"[Aa](?!(?i:uthorization:))" + _REST_OF_FIELD,
+        rb"[Ss](?!(?i:ec-fetch-mode:)(?! navigate\r))" + _REST_OF_FIELD,
+        _FIELD_WITH_OTHER_INITIAL,
+        rb"[Oo](?!(?i:rigin:))" + _REST_OF_FIELD,
+        _FIELD_WITH_SPECIAL_INITIAL,
     )
 ).fullmatch
 
@@ -46,7 +48,7 @@ def is_forwarded(mode: FrontDoorMode, method: bytes, data: bytes, end: int) -> b
     """Whether a request for a service with this mode is forwarded. `data[:end]` is its head."""
     if mode != "auto":
         return mode == "proxy"
-    return method not in SAFE or _is_no_navigation(data, 0, end) is not None or is_presigned(data)
+    return method not in SAFE or _has_script_field(data, 0, end) is not None or is_presigned(data)
 
 
 def survives_redirect(data: bytes, end: int) -> bool:

@@ -36,7 +36,9 @@ from gslb.steering.decision_cache import DecisionCache
 from gslb.steering.geo.locate import Locator
 
 HOSTS_MAX = 4096  # cached Host values; the same service can be written in many ways
-WITHOUT_MAX = 32  # sets of regions that requests have tried, for which decisions are cached
+# A retry needs a decision without the regions that it has tried. Decisions are cached for this many
+# such sets of regions.
+EXCLUDED_SETS_MAX = 32
 
 
 class ServiceHost(NamedTuple):
@@ -66,12 +68,13 @@ class PreparedRedirect:
         owner: The redirect is valid while this is `Redirects.owner`.
         region: The name of the region.
         url: Its URL.
-        cells: Count the requests that are redirected to the region, and those forwarded there.
+        cells: The indexes of the region's counters of redirected and of forwarded requests.
         valid_until: When the decision expires, in monotonic seconds.
 
     Attributes:
         is_pattern: The URL has a `*`, which stands for the same labels as in the service's name.
-        is_special: It needs more than the hot path: it is a pattern, has a rotation, or is logged.
+        is_special: Whether the hot path can't send it as it is, because it is a pattern, has a
+            rotation, or must be logged.
         rotation: The redirects to use in turn, if the decision has alternatives.
     """
 
@@ -166,7 +169,17 @@ def checked(
 
 
 class Redirects:
-    """All redirects under one World."""
+    """Finds the redirect for a request, and caches the steering decisions behind it.
+
+    `requested` maps the Host field to a service. `find_by_session` then returns the redirect for a
+    client with a session cookie, and `find` that for any other client.
+
+    An instance belongs to one World. The front door replaces it when `still_valid` is false.
+
+    Attributes:
+        owner: A token that all redirects of this instance carry, so that a connection can detect
+            that its cached redirect is out of date.
+    """
 
     def __init__(self, world: World, locator: Locator, counters: Counters) -> None:
         self._plan = world.plan
@@ -174,16 +187,20 @@ class Redirects:
         self._locator = locator
         self._counters = counters
         self._services = world.plan.services
-        self._former = world.plan.former
+        self._former_names = world.plan.former
         self._hosts: dict[bytes, ServiceHost] = {}
-        # Marks its redirects. It doesn't refer to `self`, so an old Plan is freed at once.
+        # Redirects refer to this token instead of `self`, so that an old Plan is freed at once.
         self.owner = object()
-        self._prepare = partial(_prepare, self.owner, counters, self._services)
-        self._decisions = DecisionCache(self._services, self._status, locator.find, self._prepare)
+        self._decision_to_redirect = partial(
+            _decision_to_redirect, self.owner, counters, self._services
+        )
+        self._decisions = DecisionCache(
+            self._services, self._status, locator.find, self._decision_to_redirect
+        )
         # The decisions as if some regions were down.
-        self._without: dict[frozenset[str], DecisionCache[PreparedRedirect | None]] = {}
+        self._decisions_without: dict[frozenset[str], DecisionCache[PreparedRedirect | None]] = {}
         # The redirects for sessions, by service and region.
-        self._by_region: dict[tuple[str, str], PreparedRedirect] = {}
+        self._session_redirects: dict[tuple[str, str], PreparedRedirect] = {}
 
     def still_valid(self, world: World, locator: Locator) -> bool:
         """Whether this World and Locator change no decision."""
@@ -235,15 +252,15 @@ class Redirects:
     ) -> PreparedRedirect | None:
         """Like `find`, as if these regions were down. None if no other one is up or draining."""
         excluded = frozenset(regions)
-        if excluded not in self._without:
-            if len(self._without) >= WITHOUT_MAX:
-                self._without.clear()
+        if excluded not in self._decisions_without:
+            if len(self._decisions_without) >= EXCLUDED_SETS_MAX:
+                self._decisions_without.clear()
             status = _with_regions_down(self._status, excluded)
-            convert = partial(_prepare_usable, self._prepare)
-            self._without[excluded] = DecisionCache(
+            convert = partial(_redirect_unless_all_down, self._decision_to_redirect)
+            self._decisions_without[excluded] = DecisionCache(
                 self._services, status, self._locator.find, convert
             )
-        redirect = self._without[excluded].find(service, client, now)
+        redirect = self._decisions_without[excluded].find(service, client, now)
         return redirect and redirect.next_in_rotation()
 
     # Sessions
@@ -266,7 +283,7 @@ class Redirects:
             )
             if session is None:
                 continue
-            session = renamed(session, self._former) if self._former else session
+            session = renamed(session, self._former_names) if self._former_names else session
             permitted = self._decisions.permitted(service, client)
             regions = {
                 region.name: region
@@ -277,11 +294,11 @@ class Redirects:
             name = home(session, states, cookie.failback_s, now)
             if name is not None:
                 key = service, name
-                if key not in self._by_region:
-                    self._by_region[key] = _redirect(
+                if key not in self._session_redirects:
+                    self._session_redirects[key] = _build_redirect(
                         self.owner, self._counters, self._services[service], regions[name], math.inf
                     )
-                return self._by_region[key]
+                return self._session_redirects[key]
         return None
 
 
@@ -300,7 +317,7 @@ def _with_regions_down(status: Status, down: frozenset[str]) -> Status:
     return replace(status, regions=regions, services=services, leaders=leaders)
 
 
-def _prepare(
+def _decision_to_redirect(
     owner: object, counters: Counters, services: Mapping[str, Service], decision: Decision
 ) -> PreparedRedirect | None:
     """Return the redirect to the first region, with the decision's alternatives as rotation."""
@@ -309,7 +326,7 @@ def _prepare(
     rankings = decision.alternatives or (decision.regions,)
     service = services[decision.service]
     redirects = tuple(
-        _redirect(owner, counters, service, ranking[0], decision.valid_until)
+        _build_redirect(owner, counters, service, ranking[0], decision.valid_until)
         for ranking in rankings
     )
     if len(redirects) > 1:
@@ -318,13 +335,13 @@ def _prepare(
     return redirects[0]
 
 
-def _prepare_usable(
+def _redirect_unless_all_down(
     prepare: Callable[[Decision], PreparedRedirect | None], decision: Decision
 ) -> PreparedRedirect | None:
     return None if decision.outcome == "all_down" else prepare(decision)
 
 
-def _redirect(
+def _build_redirect(
     owner: object, counters: Counters, service: Service, region: Region, valid_until: float
 ) -> PreparedRedirect:
     cell = partial(counters.index, service=service.name, region=region.name)

@@ -58,11 +58,19 @@ class TransferReport(TextPart):
     started_s: Count
 
 
+class _Rank(NamedTuple):
+    """The sort key of an edge. The inputs of the edge with the lowest one are preferred."""
+
+    is_isolated: bool  # the edge reaches no region
+    started_s: int
+    node: str
+
+
 @dataclass(slots=True)
-class _Edge:
+class _EdgeInputs:
     """The last complete inputs of an edge. `text` is None until all their parts have arrived."""
 
-    rank: tuple[bool, int, str]  # whether it reaches no region, when it started, and its name
+    rank: _Rank
     text: str | None = None
     inputs: TransferInputs = field(default_factory=TransferInputs)
     received_at: float = 0.0
@@ -70,28 +78,40 @@ class _Edge:
 
 
 class Agreement:
-    """The inputs of all edges, as far as this edge has them. `now` is on the monotonic clock."""
+    """Collects the transfer inputs of all edges, and selects those that every edge will use.
+
+    The owner passes this edge's own observations to `offer`, and publishes the result of `report`
+    in the shared store. It passes the reports of other edges to `receive`, and calls `expire`
+    periodically. `agreed` returns the inputs from which zones are transferred.
+
+    In all methods, `now` is on the monotonic clock.
+
+    Attributes:
+        regions: The regions of the current Plan, against which reported addresses are checked. The
+            owner sets it for each new Plan.
+    """
 
     def __init__(self, node: str, started_s: int) -> None:
         """`started_s` is Unix time. A wrong clock changes only which edge comes first."""
         self._node = node
         self._started_s = started_s
-        self._unabridged = TransferInputs()
-        text = encode(self._unabridged)
-        self._own = _Edge((False, started_s, node), text)
+        # All that this edge has observed. `_own` has only as much of it as fits into reports.
+        self._observed = TransferInputs()
+        text = encode(self._observed)
+        self._own = _EdgeInputs(_Rank(False, started_s, node), text)
         self._sender = PartSender()
         self._sender.set_text(text)
-        self._others: dict[str, _Edge] = {}
-        self.regions: Mapping[str, Region] = {}  # of the Plan
+        self._others: dict[str, _EdgeInputs] = {}
+        self.regions: Mapping[str, Region] = {}
 
     def offer(self, inputs: TransferInputs, *, is_isolated: bool) -> bool:
         """Set this edge's inputs; return whether its report has changed."""
-        rank = is_isolated, self._started_s, self._node
-        if (inputs, rank) == (self._unabridged, self._own.rank):
+        rank = _Rank(is_isolated, self._started_s, self._node)
+        if (inputs, rank) == (self._observed, self._own.rank):
             return False
         text = encode(inputs)
-        self._unabridged = inputs
-        self._own = _Edge(rank, text, decode(text))  # as the other edges will read it
+        self._observed = inputs
+        self._own = _EdgeInputs(rank, text, decode(text))  # as the other edges will read it
         self._sender.set_text(text)
         return True
 
@@ -103,8 +123,12 @@ class Agreement:
         )
 
     def unreported(self) -> tuple[int, int]:
-        """Count this edge's ALIAS targets, and its states and addresses, that exceed the limits."""
-        observed = self._unabridged
+        """Count what this edge has observed but can't report, because of the size limits.
+
+        Returns:
+            The number of omitted ALIAS targets, and that of omitted states and addresses.
+        """
+        observed = self._observed
         reported = self._own.inputs
         states = len(observed.states) - len(reported.states)
         addresses = len(observed.addresses) - len(reported.addresses)
@@ -124,8 +148,8 @@ class Agreement:
         previous = self._others.pop(node, None)
         if report is None or len(self._others) >= EDGES_MAX:
             return previous is not None
-        rank = report.isolated, report.started_s, node
-        edge = previous or _Edge(rank)
+        rank = _Rank(report.isolated, report.started_s, node)
+        edge = previous or _EdgeInputs(rank)
         text = edge.receiver.receive(report)
         has_changed = edge.rank != rank
         if text is not None and text != edge.text:
@@ -153,12 +177,12 @@ class Agreement:
         aliases: dict[str, AliasTarget] = {}
         for inputs in ranked:
             for name, reported in inputs.addresses.items():
-                if self._is_allowed(name, reported):
+                if self._are_addresses_allowed(name, reported):
                     addresses.setdefault(name, reported)
             for name, target in inputs.aliases.items():
                 if name not in aliases or (aliases[name].is_stale and not target.is_stale):
                     aliases[name] = target
-        own = self._unabridged
+        own = self._observed
         return TransferInputs(
             ranked[0].states, {**own.addresses, **addresses}, {**own.aliases, **aliases}
         )
@@ -169,11 +193,17 @@ class Agreement:
             return []
         reported = self._others[node].inputs.addresses
         return [
-            name for name, addresses in reported.items() if not self._is_allowed(name, addresses)
+            name
+            for name, addresses in reported.items()
+            if not self._are_addresses_allowed(name, addresses)
         ]
 
-    def _is_allowed(self, name: str, addresses: RegionAddresses) -> bool:
-        """Check addresses against our configuration. No transfer uses an unknown region's."""
+    def _are_addresses_allowed(self, name: str, addresses: RegionAddresses) -> bool:
+        """Whether our configuration allows the addresses that an edge reports for a region.
+
+        A region with host names may have any address. Those of an unknown region are accepted,
+        because no transfer uses them.
+        """
         region = self.regions.get(name)
         if region is None or region.names:
             return True
@@ -186,13 +216,13 @@ def encode(inputs: TransferInputs) -> str:
     Health comes last, so that a change of it alters only the end of the text. The other edges then
     get it with the next report, however many ALIAS targets there are.
     """
-    aliases = pack(_first_rows(_alias_rows(inputs)), ALIASES_BYTES_MAX)
-    health = pack(_first_rows(_health_rows(inputs)), HEALTH_BYTES_MAX)
+    aliases = pack(_limit_rows(_alias_rows(inputs)), ALIASES_BYTES_MAX)
+    health = pack(_limit_rows(_health_rows(inputs)), HEALTH_BYTES_MAX)
     return f"{aliases},{health}"
 
 
-def _first_rows(rows: Iterable[object]) -> list[object]:
-    """Return as many rows as one section may have. They need not be valid."""
+def _limit_rows(rows: Iterable[object]) -> list[object]:
+    """Return the first rows, up to the limits of one section. The rows need not be valid."""
     first = []
     addresses = 0
     for row in islice(rows, ROWS_MAX):
@@ -267,7 +297,9 @@ def decode(text: str) -> TransferInputs:
     states: dict[str, State] = {}
     addresses: dict[str, RegionAddresses] = {}
     aliases: dict[str, AliasTarget] = {}
-    rows = [row for section in text.split(",", 1) for row in _first_rows(unpack(section))]
+    rows = []
+    for section in text.split(",", 1):
+        rows += _limit_rows(unpack(section))
     for row in rows:
         match row:
             case ["state", *columns]:

@@ -1,4 +1,8 @@
-"""Damps the changes of health and addresses that reach secondaries: each costs a transfer."""
+"""Delays changes of health and addresses before they reach secondary name servers.
+
+Every change of a zone costs a transfer to each secondary. So a region's new state counts only after
+it has lasted for a while, and changes of addresses are applied in batches.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +30,12 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class AliasTarget:
-    """The last good addresses of a name. `is_stale`: its last lookup has failed."""
+    """The result of resolving the target of an ALIAS record.
+
+    Attributes:
+        addresses: The addresses from the last successful lookup.
+        is_stale: Whether the most recent lookup has failed.
+    """
 
     addresses: RegionAddresses
     is_stale: bool = False
@@ -34,7 +43,7 @@ class AliasTarget:
 
 @dataclass(frozen=True, slots=True)
 class TransferInputs:
-    """What an edge has observed, as far as secondaries follow it.
+    """The observations of an edge that affect the records in a zone transfer.
 
     Attributes:
         states: The regions that are down or draining, by `region` or `service@region`.
@@ -48,12 +57,19 @@ class TransferInputs:
 
 
 class Damper:
-    """The damped inputs of one edge. `now` is on the monotonic clock."""
+    """Follows the observations of one edge with a delay.
+
+    Call `observe` periodically with the current Status, and then read `inputs`. In all methods,
+    `now` is on the monotonic clock.
+
+    Attributes:
+        inputs: The observations after damping.
+    """
 
     def __init__(self, inputs: TransferInputs) -> None:
         """Start with the `inputs` that were saved before a restart."""
         self.inputs = inputs
-        # states that differ from `inputs`, and since when
+        # The current states that differ from those in `inputs`, each with the time when it began.
         self._pending: dict[str, tuple[State, float]] = {}
         self._addresses = _Throttle[RegionAddresses]()
         self._aliases = _Throttle[AliasTarget]()
@@ -74,12 +90,12 @@ class Damper:
             elif region in previous.addresses:
                 addresses[region] = previous.addresses[region]
         self.inputs = TransferInputs(
-            self._states(status, now),
-            self._addresses.follow(previous.addresses, addresses, now),
-            self._aliases.follow(previous.aliases, aliases, now, self._rotating(aliases, now)),
+            self._damped_states(status, now),
+            self._addresses.apply(previous.addresses, addresses, now),
+            self._aliases.apply(previous.aliases, aliases, now, self._find_rotating(aliases, now)),
         )
 
-    def _rotating(self, aliases: Mapping[str, AliasTarget], now: float) -> set[str]:
+    def _find_rotating(self, aliases: Mapping[str, AliasTarget], now: float) -> set[str]:
         """Record the addresses of the ALIAS targets, and return the targets that rotate."""
         for name in self._histories.keys() - aliases.keys():
             del self._histories[name]
@@ -90,7 +106,8 @@ class Damper:
                 self._histories[name] = _AddressHistory(target.addresses)
         return {name for name, history in self._histories.items() if history.is_rotating(now)}
 
-    def _states(self, status: Status, now: float) -> dict[str, State]:
+    def _damped_states(self, status: Status, now: float) -> dict[str, State]:
+        """Return the regions that are down or draining, applying only changes that have lasted."""
         statuses = {**status.regions, **status.services}
         actual = {
             key: region.state
@@ -141,7 +158,7 @@ class _Throttle(Generic[T]):
     def __init__(self) -> None:
         self._batch_at = -math.inf
 
-    def follow(
+    def apply(
         self,
         old: Mapping[str, T],
         new: Mapping[str, T],
@@ -154,5 +171,5 @@ class _Throttle(Generic[T]):
         if changed and now - self._batch_at >= interval_s:
             self._batch_at = now
             return dict(new)
-        # A first value never waits: a name may have no address without it.
+        # New keys are added at once, because a name might have no address at all otherwise.
         return {**new, **old}

@@ -8,16 +8,16 @@ from gslb.edge.dns.updates.tsig import sign_request
 from gslb.model import TsigKey
 
 
-def notice(origin: str, number: int, key: TsigKey | None, now_s: int) -> bytes:
+def notice(origin: str, message_id: int, key: TsigKey | None, now_s: int) -> bytes:
     """Build a NOTIFY message. It has no SOA record: the secondary queries that itself.
 
     Args:
         origin: The name of the zone.
-        number: The message ID.
+        message_id: The message ID.
         key: The key to sign the message with, if any.
         now_s: Unix time, for the signature.
     """
-    header = dnslib.DNSHeader(id=number, opcode=dnslib.OPCODE.NOTIFY, aa=1, rd=0)
+    header = dnslib.DNSHeader(id=message_id, opcode=dnslib.OPCODE.NOTIFY, aa=1, rd=0)
     question = dnslib.DNSQuestion(origin, dnslib.QTYPE.SOA)
     message = bytes(dnslib.DNSRecord(header, q=question).pack())
     return message if key is None else sign_request(message, key, now_s)

@@ -36,7 +36,11 @@ def _digest(part: str) -> int:
 
 
 class PartSender:
-    """Chooses the part for each report. `now` is on the monotonic clock."""
+    """Splits a text into parts, and chooses the part for each of this node's reports.
+
+    Call `set_text` when the text changes, and `report` for each report. The other nodes pass what
+    they receive to a `PartReceiver`. `now` is on the monotonic clock.
+    """
 
     def __init__(self) -> None:
         self._parts = [""]
@@ -45,7 +49,9 @@ class PartSender:
 
     def set_text(self, text: str) -> None:
         """Replace the text: ASCII, not empty, and at most PARTS_MAX * PART_BYTES long."""
-        self._parts = [text[at : at + PART_BYTES] for at in range(0, len(text), PART_BYTES)]
+        self._parts = [
+            text[start : start + PART_BYTES] for start in range(0, len(text), PART_BYTES)
+        ]
         new = [part for part in self._parts if part not in self._queue]
         unchanged = [part for part in self._queue if part in self._parts]
         self._queue = deque(new + unchanged)
@@ -63,7 +69,7 @@ class PartSender:
 
 
 class PartReceiver:
-    """Collects the parts from one sender."""
+    """Reassembles the text of one `PartSender` from the parts in its reports."""
 
     def __init__(self) -> None:
         self._parts: dict[int, str] = {}  # by digest; only those of the newest text

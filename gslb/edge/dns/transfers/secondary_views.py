@@ -22,10 +22,13 @@ from gslb.model.identifiers import service_key
 
 
 class SecondaryViews:
-    """The zones of one Plan that have secondaries.
+    """Builds the `SecondaryView` of each zone of a Plan that has secondaries.
+
+    A view is a snapshot of the region states, addresses and ALIAS targets from which the zone's
+    steered records are computed. Control calls `add_to` whenever any of these has changed.
 
     Attributes:
-        zones: These zones, by name.
+        zones: The zones with secondaries, by name.
         alias_targets: The names outside our zones to which their ALIAS records lead.
     """
 
@@ -35,12 +38,14 @@ class SecondaryViews:
         self._service_digests: dict[str, int] = {}
         self.zones = {name: zone for name, zone in plan.zones.items() if zone.secondaries}
         if self.zones:
-            self._all = Zones(plan.zones.values(), plan.services.values())
+            self._all_zones = Zones(plan.zones.values(), plan.services.values())
         else:
-            self._all = Zones((), ())
+            self._all_zones = Zones((), ())
         owners = (owner for zone in self.zones.values() for owner, _ in zone.aliases)
         self.alias_targets = {
-            self._all.outside[owner] for owner in owners if owner in self._all.outside
+            self._all_zones.external_targets[owner]
+            for owner in owners
+            if owner in self._all_zones.external_targets
         }
 
     def add_to(
@@ -57,20 +62,23 @@ class SecondaryViews:
             looked_up: The host names whose first lookup has ended, with or without success. Until
                 then, the view of a zone that needs the name is None.
         """
-        self._all.update(updates)
-        self._all.resolved({name: target.addresses for name, target in inputs.aliases.items()})
+        self._all_zones.update(updates)
+        self._all_zones.resolved(
+            {name: target.addresses for name, target in inputs.aliases.items()}
+        )
         with_views = dict(updates)
         for name, zone in self.zones.items():
-            view = self._view(zone, inputs, looked_up)
+            view = self._build_view(zone, inputs, looked_up)
             with_views[name] = replace(updates.get(name) or ZoneUpdates(), view=view)
         return with_views
 
-    def _view(
+    def _build_view(
         self, zone: Zone, inputs: TransferInputs, looked_up: AbstractSet[str]
     ) -> SecondaryView | None:
+        """Return the view of a zone, or None if it needs a host name that wasn't looked up yet."""
         records, aliased = self._follow_aliases(zone)
         services = (
-            *self._all.by_origin[wire_name(zone.origin)].services.values(),
+            *self._all_zones.by_origin[wire_name(zone.origin)].services.values(),
             *aliased.values(),
         )
         regions = {
@@ -79,32 +87,34 @@ class SecondaryViews:
             for region in service.regions
             if not region.of_service
         }
-        targets = {self._all.outside.get(owner, "") for owner, _ in zone.aliases}
+        targets = {self._all_zones.external_targets.get(owner, "") for owner, _ in zone.aliases}
         unresolved = targets - inputs.aliases.keys() - {""}
         for name, region in regions.items():
             if name not in inputs.addresses:
                 unresolved.update(region.names)
         if not unresolved <= looked_up:
             return None
-        keys = {
+        state_keys = {
             key
             for service in services
             for region in service.regions
             for key in (region.name, service_key(service.name, region.name))
         }
-        states = {key: inputs.states[key] for key in sorted(keys & inputs.states.keys())}
+        states = {key: inputs.states[key] for key in sorted(state_keys & inputs.states.keys())}
         addresses = {
             name: inputs.addresses[name]
             for name in sorted(regions.keys() & inputs.addresses.keys())
         }
         # The service of an ALIAS may be in another zone, so the digest of this zone's configuration
         # doesn't cover it.
-        service_digests = {owner: self._digest_of(service) for owner, service in aliased.items()}
+        service_digests = {
+            owner: self._service_digest(service) for owner, service in aliased.items()
+        }
         digest = zlib.crc32(repr((states, addresses, records, service_digests)).encode())
-        names = {owner: service.name for owner, service in aliased.items()}
-        return SecondaryView(self._generation, digest, states, addresses, records, names)
+        service_names = {owner: service.name for owner, service in aliased.items()}
+        return SecondaryView(self._generation, digest, states, addresses, records, service_names)
 
-    def _digest_of(self, service: Service) -> int:
+    def _service_digest(self, service: Service) -> int:
         if service.name not in self._service_digests:
             self._service_digests[service.name] = zlib.crc32(repr(service).encode())
         return self._service_digests[service.name]
@@ -114,9 +124,10 @@ class SecondaryViews:
         records: dict[bytes, Sets] = {}
         services = {}
         for owner, _ in zone.aliases:
-            responses = [resolve(self._all, owner, kind, CLASS_IN) for kind in (A, AAAA)]
+            responses = [resolve(self._all_zones, owner, kind, CLASS_IN) for kind in (A, AAAA)]
             if steered := responses[0].steered:
-                services[owner] = steered[0]
+                service, _, _ = steered
+                services[owner] = service
             rrsets = (rrset for response in responses for rrset in response.answer)
             records[owner] = {
                 rrset.type: (rrset.ttl_s, rrset.rdatas)

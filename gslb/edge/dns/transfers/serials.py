@@ -25,15 +25,18 @@ from dataclasses import replace
 from gslb.model import Zone, ZoneUpdates
 
 MODULUS = 1 << 32
-# 34 years: what a wrong clock or a hostile edge can add. All serials stay comparable
+# A wrong clock or a hostile edge can move a serial at most this far ahead, which is 34 years. All
+# serials then stay comparable.
 AHEAD_MAX_S = 1 << 30
-BEHIND_MAX_S = 1 << 29  # 17 years: the oldest serial that an edge without one takes from another
-# zones that are remembered, also if the configuration doesn't have them any more
+# An edge that has no serial for a zone accepts one from another edge up to this age, 17 years.
+BEHIND_MAX_S = 1 << 29
+# The serials of this many zones are remembered, including zones that are no longer configured.
 ZONES_MAX = 20_000
 EDGES_MAX = 64
 SILENT_S = 10.0  # an edge without a report for this time doesn't count any more
-REPORTED_MAX = 400  # zones in one report: at most 6 kB
-# with more zones, a report has the newest half of REPORTED_MAX, and the others by turns
+REPORTED_MAX = 400  # one report has the serials of this many zones, which take at most 6 kB
+# If there are more zones, half of a report is for the newest serials. The other zones take turns in
+# the second half, each for this time.
 WINDOW_S = 30.0
 
 Entry = tuple[int, int]  # a digest of a zone's content, and its serial
@@ -45,20 +48,35 @@ def is_newer(serial: int, other: int) -> bool:
 
 
 class ZoneSerials:
-    """The serials that this edge uses, and those of the other edges. `now_s` is Unix time."""
+    """Assigns the serial of each zone on this edge, in agreement with the other edges.
+
+    Control calls `number` whenever the content of a zone may have changed. It publishes the result
+    of `report` in the shared store, and passes the reports of other edges to `receive`.
+
+    In all methods, `now_s` is Unix time, and `now` is on the monotonic clock.
+
+    Attributes:
+        own: For each zone, a digest of its content and the serial of that content. The owner saves
+            it, and passes it to `restore` after a restart.
+        position: This edge's index among the configured edges, and their number. The owner sets it.
+            For a zone with secondaries, this edge makes only serials that leave its index as the
+            remainder when they are divided by that number.
+    """
 
     def __init__(self) -> None:
         self.own: dict[str, Entry] = {}
-        self.position = 0, 1  # this edge's index among all edges, and their number
+        self.position = 0, 1
         self._zones: Mapping[str, Zone] = {}
-        self._names: dict[int, str] = {}  # the zones by a digest of their names
-        self._numbered: dict[str, ZoneUpdates] = {}
-        # by edge, and by a digest of the zone's name
+        self._names_by_digest: dict[int, str] = {}
+        self._numbered: dict[str, ZoneUpdates] = {}  # the last result of `number`
+        # The entries that each other edge has reported, by the digest of the zone's name.
         self._received: dict[str, dict[int, Entry]] = {}
-        self._changed = set[int]()  # the zones with new entries since the last `number`
-        self._texts: dict[str, str] = {}
-        # the last report of each edge that still reports, on the monotonic clock
+        # The zones for which an edge has reported a new entry since the last call of `number`.
+        self._changed_digests = set[int]()
+        self._report_texts: dict[str, str] = {}  # the last report of each edge
+        # When that report arrived, for the edges that still report.
         self._received_at: dict[str, float] = {}
+        # The last result of `report`, after the number of its window. -1 marks it as out of date.
         self._reported: tuple[int, str] = -1, ""
 
     def restore(self, saved: Mapping[str, Entry]) -> None:
@@ -76,17 +94,20 @@ class ZoneSerials:
         """
         if zones is not self._zones:
             self._zones = zones
-            self._names = {_name_digest(name): name for name in zones}
+            self._names_by_digest = {_name_digest(name): name for name in zones}
             self._numbered = {}
-        reported = {self._names[digest] for digest in self._changed & self._names.keys()}
+        reported = {
+            self._names_by_digest[digest]
+            for digest in self._changed_digests & self._names_by_digest.keys()
+        }
         had_updates = {name for name, previous in self._numbered.items() if previous.names}
         outdated = had_updates if self._numbered else zones.keys()
         numbered = dict(self._numbered)
         changed = False
-        self._changed = set()
+        self._changed_digests = set()
         for name in zones.keys() & {*reported, *outdated, *updates}:
             served = updates.get(name) or ZoneUpdates()
-            entry = self._entry(zones[name], _digest(zones[name], served), now_s)
+            entry = self._choose_entry(zones[name], _content_digest(zones[name], served), now_s)
             if entry != self.own.get(name):
                 self.own[name] = entry
                 changed = True
@@ -100,25 +121,31 @@ class ZoneSerials:
         self._numbered = numbered
         return numbered, changed
 
-    def _entry(self, zone: Zone, content: int, now_s: int) -> Entry:
+    def _choose_entry(self, zone: Zone, content: int, now_s: int) -> Entry:
         """Keep the serial of this content, adopt that of another edge, or make a new one."""
-        last_content, last = self.own.get(zone.origin, (content, 0))
-        name = _name_digest(zone.origin)
-        present = _highest(now_s % MODULUS, zone.file_serial)
-        oldest = last or present - BEHIND_MAX_S
-        others = {
-            edge: entries[name]
-            for edge, entries in self._received.items()
-            if name in entries and _is_credible(entries[name][1], oldest, present)
-        }
-        shared = _highest(
-            last, *(serial for digest, serial in others.values() if digest == content)
-        )
-        is_numbered = shared != last or (last and last_content == content)
-        if is_numbered and not (zone.secondaries and self._is_hidden(content, shared, others)):
-            return content, shared
-        highest = _highest(last, *(serial for _, serial in others.values()))
-        serial = _next(highest, now_s, zone.file_serial)
+        last_content, last_serial = self.own.get(zone.origin, (content, 0))
+        name_digest = _name_digest(zone.origin)
+        present = _newest(now_s % MODULUS, zone.file_serial)
+        oldest = last_serial or present - BEHIND_MAX_S
+        other_entries = {}
+        for edge, entries in self._received.items():
+            if name_digest in entries:
+                _, serial = entries[name_digest]
+                if _is_credible(serial, oldest, present):
+                    other_entries[edge] = entries[name_digest]
+
+        # Use the newest serial that any edge has for the same content, if there is one.
+        matching = (serial for digest, serial in other_entries.values() if digest == content)
+        shared_serial = _newest(last_serial, *matching)
+        has_serial = shared_serial != last_serial or (last_serial and last_content == content)
+        if has_serial and not (
+            zone.secondaries and self._is_hidden(content, shared_serial, other_entries)
+        ):
+            return content, shared_serial
+
+        # Otherwise go beyond all known serials, and round up to this edge's own remainder.
+        highest = _newest(last_serial, *(serial for _, serial in other_entries.values()))
+        serial = _next_serial(highest, now_s, zone.file_serial)
         index, count = self.position if zone.secondaries else (0, 1)
         serial = (serial + (index - serial) % count) % MODULUS
         return content, serial or count + index
@@ -128,9 +155,10 @@ class ZoneSerials:
         for edge, (other_content, other_serial) in others.items():
             if other_content == content or is_newer(serial, other_serial):
                 continue
-            if edge not in self._received_at or (
-                other_serial == serial and content < other_content
-            ):
+            has_stopped_reporting = edge not in self._received_at
+            # If two contents have the same serial, the edge with the lower digest makes a new one.
+            loses_tie = other_serial == serial and content < other_content
+            if has_stopped_reporting or loses_tie:
                 return True
         return False
 
@@ -138,6 +166,7 @@ class ZoneSerials:
 
     @property
     def has_received(self) -> bool:
+        """Whether any other edge has reported its serials yet."""
         return bool(self._received)
 
     def report(self, now_s: float) -> str:
@@ -167,31 +196,33 @@ class ZoneSerials:
         if text is None:
             return False
         self._received_at[edge] = now
-        if self._texts.get(edge) == text:
+        if self._report_texts.get(edge) == text:
             return False
         entries = self._received.pop(edge, {})
         if len(entries) > ZONES_MAX:
             entries = {}
         while len(self._received) >= EDGES_MAX:
             oldest = next(iter(self._received))
-            del self._received[oldest], self._texts[oldest]
+            del self._received[oldest], self._report_texts[oldest]
             self._received_at.pop(oldest, None)
-        new = {name: entry for name, entry in _unpacked(text) if entries.get(name) != entry}
+        new = {name: entry for name, entry in _decode_report(text) if entries.get(name) != entry}
         self._received[edge] = {**entries, **new}
-        self._texts[edge] = text
-        self._changed |= new.keys()
+        self._report_texts[edge] = text
+        self._changed_digests |= new.keys()
         return bool(new)
 
     def expire(self, now: float) -> bool:
         """Note the edges that have stopped reporting; return whether there were any."""
         count = len(self._received_at)
         self._received_at = {
-            edge: at for edge, at in self._received_at.items() if now - at <= SILENT_S
+            edge: received_at
+            for edge, received_at in self._received_at.items()
+            if now - received_at <= SILENT_S
         }
         return len(self._received_at) < count
 
 
-def _unpacked(text: str) -> Iterator[tuple[int, Entry]]:
+def _decode_report(text: str) -> Iterator[tuple[int, Entry]]:
     """Yield the rows of a report; none if it is invalid."""
     try:
         packed = base64.b64decode(text, validate=True)
@@ -222,7 +253,7 @@ def _distance(serial: int, present: int) -> int:
     return (serial - present + MODULUS // 2) % MODULUS - MODULUS // 2
 
 
-def _highest(*serials: int) -> int:
+def _newest(*serials: int) -> int:
     """Return the newest serial; 0 counts as none."""
     highest = 0
     for serial in serials:
@@ -231,9 +262,9 @@ def _highest(*serials: int) -> int:
     return highest
 
 
-def _next(last: int, now_s: int, file_serial: int) -> int:
+def _next_serial(last: int, now_s: int, file_serial: int) -> int:
     """Return the serial for new content after `last`. It is never 0, which means "none"."""
-    present = _highest(now_s % MODULUS, file_serial) or 1
+    present = _newest(now_s % MODULUS, file_serial) or 1
     if not last or (present == file_serial and is_newer(present, last)):
         return present
     following = last % (MODULUS - 1) + 1
@@ -244,7 +275,7 @@ def _name_digest(name: str) -> int:
     return zlib.crc32(name.encode())
 
 
-def _digest(zone: Zone, updates: ZoneUpdates) -> int:
+def _content_digest(zone: Zone, updates: ZoneUpdates) -> int:
     """Return a digest of a zone's configuration, its dynamic records and its secondary view."""
     content = zone.serial
     if updates.view is not None:

@@ -67,16 +67,18 @@ def static_sets(
     if has_only_host_names and not sets and (host := _host_name(service, status)):
         return {CNAME: RRset(owner, CNAME, ttl_s, (wire_name(host),))}
     for kind, family in ((A, 4), (AAAA, 6)):
-        if addresses := _addresses(service, family, status):
+        if addresses := _sample_addresses(service, family, status):
             rdatas = tuple(ipaddress.ip_address(address).packed for address in addresses)
             sets[kind] = RRset(owner, kind, ttl_s, rdatas)
     return sets
 
 
-def _decide(service: Service, number: int, family: int, status: Status) -> Decision:
+def _steer_sample_client(
+    service: Service, client_index: int, family: int, status: Status
+) -> Decision:
     """Steer the sample client with this number."""
-    network = ClientNetwork(service.regions[number % len(service.regions)].location)
-    return decide(service, views(service, network), Client(number), family, status, 0.0)
+    network = ClientNetwork(service.regions[client_index % len(service.regions)].location)
+    return decide(service, views(service, network), Client(client_index), family, status, 0.0)
 
 
 def _host_name(service: Service, status: Status) -> str:
@@ -85,18 +87,20 @@ def _host_name(service: Service, status: Status) -> str:
     Returns "" if that client gets the fallback addresses.
     """
     regions = tuple(replace(region, ipv4=_ANY_ADDRESS) for region in service.regions)
-    decision = _decide(replace(service, regions=regions), 0, 4, replace(status, addresses={}))
+    decision = _steer_sample_client(
+        replace(service, regions=regions), 0, 4, replace(status, addresses={})
+    )
     return decision.regions[0].names[0] if decision.regions else ""
 
 
-def _addresses(service: Service, family: int, status: Status) -> tuple[str, ...]:
+def _sample_addresses(service: Service, family: int, status: Status) -> tuple[str, ...]:
     """Return the addresses of one family that the sample clients get."""
     chosen: dict[str, Region] = {}
-    for number in range(SAMPLES if len(service.regions) > 1 else 1):
-        decision = _decide(service, number, family, status)
+    for client_index in range(SAMPLES if len(service.regions) > 1 else 1):
+        decision = _steer_sample_client(service, client_index, family, status)
         if decision.addresses:
             return decision.addresses
-        for order in decision.alternatives or (decision.regions,):
-            chosen |= {region.name: region for region in order[: decision.address_limit]}
+        for ranking in decision.alternatives or (decision.regions,):
+            chosen |= {region.name: region for region in ranking[: decision.address_limit]}
     regions = (chosen[region.name] for region in service.regions if region.name in chosen)
     return shared_addresses(regions, family, ADDRESSES_MAX)

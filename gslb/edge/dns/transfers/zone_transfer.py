@@ -34,7 +34,9 @@ from gslb.model import Service, World, Zone
 
 MESSAGE_BYTES = 4096  # about 100 records: a millisecond or less
 RECORD_BYTES_MAX = 64_000  # a longer one fits into no message, so queries don't get it either
-_ORIGIN = (0xC000 | HEADER_BYTES).to_bytes(2, "big")  # a pointer to the name in the question
+_ORIGIN_POINTER = (0xC000 | HEADER_BYTES).to_bytes(
+    2, "big"
+)  # a pointer to the name in the question
 
 
 class _Block(NamedTuple):
@@ -68,7 +70,7 @@ class StaticRecords:
             yield from self._blocks
             return
         blocks = []
-        for block in _joined(_static_records(zone, excluded)):
+        for block in _join_blocks(_static_records(zone, excluded)):
             blocks.append(block)
             yield block
         self._key = key
@@ -76,7 +78,15 @@ class StaticRecords:
 
 
 class ZoneTransfer:
-    """The response to one AXFR or IXFR request: a snapshot of the zone."""
+    """Produces the response to one AXFR or IXFR request.
+
+    The constructor takes a snapshot of the zone, so the transfer is consistent even if the zone
+    changes while it is sent. The caller sends either all `messages`, or only `soa` if the transfer
+    isn't needed or the request came over UDP.
+
+    Attributes:
+        serial: The serial of the snapshot.
+    """
 
     def __init__(self, world: World, origin: str, wire: bytes, query: Query) -> None:
         """Take the snapshot.
@@ -108,7 +118,7 @@ class ZoneTransfer:
 
     def soa(self) -> bytes:
         """Return a response with only the SOA: the secondary is up to date, or must use TCP."""
-        return self._message(self._soa, first=True)
+        return self._encode_message(self._soa, first=True)
 
     def messages(
         self, services: Iterable[Service], cache: StaticRecords | None = None
@@ -121,11 +131,11 @@ class ZoneTransfer:
         """
         by_name = {wire_name(service.name): service for service in services}
         is_first = True
-        for block in _joined(self._blocks(by_name, cache or StaticRecords())):
+        for block in _join_blocks(self._blocks(by_name, cache or StaticRecords())):
             if block is _PAUSE:
                 yield b""
             else:
-                yield self._message(block, first=is_first)
+                yield self._encode_message(block, first=is_first)
                 is_first = False
 
     def _blocks(self, services: dict[bytes, Service], cache: StaticRecords) -> Iterator[_Block]:
@@ -139,16 +149,17 @@ class ZoneTransfer:
         configured = frozenset(name for name in variable if image.get(name))
         names = (name for name in variable if name in configured or zone.cut(name) is None)
         yield self._soa
-        yield from self._variable_records(_nodes(zone, names))
+        yield from self._variable_records(_nodes_with_wildcard_copies(zone, names))
         yield from cache.blocks(self._zone, configured)
         yield self._soa
 
     def _variable_records(self, nodes: Iterable[tuple[bytes, Node]]) -> Iterator[_Block]:
+        """Yield the records of names with a service, an ALIAS or dynamic records, and the apex."""
         status = status_of(self._view)
         # Cached, because a wildcard may have thousands of copies, and steering is slow.
         steered: dict[Hashable, dict[int, RRset]] = {}
         for name, node in nodes:
-            rrsets, service = self._followed(node) if ALIAS in node.rrsets else node
+            rrsets, service = self._resolve_alias(node) if ALIAS in node.rrsets else node
             key = service and (service.name, *rrsets.values())
             sets = steered.get(key) or static_sets(name, rrsets, service, status)
             for kind, rrset in sets.items():
@@ -158,8 +169,8 @@ class ZoneTransfer:
                 steered[key] = sets
                 yield _PAUSE
 
-    def _followed(self, node: Node) -> Node:
-        """Add the addresses of its target, or the service it leads to, to an ALIAS node."""
+    def _resolve_alias(self, node: Node) -> Node:
+        """Return the node of an ALIAS record with its target's addresses, or its target service."""
         owner = node.rrsets[ALIAS].owner
         addresses = {
             kind: RRset(owner, kind, ttl_s, rdatas)
@@ -168,7 +179,7 @@ class ZoneTransfer:
         service = self._world.plan.services.get(self._view.alias_services.get(owner, ""))
         return Node({**node.rrsets, **addresses}, service)
 
-    def _message(self, block: _Block, *, first: bool) -> bytes:
+    def _encode_message(self, block: _Block, *, first: bool) -> bytes:
         opt = opt_record() if first and self._query.opt is not None else b""
         counts = (
             (1).to_bytes(2, "big")
@@ -179,7 +190,9 @@ class ZoneTransfer:
         return b"".join((self._wire[:2], flags, counts, self._query.question, block.data, opt))
 
 
-def _nodes(zone: CompiledZone, names: Iterable[bytes]) -> Iterator[tuple[bytes, Node]]:
+def _nodes_with_wildcard_copies(
+    zone: CompiledZone, names: Iterable[bytes]
+) -> Iterator[tuple[bytes, Node]]:
     """Yield the nodes of `names`, then the copies of wildcards that dynamic records would hide."""
     for name in names:
         yield name, zone.get(name) or EMPTY
@@ -202,8 +215,11 @@ def _static_records(zone: Zone, excluded: frozenset[bytes]) -> Iterator[_Block]:
             yield from _record(origin, name, rrset)
 
 
-def _joined(blocks: Iterable[_Block]) -> Iterator[_Block]:
-    """Join consecutive blocks up to MESSAGE_BYTES. A larger one stays alone; pauses pass."""
+def _join_blocks(blocks: Iterable[_Block]) -> Iterator[_Block]:
+    """Join consecutive blocks into blocks of up to MESSAGE_BYTES.
+
+    A larger block is yielded on its own. `_PAUSE` is passed through at once.
+    """
     data = bytearray()
     record_count = 0
     for block in blocks:
@@ -222,7 +238,7 @@ def _joined(blocks: Iterable[_Block]) -> Iterator[_Block]:
 
 def _record(origin: bytes, owner: bytes, rrset: RRset) -> list[_Block]:
     """Encode the records of a set. `owner` is written as labels and a pointer to the question."""
-    head = owner[: len(owner) - len(origin)] + _ORIGIN + rrset.type.to_bytes(2, "big")
+    head = owner[: len(owner) - len(origin)] + _ORIGIN_POINTER + rrset.type.to_bytes(2, "big")
     head += CLASS_IN.to_bytes(2, "big") + rrset.ttl_s.to_bytes(4, "big")
     return [
         _Block(head + len(rdata).to_bytes(2, "big") + rdata, 1)
@@ -234,10 +250,10 @@ def _record(origin: bytes, owner: bytes, rrset: RRset) -> list[_Block]:
 def _client_serial(wire: bytes, query: Query) -> int | None:
     """Read the secondary's serial from the SOA record after the question (RFC 1995 §3)."""
     try:
-        at = skip_name(wire, HEADER_BYTES + len(query.question))
-        if wire[at : at + 2] != SOA.to_bytes(2, "big") or wire[8:10] != b"\0\1":
+        offset = skip_name(wire, HEADER_BYTES + len(query.question))
+        if wire[offset : offset + 2] != SOA.to_bytes(2, "big") or wire[8:10] != b"\0\1":
             return None
-        at = skip_name(wire, skip_name(wire, at + 10))
+        offset = skip_name(wire, skip_name(wire, offset + 10))
     except WireError:
         return None
-    return int.from_bytes(wire[at : at + 4], "big")
+    return int.from_bytes(wire[offset : offset + 4], "big")

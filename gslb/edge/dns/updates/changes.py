@@ -44,7 +44,11 @@ RECORD_BYTES = 12  # size of a record in an answer, without its data
 
 
 class UpdateReader:
-    """Evaluates updates against the zones and keys of a Plan, in control."""
+    """Works out which changes a dynamic update makes, without applying them.
+
+    Control has one for each Plan. It calls `read` after a worker has verified the update's
+    signature, and applies the result with `DynamicRecords.change`.
+    """
 
     def __init__(self, plan: Plan) -> None:
         self._keys = {

@@ -38,12 +38,12 @@ NAPTR = 35
 SSHFP = 44
 TLSA = 52
 COUNTS = struct.Struct("!4H")  # the number of records in each section
-_FIXED = struct.Struct("!HHIH")  # a record's type, class, TTL and data length
+_RECORD_HEADER = struct.Struct("!HHIH")  # a record's type, class, TTL and data length
 
 # The layout of the data of common types. A part is a number of bytes, a name, one or several
 # character-strings, or the remaining bytes. dnspython parses all other types.
 _Part = int | Literal["name", "text", "texts", "rest"]
-_FORMS: dict[int, tuple[_Part, ...]] = {
+_RDATA_LAYOUTS: dict[int, tuple[_Part, ...]] = {
     A: (4,),
     AAAA: (16,),
     NS: ("name",),
@@ -92,14 +92,14 @@ def parse_update(wire: bytes) -> UpdateMessage:
         if prerequisites + changes > RECORDS_MAX:
             raise WireError(f"more than {RECORDS_MAX} records in one update", REFUSED)
         zone = read_name(wire, HEADER_BYTES)
-        at = skip_name(wire, HEADER_BYTES)
-        if wire[at : at + 4] != bytes((0, SOA, 0, CLASS_IN)):
+        offset = skip_name(wire, HEADER_BYTES)
+        if wire[offset : offset + 4] != bytes((0, SOA, 0, CLASS_IN)):
             raise WireError("the zone section must have type SOA and class IN", FORMERR)
-        at += 4
+        offset += 4
         records = []
         room = UNPACKED_BYTES_MAX
         for _ in range(prerequisites + changes):
-            record, at = _record(wire, at)
+            record, offset = _read_record(wire, offset)
             records.append(record)
             room -= len(record.owner) + len(record.rdata)
             if room < 0:
@@ -109,18 +109,18 @@ def parse_update(wire: bytes) -> UpdateMessage:
     return UpdateMessage(zone, tuple(records[:prerequisites]), tuple(records[prerequisites:]))
 
 
-def read_name(wire: bytes, at: int) -> bytes:
-    """Return the name at offset `at`, uncompressed and in lower case. Raises WireError."""
+def read_name(wire: bytes, offset: int) -> bytes:
+    """Return the name at `offset`, uncompressed and in lower case. Raises WireError."""
     labels = []
     for _ in range(NAME_PARTS_MAX + 1):
-        length = wire[at] if at < len(wire) else LABEL_BYTES_MAX + 1
+        length = wire[offset] if offset < len(wire) else LABEL_BYTES_MAX + 1
         if length >= 0xC0:
-            at = int.from_bytes(wire[at : at + 2], "big") & 0x3FFF
+            offset = int.from_bytes(wire[offset : offset + 2], "big") & 0x3FFF
             continue
         if length > LABEL_BYTES_MAX:
             break
-        labels.append(wire[at : at + 1 + length])
-        at += 1 + length
+        labels.append(wire[offset : offset + 1 + length])
+        offset += 1 + length
         if not length:
             name = b"".join(labels).lower()
             if len(name) > NAME_BYTES_MAX:
@@ -133,46 +133,46 @@ def has_valid_data(record: UpdateRecord) -> bool:
     """Whether a record has data that `parse_update` could have returned for its type."""
     rdata = record.rdata
     try:
-        return bool(rdata) and _data(rdata, 0, len(rdata), record.type) == rdata
+        return bool(rdata) and _read_rdata(rdata, 0, len(rdata), record.type) == rdata
     except (WireError, IndexError):
         return False
 
 
-def _record(wire: bytes, at: int) -> tuple[UpdateRecord, int]:
-    """Return the record at offset `at`, and the offset after it."""
-    owner = read_name(wire, at)
-    at = skip_name(wire, at)
-    kind, cls, ttl_s, length = _FIXED.unpack_from(wire, at)
-    at += _FIXED.size
-    end = at + length
-    rdata = _data(wire, at, end, kind) if length else b""
+def _read_record(wire: bytes, offset: int) -> tuple[UpdateRecord, int]:
+    """Return the record at `offset`, and the offset after it."""
+    owner = read_name(wire, offset)
+    offset = skip_name(wire, offset)
+    kind, cls, ttl_s, length = _RECORD_HEADER.unpack_from(wire, offset)
+    offset += _RECORD_HEADER.size
+    end = offset + length
+    rdata = _read_rdata(wire, offset, end, kind) if length else b""
     return UpdateRecord(owner, kind, cls, ttl_s, rdata), end
 
 
-def _data(wire: bytes, at: int, end: int, kind: int) -> bytes:
+def _read_rdata(wire: bytes, offset: int, end: int, kind: int) -> bytes:
     """Return the data of a record, with its names uncompressed and in lower case."""
-    if kind not in _FORMS:
+    if kind not in _RDATA_LAYOUTS:
         try:
-            return parse_rdata(kind, wire, at, end - at)
+            return parse_rdata(kind, wire, offset, end - offset)
         except ValueError as error:
             raise WireError(str(error), FORMERR) from None
     parts = []
-    for part in _FORMS[kind]:
-        start = at
+    for part in _RDATA_LAYOUTS[kind]:
+        start = offset
         if part == "name":
-            parts.append(read_name(wire, at))
-            at = skip_name(wire, at)
+            parts.append(read_name(wire, offset))
+            offset = skip_name(wire, offset)
             continue
         if part == "rest":
-            at = max(at, end)
+            offset = max(offset, end)
         elif part == "text":
-            at += 1 + wire[at]
+            offset += 1 + wire[offset]
         elif part == "texts":
-            while at < end:
-                at += 1 + wire[at]
+            while offset < end:
+                offset += 1 + wire[offset]
         else:
-            at += part
-        parts.append(wire[start:at])
-    if at != end or end > len(wire):
+            offset += part
+        parts.append(wire[start:offset])
+    if offset != end or end > len(wire):
         raise WireError("malformed record data", FORMERR)
     return b"".join(parts)

@@ -25,8 +25,8 @@ from gslb.common.report_fields import Count, EntryStamp, ReportType
 from gslb.edge.dns.wire import decode_name, encode_name, suffixes
 from gslb.model import ZoneUpdates
 
-# Active records of a cluster. Each has a receipt in every edge's report (see reports.py), and each
-# batch of updates saves all of them and sends them to the workers.
+# The limit on the active records of a cluster. Each has a receipt in every edge's report (see
+# reports.py), and each batch of updates saves all of them and sends them to the workers.
 RECORDS_MAX = 2500
 TOMBSTONES_MAX = 2500  # deleted and expired records
 RDATA_MAX = 8192  # one record must fit into a report to other edges
@@ -64,6 +64,8 @@ class DynamicRecord:
         owner: The name as text, with its trailing dot.
         data: The record data in base64.
         signed_s: The time in the signature of the update that set or deleted the value.
+        revision: The number of that update among the updates of its zone.
+        stamp: Decides which of two versions of the value is newer.
     """
 
     zone: _DomainName
@@ -178,13 +180,19 @@ def _record_sets(records: Iterable[DynamicRecord]) -> RecordSets:
 
 
 class DynamicRecords(LwwMap[DynamicRecord]):
-    """All values, of all zones. Call `purge` after a batch of changes."""
+    """The records that dynamic updates have set in any zone, including deleted ones.
+
+    `change` applies an update that this edge has received, and `merge_entries` adds the records
+    that other edges report. Call `purge` after a batch of changes. `zones` returns what the workers
+    should serve.
+    """
 
     def __init__(self, node: str) -> None:
         super().__init__(node, RECORDS_MAX, _RECORD.parse, ("expires_ms",))
         self._cached_index: _Index | None = None
 
     def _index(self, now_ms: int) -> _Index:
+        """Return the index of the active records. It is rebuilt if one of them has expired."""
         if self._cached_index is None or now_ms >= self._cached_index.expires_ms:
             self._cached_index = _Index()
             self._cached_index.put(self.entries.values(), now_ms)

@@ -131,7 +131,11 @@ def _may_set(key: UpdateKey, record: DynamicRecord, then_ms: int) -> bool:
 
 
 class EdgeReports:
-    """What each other edge serves, according to its last report. `now` is monotonic time.
+    """Tracks which dynamic records each other edge serves, and builds this edge's report.
+
+    For each report of another edge, control calls `receive`. If the report has changed, it unpacks
+    the records and passes them to `serves`. `behind` then shows which edges an update still has to
+    wait for. In all methods, `now` is on the monotonic clock.
 
     Attributes:
         is_partial: Whether our last report omits records. Its content then depends on what the
@@ -140,8 +144,8 @@ class EdgeReports:
 
     def __init__(self) -> None:
         self._received_at: dict[str, float] = {}
-        self._packed: dict[str, PackedRecords] = {}
-        self._served: dict[str, dict[Hashable, Stamp]] = {}
+        self._last_reports: dict[str, PackedRecords] = {}
+        self._served_stamps: dict[str, dict[Hashable, Stamp]] = {}
         self._receipts: dict[str, set[bytes]] = {}
         self.is_partial = False
 
@@ -150,16 +154,16 @@ class EdgeReports:
         self._received_at[node] = now
         for silent_node in self._received_at.keys() - self.alive(now):
             del self._received_at[silent_node]
-            self._packed.pop(silent_node, None)
-            self._served.pop(silent_node, None)
+            self._last_reports.pop(silent_node, None)
+            self._served_stamps.pop(silent_node, None)
             self._receipts.pop(silent_node, None)
-        is_new = self._packed.get(node) != packed
-        self._packed[node] = packed
+        is_new = self._last_reports.get(node) != packed
+        self._last_reports[node] = packed
         return is_new
 
     def read_again(self) -> None:
         """Treat the next report of each edge as changed: new keys may permit more of its rows."""
-        self._packed.clear()
+        self._last_reports.clear()
 
     def serves(self, node: str, records: Iterable[DynamicRecord], receipts: str = "") -> None:
         """Note the records and the receipts of an edge's last report."""
@@ -168,13 +172,15 @@ class EdgeReports:
         except ValueError:
             data = b""
         self._receipts[node] = {
-            data[at : at + RECEIPT_BYTES] for at in range(0, len(data), RECEIPT_BYTES)
+            data[start : start + RECEIPT_BYTES] for start in range(0, len(data), RECEIPT_BYTES)
         }
-        self._served[node] = {record.key: record.stamp for record in records}
+        self._served_stamps[node] = {record.key: record.stamp for record in records}
 
     def alive(self, now: float) -> list[str]:
         """Return the edges that have reported within FRESH_S."""
-        return [node for node, at in self._received_at.items() if now - at <= FRESH_S]
+        return [
+            node for node, received_at in self._received_at.items() if now - received_at <= FRESH_S
+        ]
 
     def behind(self, records: Sequence[DynamicRecord], now: float) -> list[str]:
         """Return the live edges that lack one of these records, and have no newer version."""
@@ -183,14 +189,15 @@ class EdgeReports:
         ]
 
     def _lacks(self, node: str, record: DynamicRecord) -> bool:
-        if self._served.get(node, {}).get(record.key, (0, 0, "")) >= record.stamp:
+        """Whether an edge has reported neither this record, its receipt, nor a newer version."""
+        if self._served_stamps.get(node, {}).get(record.key, (0, 0, "")) >= record.stamp:
             return False
         return record.receipt not in self._receipts.get(node, ())
 
     def report(self, records: Iterable[DynamicRecord], now_ms: int, now: float) -> PackedRecords:
         """Pack the records that our workers serve, for our own report."""
         newest = sorted(records, key=attrgetter("stamp"), reverse=True)
-        shared = self._select(newest, now_ms)
+        shared = self._select_shared(newest, now_ms)
         lacking: set[Hashable] = set()
         for node in self.alive(now):
             lacking.update(record.key for record in shared if self._lacks(node, record))
@@ -202,7 +209,7 @@ class EdgeReports:
         receipts = b"".join(record.receipt for record in shared[:RECEIPTS_MAX])
         return PackedRecords(text, base64.b64encode(receipts).decode())
 
-    def _select(self, newest: Sequence[DynamicRecord], now_ms: int) -> list[DynamicRecord]:
+    def _select_shared(self, newest: Sequence[DynamicRecord], now_ms: int) -> list[DynamicRecord]:
         """Select the records to share, newest first, and then the overdue tombstones.
 
         A tombstone is overdue if it is too old for a receipt, but an edge still reports the value
@@ -222,5 +229,5 @@ class EdgeReports:
         return selected + overdue
 
     def _is_reported_older(self, record: DynamicRecord) -> bool:
-        reported = (stamps.get(record.key, record.stamp) for stamps in self._served.values())
+        reported = (stamps.get(record.key, record.stamp) for stamps in self._served_stamps.values())
         return any(stamp < record.stamp for stamp in reported)

@@ -90,33 +90,39 @@ def result_name(result: int) -> str:
 
 
 class RequestVerifier:
-    """Verifies requests with the zones and keys of a Plan. `now_s` is Unix time."""
+    """Checks whether an update, a signed query or a transfer request is authorized.
+
+    `update` and `query` don't raise for a bad request. They return a `SignedRequest` with the
+    result, which can also build the signed response. `reason` explains a refusal for the log.
+
+    An instance has the zones and keys of one Plan. In all methods, `now_s` is Unix time.
+    """
 
     def __init__(self, plan: Plan) -> None:
-        # by the wire name of a zone: its name, and its keys by their wire names
-        self._zones: dict[bytes, tuple[str, dict[bytes, TsigKey]]] = {}
-        self._transfers: dict[bytes, tuple[str, dict[bytes, TsigKey]]] = {}
+        # Both map the wire name of a zone to its name as text, and to its keys by their wire names.
+        self._update_keys: dict[bytes, tuple[str, dict[bytes, TsigKey]]] = {}
+        self._transfer_keys: dict[bytes, tuple[str, dict[bytes, TsigKey]]] = {}
         self._secondaries: dict[str, list[tuple[Secondary, tuple[_Network, ...]]]] = {}
         for name, zone in plan.zones.items():
             transfer_keys = (secondary.key for secondary in zone.secondaries if secondary.key)
-            self._zones[wire_name(name)] = name, _by_name(zone.updates)
-            self._transfers[wire_name(name)] = name, _by_name(transfer_keys)
+            self._update_keys[wire_name(name)] = name, _keys_by_wire_name(zone.updates)
+            self._transfer_keys[wire_name(name)] = name, _keys_by_wire_name(transfer_keys)
             self._secondaries[name] = [
                 (secondary, tuple(map(ipaddress.ip_network, secondary.networks)))
                 for secondary in zone.secondaries
             ]
-        # the keys of all zones, by name and secret
-        self._keys: dict[bytes, dict[bytes, TsigKey]] = {}
-        for _, keys in (*self._zones.values(), *self._transfers.values()):
+        # The keys of all zones, by name and then by secret, since two zones may use the same name.
+        self._all_keys: dict[bytes, dict[bytes, TsigKey]] = {}
+        for _, keys in (*self._update_keys.values(), *self._transfer_keys.values()):
             for key_name, key in keys.items():
-                by_secret = self._keys.setdefault(key_name, {})
+                by_secret = self._all_keys.setdefault(key_name, {})
                 if len(by_secret) < SECRETS_MAX:
                     by_secret.setdefault(key.secret, key)
 
     def update(self, wire: bytes, now_s: int) -> SignedRequest:
         """Verify an update, and parse only as much of it as that requires."""
         try:
-            zone, keys = self._zones.get(read_name(wire, HEADER_BYTES), ("", {}))
+            zone, keys = self._update_keys.get(read_name(wire, HEADER_BYTES), ("", {}))
             signature = update_signature(wire)
         except WireError as error:
             return SignedRequest(wire, error.rcode, malformed=str(error))
@@ -138,7 +144,7 @@ class RequestVerifier:
         except WireError as error:
             return SignedRequest(wire, error.rcode, malformed=str(error))
         if query.type in {AXFR, IXFR} and query.cls == CLASS_IN:
-            return self._transfer(wire, query.name, signature, source, now_s)
+            return self._verify_transfer(wire, query.name, signature, source, now_s)
         assert signature is not None  # other unsigned queries aren't relayed
         result = BADKEY
         key = None
@@ -150,19 +156,19 @@ class RequestVerifier:
 
     def _candidate_keys(self, name: bytes, key_name: bytes) -> Iterable[TsigKey]:
         """Return the keys named `key_name` in the zone of `name`, or else those in all zones."""
-        origin = next((suffix for suffix in suffixes(name) if suffix in self._zones), None)
+        origin = next((suffix for suffix in suffixes(name) if suffix in self._update_keys), None)
         zone_keys = []
         if origin is not None:
-            for _, keys in (self._zones[origin], self._transfers[origin]):
+            for _, keys in (self._update_keys[origin], self._transfer_keys[origin]):
                 if key_name in keys:
                     zone_keys.append(keys[key_name])
-        return zone_keys or self._keys.get(key_name, {}).values()
+        return zone_keys or self._all_keys.get(key_name, {}).values()
 
-    def _transfer(
+    def _verify_transfer(
         self, wire: bytes, name: bytes, signature: Signature | None, source: str, now_s: int
     ) -> SignedRequest:
         """Verify a request to transfer the zone `name`: any signature, then the address."""
-        zone, keys = self._transfers.get(name, ("", {}))
+        zone, keys = self._transfer_keys.get(name, ("", {}))
         key = None
         if signature is not None:
             key = keys.get(signature.key)
@@ -198,12 +204,12 @@ class RequestVerifier:
         name = name_text(signature.key)
         if is_update(request.wire):
             section = "updates"
-            zones = self._zones
+            zones = self._update_keys
         else:
             section = "secondaries"
-            zones = self._transfers
+            zones = self._transfer_keys
         if request.key is None:
-            keys = zones[wire_name(request.zone)][1] if request.zone else self._keys
+            keys = zones[wire_name(request.zone)][1] if request.zone else self._all_keys
             key_names = ", ".join(map(name_text, keys)) or "none"
             zone = request.zone or "any zone"
             return f"there is no key {name} in the `{section}` of {zone}, but {key_names}"
@@ -218,5 +224,5 @@ class RequestVerifier:
         return f"the client's secret for the key {name} differs from that in `{section}`"
 
 
-def _by_name(keys: Iterable[TsigKey]) -> dict[bytes, TsigKey]:
+def _keys_by_wire_name(keys: Iterable[TsigKey]) -> dict[bytes, TsigKey]:
     return {wire_name(key.name): key for key in keys}

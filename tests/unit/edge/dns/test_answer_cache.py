@@ -31,7 +31,7 @@ def test_an_answers_tail_is_its_records(reply):
 def test_turns_go_round_by_key(reply):
     steered = SteeredName(reply, NAME)
     turns = [answer(reply, bytes([n] * 4)) for n in range(3)]
-    steered.keep("a", turns)
+    steered.store_answers("a", turns)
     seen = [steered.answer("a") for _ in range(6)]
     assert sorted(map(id, seen)) == sorted(map(id, turns * 2))
     assert seen[:3] == seen[3:]
@@ -44,7 +44,7 @@ def test_forgetting_keeps_where_clients_are(reply):
     steered.ready[1] = answer(reply, bytes(4))
     steered.rotations[2] = (answer(reply, bytes(4)),)
     steered.hashed.add(1)
-    steered.forget()
+    steered.clear_answers()
     assert not (steered.ready or steered.rotations or steered.hashed)
     assert steered.keys == {"4.4.4.4": 1}
     assert steered.blocks == {b"\4\4": (1, b"\x08")}

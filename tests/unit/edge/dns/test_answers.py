@@ -55,7 +55,8 @@ def test_a_long_chain_is_cut_at_its_bound():
 
 def test_a_chain_into_a_delegation_ends_with_a_referral():
     zones = Zones(
-        [zone_of("a", ("x.a", "CNAME", "host.sub.a."), ("sub.a", "NS", "ns.elsewhere."))], []
+        [zone_of("a", ("x.a", "CNAME", "host.sub.a."), ("sub.a", "NS", "ns.external_addresses."))],
+        [],
     )
     reply = ask(zones, "x.a.")
     assert ([one.type for one in reply.answer], [one.type for one in reply.authority]) == (
@@ -95,7 +96,7 @@ ALIASES = (
     ("none.a", "ALIAS", "nowhere.b."),
     ("loop.a", "ALIAS", "loop.a."),
     ("cut.a", "ALIAS", "host.sub.a."),
-    ("sub.a", "NS", "ns.elsewhere."),
+    ("sub.a", "NS", "ns.external_addresses."),
 )
 
 
@@ -148,7 +149,7 @@ def test_an_alias_may_leave_our_zones_by_a_cname():
     zones = Zones(
         [zone_of("a", ("a", "ALIAS", "www.a."), ("www.a", "CNAME", "cdn.example.net."))], []
     )
-    assert zones.outside == {encode_name("a."): "cdn.example.net"}
+    assert zones.external_targets == {encode_name("a."): "cdn.example.net"}
     assert zones.resolved({"cdn.example.net": RegionAddresses(("192.0.2.7",))}) == {
         encode_name("a.")
     }
@@ -156,7 +157,7 @@ def test_an_alias_may_leave_our_zones_by_a_cname():
 
 
 def test_targets_elsewhere_are_looked_up(aliases):
-    assert set(aliases.outside.values()) == {"cdn.example.net", "host.sub.a"}
+    assert set(aliases.external_targets.values()) == {"cdn.example.net", "host.sub.a"}
 
 
 # Additional addresses

@@ -58,7 +58,7 @@ def parsed(text, files=()):
     """All records but the SOA. Raises ValueError for the first mistake."""
     records = []
     found = read(text, records.append, files)
-    for one in found.mistakes:
+    for one in found.errors:
         raise ValueError(f"line {one.line}: {one.message}; {one.remedy}")
     return {(rr.owner, rr.type, rr.ttl_s, rr.rdata.lower()) for rr in records if rr.type != SOA}
 
@@ -144,7 +144,7 @@ def test_a_mistake_in_a_file_names_its_line(text, line, says):
 def test_any_file_is_read_or_refused(text):
     records = []
     found = read(text, records.append)
-    assert all(1 <= one.line <= text.count("\n") + 1 for one in found.mistakes)
+    assert all(1 <= one.line <= text.count("\n") + 1 for one in found.errors)
     assert all(rr.owner.endswith(ORIGIN) for rr in records)
 
 
@@ -206,7 +206,7 @@ def test_all_mistakes_are_found_at_once_each_in_its_own_file():
     text = "a A 1\nb A 192.0.2.1\nc TXT (\n  broken\nd A 192.0.2.2\n$INCLUDE more\ne MX x\n"
     records = []
     found = read(text, records.append, {"more": "\n\nf A 2\n"})
-    assert [(one.file, one.line) for one in found.mistakes] == [
+    assert [(one.file, one.line) for one in found.errors] == [
         ("zone", 1),
         ("zone", 3),
         ("more", 3),
@@ -217,13 +217,13 @@ def test_all_mistakes_are_found_at_once_each_in_its_own_file():
 
 def test_a_file_full_of_mistakes_has_its_first_ones_and_their_number():
     found = read("a A 1\n" * 10_000, lambda _: None)
-    assert (len(found.mistakes), found.count) == (LISTED_MAX, 10_000)
+    assert (len(found.errors), found.count) == (LISTED_MAX, 10_000)
 
 
 def test_a_remedy_does_not_change_what_the_next_line_means():
     """Without the line with the mistake, the next one would belong to the name above."""
     text = "good A 192.0.2.1\nbad WIKS x ; a comment\n\n ; another\n\tMX 10 mail\nx A 2\ny A 192.0.2.2\n"
-    first, second = read(text, lambda _: None).mistakes
+    first, second = read(text, lambda _: None).errors
     assert "line 5 has no name: if you remove this record, write its name there" in first.remedy
     assert "no name" not in second.remedy
 
@@ -232,17 +232,17 @@ def test_records_without_a_name_behind_a_wrong_name_are_no_mistakes_of_their_own
     records = []
     assert [
         one.line
-        for one in read("a..b A 192.0.2.1\n  MX 10 a\nc A 192.0.2.1", records.append).mistakes
+        for one in read("a..b A 192.0.2.1\n  MX 10 a\nc A 192.0.2.1", records.append).errors
     ] == [1]
     assert len(records) == 1
 
 
 def test_files_can_not_include_each_other_for_ever():
     found = read("$INCLUDE a", lambda _: None, {"a": "$INCLUDE b", "b": "$INCLUDE a"})
-    assert "includes itself" in found.mistakes[0].message
+    assert "includes itself" in found.errors[0].message
     bomb = {str(at): f"$INCLUDE {at + 1}\n" * 100 for at in range(100)}
     found = read("$INCLUDE 0", lambda _: None, bomb)
-    assert "include each other" in found.mistakes[0].message
+    assert "include each other" in found.errors[0].message
 
 
 @pytest.mark.parametrize(
@@ -252,25 +252,25 @@ def test_generate_makes_records_and_no_directives(directive):
     """Nested three deep, a line of 98 bytes stood for 2⁴⁸ entries."""
     records = []
     found = read(f"$GENERATE 1-3 {directive}", records.append, {"more": "a A 192.0.2.1"})
-    assert "can only generate records" in found.mistakes[0].message
+    assert "can only generate records" in found.errors[0].message
     assert records == []
 
 
 def test_generated_records_outside_the_zone_count_towards_the_limit(monkeypatch):
     monkeypatch.setattr("gslb.edge.dns.master_file.RECORDS_MAX", 100)
     found = read("$GENERATE 1-99 a$.example.net. A 192.0.2.1\n" * 50, lambda _: None)
-    assert "more than 100 records" in found.mistakes[0].message
+    assert "more than 100 records" in found.errors[0].message
 
 
 def test_generated_text_counts_towards_the_size_of_the_zone(monkeypatch):
     monkeypatch.setattr("gslb.edge.dns.master_file.BYTES_MAX", 10_000)
     records = []
     found = read("$GENERATE 1-999 a$ TXT ${0,200}\n" * 3, records.append)
-    assert "MiB" in found.mistakes[0].message
+    assert "MiB" in found.errors[0].message
     assert len(records) < 50
     assert (
         "characters"
-        in read("$GENERATE 1-2 a TXT " + "${0,999}" * 10_000, records.append).mistakes[0].message
+        in read("$GENERATE 1-2 a TXT " + "${0,999}" * 10_000, records.append).errors[0].message
     )
 
 
@@ -280,7 +280,7 @@ def test_the_reverse_names_of_a_whole_network_can_be_generated():
         f"$GENERATE 1-{GENERATED_MAX} ${{0,7,n}} PTR host-$.dynamic.customers.example.net.",
         records.append,
     )
-    assert (found.mistakes, len(records)) == ([], GENERATED_MAX)
+    assert (found.errors, len(records)) == ([], GENERATED_MAX)
 
 
 # Habits
@@ -305,7 +305,7 @@ a RRSIG A 8 2 300 20300101000000 20200101000000 1 example.com. AAAA
         "example.com", {"ns1.example.com": ("192.0.2.53",)}, 3600, ["www.example.com"]
     )
     found = read(text, builder.add)
-    assert found.mistakes == []
+    assert found.errors == []
     assert {" ".join(what.split()[:4]): lines for what, (_, lines) in found.merged.items()} == {
         "name servers in the": ["zone:4"],
         "duplicate records are served": ["zone:7", "zone:13"],
