@@ -113,10 +113,10 @@ def load(
         ConfigError: With all problems that were found, ordered by file and line.
     """
     texts = texts or ConfigTexts(directory)
-    read_files = _documents(directory, texts)
+    read_files = _read_documents(directory, texts)
     folder = ConfigFolder(directory.absolute(), environment)
-    main = _validated(read_files.pop(MAIN_FILE), ClusterFile, folder)
-    regions = [_validated(document, RegionFile, folder) for document in read_files.values()]
+    main = _validate_document(read_files.pop(MAIN_FILE), ClusterFile, folder)
+    regions = [_validate_document(document, RegionFile, folder) for document in read_files.values()]
     config = check_all(main, regions, texts, zones, geo_files=geo_files)
     if keys is not None and keys.files:
         check_keys(main, regions, keys, config)
@@ -133,7 +133,7 @@ def load(
     return config
 
 
-def _documents(directory: Path, texts: ConfigTexts) -> dict[str, Document]:
+def _read_documents(directory: Path, texts: ConfigTexts) -> dict[str, Document]:
     """Parse all ``*.yaml`` files of the directory, by file name, or raise `ConfigError`."""
     try:
         names = texts.names()
@@ -146,7 +146,7 @@ def _documents(directory: Path, texts: ConfigTexts) -> dict[str, Document]:
         raise _directory_error(directory, message, NAME_FOLDER)
     if len(files) > FILES_MAX:
         raise _directory_error(directory, f"more than {FILES_MAX} files", "one file is one region")
-    documents = {name: _document(directory / name, texts) for name in files}
+    documents = {name: _read_document(directory / name, texts) for name in files}
     for name in names:
         if name.endswith(".yml"):
             documents[MAIN_FILE].problems.append(
@@ -161,7 +161,7 @@ def _directory_error(directory: Path, message: str, remedy: str) -> ConfigError:
     return ConfigError([ConfigProblem(str(directory), 0, "", message, remedy)])
 
 
-def _document(path: Path, texts: ConfigTexts) -> Document:
+def _read_document(path: Path, texts: ConfigTexts) -> Document:
     try:
         return read(str(path), texts.read(path, FILE_BYTES_MAX))
     except OSError as error:
@@ -170,7 +170,12 @@ def _document(path: Path, texts: ConfigTexts) -> Document:
         return document
 
 
-def _validated(document: Document, model: type[S], folder: ConfigFolder) -> Source[S]:
+def _keys_of(value: object) -> frozenset[str]:
+    """Return the keys of a value that isn't validated yet, and so may not be a mapping."""
+    return frozenset(value) if isinstance(value, YamlMapping) else frozenset()
+
+
+def _validate_document(document: Document, model: type[S], folder: ConfigFolder) -> Source[S]:
     """Validate a file against its schema, add errors to the document, and remove invalid values."""
     tree = document.tree
     region = tree.get("region")
@@ -180,11 +185,11 @@ def _validated(document: Document, model: type[S], folder: ConfigFolder) -> Sour
     limits = balancer.get("limits") if isinstance(balancer, YamlMapping) else None
     source: Source[S] = Source(
         document,
-        None,
-        region if isinstance(region, str) else "",
-        frozenset(pools) if isinstance(pools, YamlMapping) else frozenset(),
-        frozenset(zones) if isinstance(zones, YamlMapping) else frozenset(),
-        frozenset(limits) if isinstance(limits, YamlMapping) else frozenset(),
+        model=None,
+        region=region if isinstance(region, str) else "",
+        pools=_keys_of(pools),
+        zones=_keys_of(zones),
+        limits=_keys_of(limits),
     )
     if document.problems and not tree:
         return source  # it could not be read: don't also report that it is empty

@@ -26,11 +26,12 @@ from gslb.model.keys import Hint, NullIs, bare, fields_of
 from gslb.model.units import DurationRange, Parsed, format_duration, parse_share
 
 T = TypeVar("T")
-PLAIN = {str: "text", int: "integer", float: "number", bool: "boolean"}
+PLAIN_TYPE_NAMES = {str: "text", int: "integer", float: "number", bool: "boolean"}
 MAPPING = "mapping"
 INLINE_KEYS_MAX = 2  # a mapping with so few keys gets no table of its own
 DEFAULT_RANGES = {("10ms", "1h"), ("0%", "100%")}  # the ranges that the introduction states
-ITEM = {"edges": "NAME", "zones": "ZONE", "services": "HOST", "pools": "NAME"}
+# What a heading shows in place of the keys of these mappings, as in `zones.ZONE`.
+KEY_PLACEHOLDERS = {"edges": "NAME", "zones": "ZONE", "services": "HOST", "pools": "NAME"}
 
 INTRODUCTION = """\
 # Configuration
@@ -69,7 +70,7 @@ def reference() -> str:
         for path, model in _nested_models("", file):
             headings.setdefault(model, path)
     return "\n".join(
-        [INTRODUCTION, *(part for model in headings for part in _section(model, headings))]
+        [INTRODUCTION, *(part for model in headings for part in _render_section(model, headings))]
     )
 
 
@@ -86,20 +87,20 @@ def _nested_models(path: str, model: type[Any]) -> Iterator[tuple[str, type[Any]
     if model is RulesSection:
         yield f"{path}.NAME", AlertRule
     for key, field in fields_of(model).items():
-        if (mapping := _mapping(key, field)) is not None:
+        if (mapping := _model_with_own_table(key, field)) is not None:
             inner, suffix = mapping
             inner_path = f"{path}.{key}{suffix}".lstrip(".")
             yield inner_path, inner
             yield from _nested_models(inner_path, inner)
 
 
-def _mapping(key: str, field: FieldInfo) -> tuple[type[Any], str] | None:
+def _model_with_own_table(key: str, field: FieldInfo) -> tuple[type[Any], str] | None:
     """If a key has its own table, return its model and the suffix of its path."""
     kind = bare(field.annotation)
     suffix = ""
     if get_origin(kind) is dict:
         kind = get_args(kind)[1]
-        suffix = f".{ITEM.get(key, 'NAME')}"
+        suffix = f".{KEY_PLACEHOLDERS.get(key, 'NAME')}"
     elif get_origin(kind) is tuple:
         kind = get_args(kind)[0]
         suffix = "[]"
@@ -111,12 +112,12 @@ def _mapping(key: str, field: FieldInfo) -> tuple[type[Any], str] | None:
 def _inline_keys(field: FieldInfo) -> dict[str, FieldInfo]:
     """Return the keys of a mapping that is small enough to be listed in its parent's table."""
     keys = fields_of(field.annotation)
-    if len(keys) > INLINE_KEYS_MAX or any(_mapping(*item) for item in keys.items()):
+    if len(keys) > INLINE_KEYS_MAX or any(_model_with_own_table(*item) for item in keys.items()):
         return {}
     return keys
 
 
-def _section(model: type[Any], headings: dict[type[Any], str]) -> Iterator[str]:
+def _render_section(model: type[Any], headings: dict[type[Any], str]) -> Iterator[str]:
     """Yield a model's heading, its docstring without the summary line, and its table of keys."""
     heading = headings[model]
     yield f"## {heading}\n" if model in FILES.values() else f"### `{heading}`\n"
@@ -124,9 +125,11 @@ def _section(model: type[Any], headings: dict[type[Any], str]) -> Iterator[str]:
     if details:
         yield f"{details}\n"
     if model is RulesSection:
-        yield _table(("rule", "for", "level", "fires if"), map(_rule, fields_of(model).items()))
+        yield _markdown_table(
+            ("rule", "for", "level", "fires if"), map(_alert_rule_row, fields_of(model).items())
+        )
         return
-    rows = list(_rows(fields_of(model), headings))
+    rows = list(_key_rows(fields_of(model), headings))
     if model is AlertRule:
         for rule, field in fields_of(RulesSection).items():
             own = {
@@ -134,7 +137,7 @@ def _section(model: type[Any], headings: dict[type[Any], str]) -> Iterator[str]:
                 for key, option in fields_of(field.annotation).items()
                 if key not in fields_of(AlertRule)
             }
-            rows += _rows(own, headings, f"{rule}.")
+            rows += _key_rows(own, headings, f"{rule}.")
     if model in CHECK_TIMES.values():
         rows.insert(
             0,
@@ -145,49 +148,51 @@ def _section(model: type[Any], headings: dict[type[Any], str]) -> Iterator[str]:
                 "write its options at the same level as these keys",
             ),
         )
-    yield _table(("key", "type", "default", "meaning"), rows)
+    yield _markdown_table(("key", "type", "default", "meaning"), rows)
 
 
-def _rows(
+def _key_rows(
     keys: dict[str, FieldInfo], headings: dict[type[Any], str], prefix: str = ""
 ) -> Iterator[tuple[str, ...]]:
     for key, field in keys.items():
-        yield _row(prefix + key, field, headings)
-        yield from _rows(_inline_keys(field), headings, f"{prefix}{key}.")
+        yield _key_row(prefix + key, field, headings)
+        yield from _key_rows(_inline_keys(field), headings, f"{prefix}{key}.")
 
 
-def _row(key: str, field: FieldInfo, headings: dict[type[Any], str]) -> tuple[str, ...]:
+def _key_row(key: str, field: FieldInfo, headings: dict[type[Any], str]) -> tuple[str, ...]:
     meaning, _, default = (field.description or "").partition("; default: ")
-    kind = _type(field.annotation, field.metadata)
-    if (mapping := _mapping(key, field)) is not None:
+    kind = _describe_type(field.annotation, field.metadata)
+    if (mapping := _model_with_own_table(key, field)) is not None:
         heading = headings[mapping[0]].lower()
         kind = f"[{kind}](#{re.sub('[^a-z_-]', '', heading)})"
     meaning = re.sub(r"docs/([\w-]+\.md)", r"[\1](\1)", meaning)
-    return f"`{key}`", kind, _default(field) or default, meaning
+    return f"`{key}`", kind, _format_default(field) or default, meaning
 
 
-def _rule(item: tuple[str, FieldInfo]) -> tuple[str, ...]:
+def _alert_rule_row(item: tuple[str, FieldInfo]) -> tuple[str, ...]:
     """Return the row of an alert rule: its defaults, and when it fires."""
     key, field = item
     rule = field.get_default()
     return f"`{key}`", format_duration(rule.for_s), rule.level, field.description or ""
 
 
-def _table(head: tuple[str, ...], rows: Iterable[tuple[str, ...]]) -> str:
+def _markdown_table(head: tuple[str, ...], rows: Iterable[tuple[str, ...]]) -> str:
     lines = [head, ("---",) * len(head), *rows]
-    return "".join(
-        f"| {' | '.join(cell.replace('|', chr(92) + '|') for cell in line)} |\n" for line in lines
-    )
+    text = ""
+    for line in lines:
+        cells = (cell.replace("|", "\\|") for cell in line)
+        text += f"| {' | '.join(cells)} |\n"
+    return text
 
 
 # Types and defaults in words
 
 
-def _mark(marks: Iterable[Any], kind: type[T]) -> T | None:
+def _find_mark(marks: Iterable[Any], kind: type[T]) -> T | None:
     return next((mark for mark in marks if isinstance(mark, kind)), None)
 
 
-def _type(annotation: Any, marks: list[Any]) -> str:
+def _describe_type(annotation: Any, marks: list[Any]) -> str:
     """Describe in words which values a type accepts."""
     while get_origin(annotation) is Annotated:
         annotation, *more = get_args(annotation)
@@ -195,9 +200,9 @@ def _type(annotation: Any, marks: list[Any]) -> str:
     hint = next((mark.text for mark in marks if isinstance(mark, Hint) and mark.text), None)
     if hint:
         return hint
-    parsed = _mark(marks, Parsed)
+    parsed = _find_mark(marks, Parsed)
     if parsed:
-        span = _mark(marks, DurationRange)
+        span = _find_mark(marks, DurationRange)
         name = "percentage" if parsed.parse is parse_share else "duration"
         if span and (span.low, span.high) not in DEFAULT_RANGES:
             return f"{name}, {span.low} to {span.high}"
@@ -205,8 +210,8 @@ def _type(annotation: Any, marks: list[Any]) -> str:
     origin = get_origin(annotation)
     options = [option for option in get_args(annotation) if option is not NoneType]
     if origin is Literal:
-        return _either([f"`{'true' if option is True else option}`" for option in options])
-    inner = [_type(option, []) for option in options]
+        return _join_with_or([f"`{'true' if option is True else option}`" for option in options])
+    inner = [_describe_type(option, []) for option in options]
     if origin in {tuple, frozenset}:
         return "list" if inner[0] == MAPPING else f"list of {inner[0]}"
     if origin is dict:
@@ -214,26 +219,32 @@ def _type(annotation: Any, marks: list[Any]) -> str:
             return f"mappings by {inner[0]}"
         return f"mapping of {inner[0]} to {inner[1]}"
     if origin in {Union, UnionType}:
-        return _either([_type(option, marks) for option in options])
-    return MAPPING if fields_of(annotation) else _with_range(PLAIN.get(annotation, "any"), marks)
+        return _join_with_or([_describe_type(option, marks) for option in options])
+    return (
+        MAPPING
+        if fields_of(annotation)
+        else _with_range(PLAIN_TYPE_NAMES.get(annotation, "any"), marks)
+    )
 
 
-def _either(options: list[str]) -> str:
+def _join_with_or(options: list[str]) -> str:
     *others, last = options
     return f"{', '.join(others)} or {last}" if others else last
 
 
 def _with_range(name: str, marks: list[Any]) -> str:
-    low = _mark(marks, Ge)
-    high = _mark(marks, Le)
-    return f"{name}, {_number(low.ge)} to {_number(high.le)}" if low and high else name
+    low = _find_mark(marks, Ge)
+    high = _find_mark(marks, Le)
+    return (
+        f"{name}, {_format_number(low.ge)} to {_format_number(high.le)}" if low and high else name
+    )
 
 
-def _number(value: Any) -> str:
+def _format_number(value: Any) -> str:
     return f"{int(value):,}" if value == int(value) else f"{value:g}"
 
 
-def _default(field: FieldInfo) -> str:
+def _format_default(field: FieldInfo) -> str:
     """Format a default as in YAML. Return "" for none, and for a mapping, which has its own."""
     for mark in field.metadata:
         if isinstance(mark, Hint) and mark.default:
@@ -243,7 +254,7 @@ def _default(field: FieldInfo) -> str:
     default = field.get_default(call_default_factory=True)
     if fields_of(field.annotation) or any(isinstance(mark, NullIs) for mark in field.metadata):
         return ""
-    return _format_value(default, _mark(field.metadata, Parsed))
+    return _format_value(default, _find_mark(field.metadata, Parsed))
 
 
 def _format_value(value: Any, parsed: Parsed | None) -> str:

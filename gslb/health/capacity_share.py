@@ -16,17 +16,18 @@ from __future__ import annotations
 import math
 from dataclasses import dataclass, replace
 
-STEPS = 4
+STEPS = 4  # the share changes in quarters
 SHARE_STEP = 1 / STEPS
 SHARE_MIN = SHARE_STEP
 OVERPROVISIONED = 1.4
-STEP_S = 5.0
+STEP_S = 5.0  # the minimum time before the share falls again because of load or failures
 RECOVERY_S = 15.0
 SERVER_RECOVERY_S = 2.0
-# Thresholds of the load, as a share of the capacity.
+# The share falls while the load, relative to the capacity, is above OVERLOADED. It rises while the
+# load is below RELAXED.
 OVERLOADED = 1.0
 RELAXED = 0.8
-# Thresholds of the share of failed requests.
+# The corresponding thresholds for the fraction of requests that fail.
 FAILING = 0.5
 RECOVERED = 0.1
 REQUESTS_MIN = 20  # at the full share; fewer requests in a sample are no evidence
@@ -50,58 +51,70 @@ class CapacitySample:
     failed: int
 
 
-class _Level:
+class _SteppedShare:
     """A share that falls and rises by quarters, with a minimum time between two steps."""
 
     def __init__(self, recovery_s: float) -> None:
         self.share = 1.0
         self._recovery_s = recovery_s
-        self.moved_at = -math.inf
+        self.changed_at = -math.inf
 
-    def move(self, bad: bool, good: bool, now: float) -> None:
-        if bad and self.share > SHARE_MIN and now - self.moved_at >= STEP_S:
+    def adjust(self, should_fall: bool, may_rise: bool, now: float) -> None:
+        """Take one step down or up, if enough time has passed since the last change.
+
+        While a share that should fall is already at its minimum, its recovery is postponed.
+        """
+        if should_fall and self.share > SHARE_MIN and now - self.changed_at >= STEP_S:
             self.share -= SHARE_STEP
-            self.moved_at = now
-        elif good and self.share < 1.0 and now - self.moved_at >= self._recovery_s:
+            self.changed_at = now
+        elif may_rise and self.share < 1.0 and now - self.changed_at >= self._recovery_s:
             self.share += SHARE_STEP
-            self.moved_at = now
-        elif bad and self.share <= SHARE_MIN:
-            self.moved_at = now
+            self.changed_at = now
+        elif should_fall and self.share <= SHARE_MIN:
+            self.changed_at = now
 
 
 class ShareController:
-    """Adjusts the share of one region node. `reason` has the reason if it is below 1."""
+    """Computes the share of its clients that one region node can take.
+
+    Three signals each limit the share: the healthy servers, the load, and the failed requests. The
+    lowest limit applies. Call `update` with a new sample about once a second.
+
+    Attributes:
+        share: The current share, from SHARE_MIN to 1.
+        reason: Why the share is below 1, or "" if it isn't.
+    """
 
     def __init__(self) -> None:
         self.share = 1.0
         self.reason = ""
-        self._healthy = _Level(SERVER_RECOVERY_S)
-        self._load = _Level(RECOVERY_S)
-        self._failing = _Level(RECOVERY_S)
-        self._average = 0.0  # the decaying average of the share of failures
+        self._by_health = _SteppedShare(SERVER_RECOVERY_S)
+        self._by_load = _SteppedShare(RECOVERY_S)
+        self._by_failures = _SteppedShare(RECOVERY_S)
+        self._failure_average = 0.0  # the decaying average of the share of failures
         self._scored_at = 0.0
 
     def update(self, sample: CapacitySample, now: float) -> float:
         """Add a sample, and return the new share. Call this about once a second."""
         overprovisioned = min(1.0, OVERPROVISIONED * sample.healthy)
-        wanted = max(SHARE_MIN, min(1.0, math.ceil(STEPS * overprovisioned) / STEPS))
-        healthy = self._healthy
-        if wanted < healthy.share:  # servers that are down can't be used, so don't wait
-            healthy.share = wanted
-            healthy.moved_at = now
+        target_share = max(SHARE_MIN, min(1.0, math.ceil(STEPS * overprovisioned) / STEPS))
+        by_health = self._by_health
+        if target_share < by_health.share:  # servers that are down can't be used, so don't wait
+            by_health.share = target_share
+            by_health.changed_at = now
         else:
-            healthy.move(bad=False, good=wanted > healthy.share, now=now)
-        self._load.move(sample.load > OVERLOADED, sample.load < RELAXED, now)
+            by_health.adjust(should_fall=False, may_rise=target_share > by_health.share, now=now)
+        self._by_load.adjust(sample.load > OVERLOADED, sample.load < RELAXED, now)
         if not sample.healthy:  # the self-report covers this case, so failures don't count
-            self._failing = _Level(RECOVERY_S)
-            self._average = 0.0
+            self._by_failures = _SteppedShare(RECOVERY_S)
+            self._failure_average = 0.0
             sample = replace(sample, requests=0, failed=0)
-        score = self._score(sample, now)
-        self._failing.move(score >= FAILING, score < RECOVERED, now)
+        score = self._failure_score(sample, now)
+        self._by_failures.adjust(score >= FAILING, score < RECOVERED, now)
         reasons = {
-            f"{sample.healthy:.0%} of its capacity is healthy": healthy.share,
-            f"it is at {sample.load:.0%} of its capacity": self._load.share,
-            f"{score:.0%} of its requests fail": self._failing.share,
+            f"{sample.healthy:.0%} of its capacity is healthy": by_health.share,
+            f"it is at {sample.load:.0%} of its capacity": self._by_load.share,
+            f"{score:.0%} of its requests fail": self._by_failures.share,
         }
         self.share = min(reasons.values())
         self.reason = "; ".join(
@@ -109,7 +122,7 @@ class ShareController:
         )
         return self.share
 
-    def _score(self, sample: CapacitySample, now: float) -> float:
+    def _failure_score(self, sample: CapacitySample, now: float) -> float:
         """Return the current share of failures or its decaying average, whichever is larger."""
         decay = math.exp(-max(0.0, now - self._scored_at) / DECAY_S)
         self._scored_at = now
@@ -117,5 +130,5 @@ class ShareController:
         # no evidence: all clients would come back, and then leave again.
         is_evidence = sample.requests >= REQUESTS_MIN * self.share
         instant = sample.failed / sample.requests if is_evidence else 0.0
-        self._average = self._average * decay + instant * (1 - decay)
-        return max(instant, self._average)
+        self._failure_average = self._failure_average * decay + instant * (1 - decay)
+        return max(instant, self._failure_average)

@@ -14,7 +14,11 @@ GRACE_S = 15.0  # timeouts are ignored for at most this long after the last succ
 
 
 class ConnectionBurst:
-    """Follows the traffic of one server from check to check."""
+    """Detects bursts of new TLS connections to one server.
+
+    Pass the result of each of the server's health checks to `excuses`, together with the server's
+    traffic counters. It compares them with those at the previous check.
+    """
 
     __slots__ = ("_burst_at", "_connects", "_passed_at", "_responses")
 

@@ -45,11 +45,11 @@ def last_resort(
     # The last known states of an isolated node expire, unless an override has set them.
     expired = health.isolated and now - health.uptimes.seen_at >= health.options.hold_s
     chosen = {}
-    for service, key, regions in _groups(services, fences or {}):
+    for service, key, regions in _failover_groups(services, fences or {}):
         if any(_is_usable(status.of(service.name, name), expired=expired) for name in regions):
             continue
         names = [name for name in regions if not _is_forced(status.of(service.name, name))]
-        answering = _answering(names, health, now)
+        answering = _answering_regions(names, health, now)
         if service.when_all_down is WhenAllDown.PRIMARY:
             answering = answering[:1]
         elif service.when_all_down is WhenAllDown.LAST_GOOD:
@@ -59,7 +59,7 @@ def last_resort(
     return chosen
 
 
-def _groups(
+def _failover_groups(
     services: Iterable[Service], fences: Fences
 ) -> Iterator[tuple[Service, str, list[str]]]:
     """Yield each set of regions among which clients fail over, with its service and key."""
@@ -78,7 +78,7 @@ def _is_forced(region: RegionStatus | None) -> bool:
     return region is not None and region.forced
 
 
-def _answering(names: Iterable[str], health: RegionHealth, now: float) -> tuple[str, ...]:
+def _answering_regions(names: Iterable[str], health: RegionHealth, now: float) -> tuple[str, ...]:
     """Return the regions that answer some probes and don't report that they have no servers."""
     times = {}
     for name in names:

@@ -38,6 +38,9 @@ class LastProbes:
 class MassFailureGuard:
     """Limits how much capacity the probes of one observer can withdraw at once.
 
+    `RegionHealth.evaluate` passes all region statuses through `hold`. A region that has just gone
+    down is "held" in its previous state if its failure isn't credible yet.
+
     Attributes:
         withdraw_max: The largest share of the capacity that may go down together.
         hold_s: How long a region is held at most.
@@ -50,7 +53,8 @@ class MassFailureGuard:
     hold_s: float = 30.0
     together_s: float = 2.0
     held: dict[str, str] = field(default_factory=dict)
-    _before: dict[str, State] = field(default_factory=dict)  # the states that `hold` last returned
+    # The states that `hold` last returned.
+    _previous_states: dict[str, State] = field(default_factory=dict)
     _down_since: dict[str, float] = field(default_factory=dict)  # when first evaluated as down
 
     def hold(
@@ -75,29 +79,37 @@ class MassFailureGuard:
         """
         unweighted = any(not capacities.get(name) for name in statuses)
         weights = {name: 1.0 if unweighted else capacities[name] for name in statuses}
-        falling = {
+
+        newly_down = {
             name
             for name, status in statuses.items()
             if status.state is State.DOWN
-            and self._is_new(name)
+            and self._was_not_down(name)
             and not (status.forced or name in reported)
         }
-        self._down_since = {name: self._down_since.get(name, now) for name in falling}
+        self._down_since = {name: self._down_since.get(name, now) for name in newly_down}
         withdrawn = {
             name
             for name, status in statuses.items()
-            if status.state is State.DOWN and name not in falling
+            if status.state is State.DOWN and name not in newly_down
         }
         result = dict(statuses)
         self.held = {}
-        for name in sorted(falling, key=lambda name: (self._down_since[name], name)):
+        for name in sorted(newly_down, key=lambda name: (self._down_since[name], name)):
             others = [other for other in statuses if other != name]
             since = probes[name].failing_since or self._down_since[name]
-            together = [other for other in others if self._is_doubtful(probes[other], since)]
-            withdrawn_weight = sum(weights[other] for other in together if other in withdrawn)
+            failing_together = [
+                other for other in others if self._may_have_failed_together(probes[other], since)
+            ]
+            withdrawn_weight = sum(
+                weights[other] for other in failing_together if other in withdrawn
+            )
             share = (weights[name] + withdrawn_weight) / sum(weights.values())
+
+            # An answer from another region proves that this observer's own network works.
             is_online = not others or any(probes[other].answered_since(since) for other in others)
-            credible = is_online and (not together or name in agreed or share <= self.withdraw_max)
+            may_withdraw = not failing_together or name in agreed or share <= self.withdraw_max
+            credible = is_online and may_withdraw
             if credible or now - self._down_since[name] >= self.hold_s:
                 withdrawn.add(name)
                 continue
@@ -110,16 +122,19 @@ class MassFailureGuard:
             if now - self._down_since[name] >= self.together_s:
                 self.held[name] = reason
             result[name] = replace(
-                statuses[name], state=self._before[name], reason=f"held: {reason}", changes_in_s=0.0
+                statuses[name],
+                state=self._previous_states[name],
+                reason=f"held: {reason}",
+                changes_in_s=0.0,
             )
-        self._before = {name: status.state for name, status in result.items()}
+        self._previous_states = {name: status.state for name, status in result.items()}
         return result
 
-    def _is_new(self, name: str) -> bool:
+    def _was_not_down(self, name: str) -> bool:
         """Whether a region that is down now was in another state before."""
-        return self._before.get(name, State.DOWN) is not State.DOWN
+        return self._previous_states.get(name, State.DOWN) is not State.DOWN
 
-    def _is_doubtful(self, other: LastProbes, since: float) -> bool:
+    def _may_have_failed_together(self, other: LastProbes, since: float) -> bool:
         """Whether `other` may have begun to fail together with a region that failed at `since`."""
         if other.answered_since(since):
             return False

@@ -11,7 +11,7 @@ import dnslib
 from gslb.health.check import Exchange, ProbeReply, Result
 
 NSID = 3  # the EDNS option in which a server reports its name (RFC 5001)
-_OPT = b"\0\0\x29"  # the start of the OPT record, which is our last one
+_OPT = b"\0\0\x29"  # the owner and type of the OPT record, the last record in our responses
 _QR_AA = 0x84  # the flags of an authoritative response
 _NAME = re.compile(rb"[\w.-]{1,64}", re.ASCII)
 

@@ -25,11 +25,11 @@ from gslb.model.keys import NullIs, doc
 from gslb.model.regions import REGIONS_MAX
 from gslb.model.types import Name, PositiveShare
 
-OVERRIDES_MAX = 100  # overrides in a cluster
-TEXT_MAX = 300
+OVERRIDES_MAX = 100  # the limit for the whole cluster
+TEXT_MAX = 300  # the maximum length of an action, a reason or an author
 TARGET_MAX = 800
 TOMBSTONE_MS = 7 * 86_400_000
-FAILBACK = "failback"  # the author of overrides that follow from this key
+FAILBACK = "failback"  # the author of the overrides that gslb sets because of `failback`
 STATES = {"drain": State.DRAINING, "up": State.UP, "down": State.DOWN}
 SESSION_STEPS = 20
 WEIGHT = "weight:"  # the prefix of an action, before a percentage or "auto"
@@ -62,7 +62,7 @@ def parse_target(text: str, service_of: Callable[[str], str] = str) -> OverrideT
     return replace(target, service=service_of(target.service) or target.service)
 
 
-def _checked_target(text: str) -> str:
+def _canonical_target(text: str) -> str:
     return str(parse_target(text))
 
 
@@ -125,7 +125,7 @@ class Override:
         since_ms: When it was set.
     """
 
-    target: Annotated[str, Strict(), MaxLen(TARGET_MAX), AfterValidator(_checked_target)]
+    target: Annotated[str, Strict(), MaxLen(TARGET_MAX), AfterValidator(_canonical_target)]
     action: Annotated[str, Strict(), MaxLen(TEXT_MAX), Predicate(_is_action)]
     reason: Annotated[str, Strict(), MaxLen(TEXT_MAX)]
     author: Annotated[str, Strict(), MaxLen(TEXT_MAX)]
@@ -213,19 +213,24 @@ _OVERRIDE = ReportType[Override | None](Override, default=None)
 
 
 class Overrides(LwwMap[Override]):
-    """All overrides, by target."""
+    """All overrides of the cluster, as far as this node knows them.
+
+    `set` records an operator's command at this node, and the inherited `merge` adds the overrides
+    that other nodes report. The query methods return only overrides that are active at `now_ms`, a
+    time on the node's clock (see runtime/clock.py).
+    """
 
     def __init__(self, node: str) -> None:
         times = "expires_ms", "sessions_until_ms", "since_ms"
         super().__init__(
             node, OVERRIDES_MAX, _OVERRIDE.parse, times, lambda override: region_of(override.target)
         )
-        self._former: Mapping[str, str] = {}
+        self._former_names: Mapping[str, str] = {}
 
     def rename(self, former: Mapping[str, str], now_ms: int) -> None:
         """Apply overrides to renamed regions. `former` maps each old name to the new one."""
-        if former != self._former:
-            self._former = former
+        if former != self._former_names:
+            self._former_names = former
             rows = self.rows()
             self.entries.clear()
             self.merge(rows, now_ms)
@@ -233,13 +238,15 @@ class Overrides(LwwMap[Override]):
     def merge_entries(
         self, entries: Iterable[Override], now_ms: int, then_ms: int | None = None
     ) -> bool:
-        return super().merge_entries(map(self._renamed, entries), now_ms, then_ms)
+        return super().merge_entries(map(self._with_current_region_name, entries), now_ms, then_ms)
 
-    def _renamed(self, override: Override) -> Override:
+    def _with_current_region_name(self, override: Override) -> Override:
         target = override.parsed_target
-        if target.region not in self._former:
+        if target.region not in self._former_names:
             return override
-        return replace(override, target=str(replace(target, region=self._former[target.region])))
+        return replace(
+            override, target=str(replace(target, region=self._former_names[target.region]))
+        )
 
     def set(
         self,
@@ -259,7 +266,7 @@ class Overrides(LwwMap[Override]):
             ValueError: The target is invalid, or there are too many overrides.
         """
         override = Override(
-            _checked_target(target),
+            _canonical_target(target),
             action,
             reason[:TEXT_MAX],
             author[:TEXT_MAX],
@@ -277,25 +284,27 @@ class Overrides(LwwMap[Override]):
 
     def purge(self, now_ms: int) -> bool:
         """Drop overrides that have been inactive for TOMBSTONE_MS; return whether any were."""
-        old = [
-            key
-            for key, override in self.entries.items()
-            if not override.is_active(now_ms)
-            and max(override.since_ms, override.expires_ms) + TOMBSTONE_MS < now_ms
-        ]
-        for key in old:
+        obsolete_keys = []
+        for key, override in self.entries.items():
+            ended_ms = max(override.since_ms, override.expires_ms)
+            if not override.is_active(now_ms) and ended_ms + TOMBSTONE_MS < now_ms:
+                obsolete_keys.append(key)
+        for key in obsolete_keys:
             del self.entries[key]
-        return bool(old)
+        return bool(obsolete_keys)
 
     # Queries
 
     def states(self, now_ms: int) -> list[Override]:
+        """Return the active overrides that drain a target, or force it up or down."""
         return [override for override in self.active(now_ms) if override.action in STATES]
 
     def weights(self, now_ms: int) -> list[Override]:
+        """Return the active overrides that change the weight of a target."""
         return [override for override in self.active(now_ms) if override.weight is not None]
 
     def of_region(self, region: str, now_ms: int) -> Override | None:
+        """Return the override that sets the state of a region, if there is one."""
         return latest_match(self.states(now_ms), region)
 
     def exclusion_reason(self, region: str, health: State, now_ms: int, service: str = "") -> str:

@@ -80,7 +80,9 @@ class ProbeOptions:
 
     @property
     def limits(self) -> tuple[int, int, int | None]:
+        """The thresholds of a Tracker. If they change, the Tracker has to be replaced."""
         return self.rise, self.fall, self.rise_max
 
     def tracker(self, first: int = 1) -> Tracker:
+        """Create a Tracker with these thresholds. It needs `first` successes to leave UNKNOWN."""
         return Tracker(self.rise, self.fall, rise_max=self.rise_max, first=min(first, self.rise))

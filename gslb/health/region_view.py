@@ -26,8 +26,8 @@ from gslb.model import RegionStatus, State
 
 BODY_MAX_BYTES = 4096
 PEERS_MAX = 256
-FAILURES_MAX = 3  # reasons in one text
-FRESH_S = 3.0
+FAILURES_MAX = 3  # `failures` lists at most this many reasons
+FRESH_S = 3.0  # views and self-reports that are older than this don't count
 # A region's last report counts for this time, even if probes see the region down.
 LAST_REPORT_S = 2.0
 ISOLATION_ONSET_S = 5.0  # an isolated node sees all regions go down within this time
@@ -37,20 +37,30 @@ ISOLATION_MIN_S = 4.5
 # the views of other observers decide.
 RISE_AFTER_ISOLATION = 5
 ROUND = 1.1  # the longest time between two probes is this many intervals
-_BEST_FIRST = tuple(State).index
+_BEST_FIRST = tuple(State).index  # a sort key: State declares its members from best to worst
 T = TypeVar("T")
 
 
 @dataclass(slots=True)
 class RegionObservation:
-    """The results of this observer's probes of one region."""
+    """The results of this observer's own probes of one region.
+
+    Attributes:
+        tracker: Derives the region's state from the series of results.
+        options: How the region is probed.
+        ok: Whether the last probe succeeded, or None before the first one.
+        at: When the last probe ended.
+        reason: The result of the last probe, in words.
+        answered: Whether the last probe got any response. Even a wrong one shows that this node's
+            network works.
+        last: When the region last passed a probe, and since when it has been failing.
+    """
 
     tracker: Tracker
     options: ProbeOptions = field(default_factory=ProbeOptions)
     ok: bool | None = None
     at: float = 0.0
     reason: str = "not probed yet"
-    # The last probe got a response, even if a wrong one, so this node's network works.
     answered: bool = False
     last: LastProbes = field(default_factory=LastProbes)
 
@@ -82,22 +92,33 @@ class View:
 
 @dataclass(slots=True)
 class RegionHealth:
-    """All evidence about the regions.
+    """Collects the evidence about all regions, and derives the status of each one.
+
+    Every node that probes regions is an "observer". Its "vantage" is the place from which it
+    observes: an edge is a vantage of its own, and the nodes of a region share one. Each vantage has
+    one vote.
+
+    Call `configure` with the regions to observe. Pass in evidence with `record_probe`,
+    `record_view` and `record_self_report`, and call `evaluate` for the statuses. The attributes
+    from `agreed` on are by-products of the last evaluation.
 
     Attributes:
         node: This observer's name. A view from the store under this name is ignored.
-        vantage: The region that this observer belongs to and doesn't probe; "" for an edge, which
-            is a vantage of its own.
-        self_reports: By region, and by the node that sent it or "probe".
-        views: By node.
-        restored: The regions whose states were known before the start.
+        vantage: The region that this observer belongs to and doesn't probe, or "" at an edge.
+        observations: The results of this observer's probes, by region.
+        self_reports: The last self-reports, by region and then by source. The source is the node
+            that sent the report, or "probe" if it was the response to a probe.
+        views: The last view of each other observer, by node.
+        last_good: The last known state of each region, which counts while there is no evidence.
+        restored: The regions whose states were known before this node started.
+        capacities: The capacity of each region, in requests per second.
         agreed: The regions that two or more vantages see down.
-        evaluated: The last states, before the mass failure guard held any.
-        split: By vantage, the views of each region that some see up and others down.
+        evaluated: The state of each region before the mass failure guard held any.
+        isolated: Whether all probes fail without a response, and no other vantage sees a region up.
+        split: For each region that some vantages see up and others down, what each of them sees.
         unforced: The status that each region with an override would have without it.
         suspects: The vantages that see no region up while others do. Their views don't count.
-        capacities: By region, in requests a second.
-        stale: The last evaluation used the last known good state of some region.
+        stale: Whether the last known good state of some region was used.
     """
 
     node: str
@@ -185,7 +206,9 @@ class RegionHealth:
             observation.last = LastProbes(observation.last.answered_at, now - took_s)
         if ok and body and (report := parse_self_report(body)) is not None:
             state, share = report
-            _put(self.self_reports.setdefault(name, {}), "probe", SelfReport(state, now, share))
+            _store_newest(
+                self.self_reports.setdefault(name, {}), "probe", SelfReport(state, now, share)
+            )
 
     def record_self_report(self, node: str, report: RegionReport, now: float) -> None:
         """Record a region node's report: its self-report, and its view of the other regions."""
@@ -197,7 +220,7 @@ class RegionHealth:
             self._add_view(node, region, others, report.failures, now)
         if region in self.observations and report.state is not None:
             self_report = SelfReport(report.state, now, report.share)
-            _put(self.self_reports.setdefault(region, {}), node, self_report)
+            _store_newest(self.self_reports.setdefault(region, {}), node, self_report)
 
     def record_view(self, node: str, report: RegionReport, now: float) -> None:
         """Record the report of an edge."""
@@ -213,7 +236,7 @@ class RegionHealth:
         now: float,
     ) -> None:
         observed = {name: reason for name, reason in failures.items() if name in self.observations}
-        _put(self.views, node, View(vantage, states, now, observed))
+        _store_newest(self.views, node, View(vantage, states, now, observed))
 
     def view_of(self, node: str) -> list[State | None]:
         """Return the state that another observer reports for each observed region."""
@@ -301,9 +324,9 @@ class RegionHealth:
             now: The time on the monotonic clock.
             overrides: The state and the reason of each region that has an override.
         """
-        vantages = self._vantages(now)
+        vantages = self._views_by_vantage(now)
         if self._update_isolation(self._sees_nothing(vantages), now):
-            vantages = self._vantages(now)
+            vantages = self._views_by_vantage(now)
         self.stale = self.isolated
         self.split = {}
         self.unforced = {}
@@ -331,11 +354,11 @@ class RegionHealth:
             )
             status = decide(override=(overrides or {}).get(name))
             if status.forced:
-                self.unforced[name] = _with_reason(decide(override=None), observation)
+                self.unforced[name] = _with_probe_result(decide(override=None), observation)
             if status.forced or not silent:
                 up[name] = status.state is State.UP and (status.forced or not self.isolated)
             if not status.forced and report is not SelfReportState.NO_SERVERS:
-                status = _with_reason(status, observation)
+                status = _with_probe_result(status, observation)
             share = 1.0 if status.forced else self.share(name, now)
             if share < 1.0 and status.state is not State.DOWN:
                 reason = f"{status.reason}; it can serve {share:.0%} of its clients"
@@ -345,7 +368,7 @@ class RegionHealth:
         self.evaluated = {name: status.state for name, status in statuses.items()}
         forced_out = [name for name, status in statuses.items() if status.forced and not up[name]]
         self.uptimes.observe(up, forced_out, now)
-        self.agreed = _agreed(vantages, statuses)
+        self.agreed = _agreed_down(vantages, statuses)
         without_servers = {
             name for name in statuses if self.self_report(name, now) is SelfReportState.NO_SERVERS
         }
@@ -397,7 +420,7 @@ class RegionHealth:
         self.isolated = isolated
         return ended
 
-    def _vantages(self, now: float) -> dict[str, dict[str, State]]:
+    def _views_by_vantage(self, now: float) -> dict[str, dict[str, State]]:
         """Return the fresh views by vantage, including this observer's but not those of suspects.
 
         Among the observers at one vantage the best state counts, because they share a network path.
@@ -405,12 +428,13 @@ class RegionHealth:
         vantages: dict[str, dict[str, State]] = {}
         regions = self.observations.keys() | {self.vantage}
         own = View(self.vantage or self.node, self.own_view(), now)
-        for view in (own, *(view for view in self.views.values() if now - view.at <= FRESH_S)):
+        fresh_views = [view for view in self.views.values() if now - view.at <= FRESH_S]
+        for view in (own, *fresh_views):
             merged = vantages.setdefault(view.vantage, {})
             for name, state in view.states.items():
                 if state is not State.UNKNOWN and name in regions:
                     merged[name] = min(merged.get(name, state), state, key=_BEST_FIRST)
-        self.suspects = _suspects(vantages)
+        self.suspects = _find_suspects(vantages)
         return {
             vantage: states for vantage, states in vantages.items() if vantage not in self.suspects
         }
@@ -451,7 +475,7 @@ class RegionHealth:
         return evidence
 
 
-def _put(table: dict[str, T], key: str, value: T) -> None:
+def _store_newest(table: dict[str, T], key: str, value: T) -> None:
     """Store the newest value. If the table is full, drop the oldest."""
     table.pop(key, None)  # keeps the entries in the order of their age
     if len(table) >= PEERS_MAX:
@@ -466,7 +490,7 @@ def _seen_up(views: Mapping[str, Mapping[str, State]]) -> set[str]:
     }
 
 
-def _agreed(views: Mapping[str, Mapping[str, State]], names: Iterable[str]) -> set[str]:
+def _agreed_down(views: Mapping[str, Mapping[str, State]], names: Iterable[str]) -> set[str]:
     """Return the regions that two or more vantages see down.
 
     A vantage counts only if it sees a region up, or is itself seen up.
@@ -480,7 +504,7 @@ def _agreed(views: Mapping[str, Mapping[str, State]], names: Iterable[str]) -> s
     }
 
 
-def _with_reason(status: RegionStatus, observation: RegionObservation) -> RegionStatus:
+def _with_probe_result(status: RegionStatus, observation: RegionObservation) -> RegionStatus:
     """Add the result of the last probe, if the status or this observer sees the region down."""
     if observation.ok is None or State.DOWN not in (status.state, observation.tracker.state):
         return status
@@ -496,7 +520,7 @@ def describe_result(reason: str, tracker: Tracker, *, ok: bool) -> str:
     return f"{reason}; recovering: {passed} of {needed} checks passed"
 
 
-def _suspects(views: Mapping[str, Mapping[str, State]]) -> tuple[str, ...]:
+def _find_suspects(views: Mapping[str, Mapping[str, State]]) -> tuple[str, ...]:
     """Return the vantages that see all of two or more regions down, if another contradicts them.
 
     The other vantage must see at least half of its regions up. If most vantages see nothing up, it

@@ -6,13 +6,20 @@ import math
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-SHOWN_MAX = 20  # entries per node
-WHERE_MAX = 100
+SHOWN_MAX = 20  # a node reports at most this many shortages
+WHERE_MAX = 100  # the maximum length of `Shortage.where`
 
 
 @dataclass(frozen=True, slots=True)
-class _Kind:
-    """A kind of resource. It is low if less than both `min_share` and `enough` is left."""
+class _ResourceKind:
+    """When a kind of resource counts as low, and how that is reported.
+
+    Attributes:
+        min_share: The resource is low if less than this share of the total is left.
+        enough: It is never low while at least this absolute amount is left.
+        text: The description in a message. `{}` stands for the process, directory or host.
+        remedy: The advice in that message.
+    """
 
     min_share: float
     enough: float
@@ -21,18 +28,32 @@ class _Kind:
 
 
 KINDS = {
-    "descriptors": _Kind(
-        0.25, math.inf, "of the file descriptors of its {}", "raise the limit (LimitNOFILE)"
+    "descriptors": _ResourceKind(
+        min_share=0.25,
+        enough=math.inf,
+        text="of the file descriptors of its {}",
+        remedy="raise the limit (LimitNOFILE)",
     ),
     # 2 GiB is a day of access log with 100 requests a second, or 20 new GeoIP databases
-    "disk": _Kind(
-        0.1, 2 << 30, "of the disk of {}", "delete old files there, or rotate the logs sooner"
+    "disk": _ResourceKind(
+        min_share=0.1,
+        enough=2 << 30,
+        text="of the disk of {}",
+        remedy="delete old files there, or rotate the logs sooner",
     ),
-    "inodes": _Kind(
-        0.05, math.inf, "of the inodes on the disk of {}", "delete old files, however small"
+    "inodes": _ResourceKind(
+        min_share=0.05,
+        enough=math.inf,
+        text="of the inodes on the disk of {}",
+        remedy="delete old files, however small",
     ),
     # During a reload, control holds a second Plan. Below a few percent, the kernel kills processes.
-    "memory": _Kind(0.1, 2 << 30, "of the memory of {}", "add memory, or use fewer workers"),
+    "memory": _ResourceKind(
+        min_share=0.1,
+        enough=2 << 30,
+        text="of the memory of {}",
+        remedy="add memory, or use fewer workers",
+    ),
 }
 
 

@@ -14,6 +14,7 @@ import errno
 import os
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
+from typing import NamedTuple
 
 from gslb.health.check import CheckRule
 from gslb.health.probe_options import ProbeOptions
@@ -51,18 +52,38 @@ class RegionResult:
     body: bytes | None = None
 
 
+class _AddressResult(NamedTuple):
+    """The result of one probe of one address."""
+
+    ok: bool
+    reason: str
+    sent_at: float
+
+
+class _AddressReport(NamedTuple):
+    """The self-report in the response from one address."""
+
+    state: SelfReportState
+    body: bytes
+
+
 @dataclass(slots=True)
 class Targets:
-    """The state of one region's addresses, according to one observer's probes."""
+    """Tracks the state of each address of one region, by one observer's probes.
+
+    Pass the result of each probe to `record_probe`. When all addresses of a round have been probed,
+    it returns one result for the whole region. `usable` returns the addresses that DNS answers may
+    contain.
+    """
 
     addresses: RegionAddresses = field(default_factory=RegionAddresses)
     trackers: dict[str, Tracker] = field(default_factory=dict)
-    # The results of the current round: ok, reason, and when the probe was sent.
-    _round: dict[str, tuple[bool, str, float]] = field(default_factory=dict)
+    # The results of the current round so far, by address.
+    _round: dict[str, _AddressResult] = field(default_factory=dict)
     # The last result of each address, for display.
-    _last: dict[str, str] = field(default_factory=dict)
+    _last_results: dict[str, str] = field(default_factory=dict)
     # The last self-report from each address that is one of our nodes.
-    _reports: dict[str, tuple[SelfReportState, bytes]] = field(default_factory=dict)
+    _self_reports: dict[str, _AddressReport] = field(default_factory=dict)
 
     @property
     def states(self) -> dict[str, State]:
@@ -76,7 +97,7 @@ class Targets:
             address: self.trackers.get(address) or options.tracker()
             for address in (*addresses.ipv4, *addresses.ipv6)
         }
-        for by_address in (self._round, self._last, self._reports):
+        for by_address in (self._round, self._last_results, self._self_reports):
             for address in by_address.keys() - self.trackers.keys():
                 del by_address[address]
 
@@ -89,8 +110,8 @@ class Targets:
         addresses = self.addresses
         return replace(
             addresses,
-            ipv4=self._usable(addresses.ipv4),
-            ipv6=self._usable(addresses.ipv6),
+            ipv4=self._usable_of(addresses.ipv4),
+            ipv6=self._usable_of(addresses.ipv6),
             lost=self._family_down(),
         )
 
@@ -101,7 +122,7 @@ class Targets:
         down = [family for family in (4, 6) if all(map(self._is_down, self.of(family)))]
         if len(down) != 1:
             return 0
-        if any(_NO_ROUTE in self._last[address] for address in self.of(down[0])):
+        if any(_NO_ROUTE in self._last_results[address] for address in self.of(down[0])):
             return 0
         return down[0]
 
@@ -112,13 +133,13 @@ class Targets:
     def _is_down(self, address: str) -> bool:
         return address in self.trackers and self.trackers[address].state is State.DOWN
 
-    def _usable(self, addresses: Sequence[str]) -> tuple[str, ...]:
+    def _usable_of(self, addresses: Sequence[str]) -> tuple[str, ...]:
         alive = [address for address in addresses if not self._is_down(address)]
         left = alive or addresses
         serving = [
             address
             for address in left
-            if address not in self._reports or self._reports[address][0] is UP
+            if address not in self._self_reports or self._self_reports[address].state is UP
         ]
         return tuple(serving or left)
 
@@ -136,9 +157,9 @@ class Targets:
             if address in in_use:
                 continue
             if self._is_down(address):
-                reasons[address] = self._last[address]
+                reasons[address] = self._last_results[address]
             else:
-                reasons[address] = _SELF_REPORT_REASONS[self._reports[address][0]]
+                reasons[address] = _SELF_REPORT_REASONS[self._self_reports[address].state]
         return reasons
 
     def record_probe(
@@ -167,24 +188,25 @@ class Targets:
             return None
         needed = [other for other in self.trackers if not self._is_down(other)] or [*self.trackers]
         self.trackers[address].observe(ok, now)
-        self._round[address] = ok, reason, now - took_s
-        self._last[address] = describe_result(reason, self.trackers[address], ok=ok)
+        self._round[address] = _AddressResult(ok, reason, now - took_s)
+        self._last_results[address] = describe_result(reason, self.trackers[address], ok=ok)
         report = parse_self_report(body) if ok and body else None
         if report is not None and body is not None:
-            self._reports[address] = report[0], body
+            state, _ = report
+            self._self_reports[address] = _AddressReport(state, body)
         if not all(other in self._round for other in needed):
             return None
         results = {other: self._round[other] for other in needed}
         self._round = {}
 
-        answering = [other for other in needed if results[other][0]]
+        answering = [other for other in needed if results[other].ok]
         decisive = answering[0] if answering else needed[0]
-        _, reason, _ = results[decisive]
+        reason = results[decisive].reason
         if len(self.trackers) > 1:
             reason = f"{decisive}: {reason}"
-        reports = [self._reports[other] for other in answering if other in self._reports]
+        reports = [self._self_reports[other] for other in answering if other in self._self_reports]
         best = None
         if reports:
-            _, best = min(reports, key=lambda report: tuple(SelfReportState).index(report[0]))
-        started = min(sent_at for _, _, sent_at in results.values())
+            best = min(reports, key=lambda report: tuple(SelfReportState).index(report.state)).body
+        started = min(result.sent_at for result in results.values())
         return RegionResult(bool(answering), reason, now - started, best)

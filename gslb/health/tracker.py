@@ -24,7 +24,10 @@ RISE_MAX_FACTOR = 8
 
 
 class Tracker:
-    """The state of one target according to one observer's checks: UNKNOWN, UP or DOWN.
+    """Derives the state of one target from one observer's checks: UNKNOWN, UP or DOWN.
+
+    Pass the result of each check to `observe`. `state` is the current state, and `since` the time
+    at which it began.
 
     Args:
         rise: Consecutive successes that lead from DOWN to UP.
@@ -36,17 +39,17 @@ class Tracker:
     """
 
     __slots__ = (
+        "_current_rise",
         "_failures",
         "_fall",
-        "_first",
-        "_mixed",
-        "_ok",
+        "_first_rise",
+        "_flap_score",
+        "_is_intermittent",
         "_rise",
         "_rise_max",
-        "_rise_now",
-        "_score",
         "_scored_at",
         "_successes",
+        "_successes_to_reset",
         "since",
         "state",
     )
@@ -61,27 +64,34 @@ class Tracker:
         first: int = 1,
     ) -> None:
         self._rise = max(1, rise)
-        self._rise_now = self._rise
+        self._current_rise = self._rise
         if rise_max is None:
             rise_max = RISE_MAX_FACTOR * self._rise
         self._rise_max = max(self._rise, rise_max)
-        self._score = 0.0
+        self._flap_score = 0.0
         self._scored_at = 0.0
-        self._first = max(1, first)
+        self._first_rise = max(1, first)
         self._fall = max(1, fall)
-        self._ok = max(1, ok)
-        self._enter(initial, 0.0)
+        self._successes_to_reset = max(1, ok)
+        self.state = initial
+        self.since = 0.0
+        # Consecutive failures. While the target is up, all failures since the counts were reset.
+        self._failures = 0
+        # Consecutive successes. While the target is up, they are counted only after a failure.
+        self._successes = 0
+        # Whether there were successes between the failures, while the target is up.
+        self._is_intermittent = False
 
-    def _enter(self, state: State, now: float) -> State:
+    def _change_state(self, state: State, now: float) -> State:
         self.state = state
         self.since = now
-        self._reset()
+        self._reset_counts()
         return state
 
-    def _reset(self) -> None:
-        self._failures = 0  # consecutive; while it is up, all since the last reset
-        self._successes = 0  # consecutive; while it is up, counted only after a failure
-        self._mixed = False  # while it is up: there were successes between the failures
+    def _reset_counts(self) -> None:
+        self._failures = 0
+        self._successes = 0
+        self._is_intermittent = False
 
     def observe(self, success: bool, now: float) -> State | None:
         """Count one result. If the state changes, return it, and set `since` to `now`."""
@@ -90,13 +100,13 @@ class Tracker:
         if self.state is State.UP:
             if self._failures > 0:
                 self._successes += 1
-            if self._successes >= self._ok:
-                self._reset()
+            if self._successes >= self._successes_to_reset:
+                self._reset_counts()
             return None
         self._successes += 1
         self._failures = 0
-        needed = self._rise_now if self.state is State.DOWN else self._first
-        return self._enter(State.UP, now) if self._successes >= needed else None
+        needed = self._current_rise if self.state is State.DOWN else self._first_rise
+        return self._change_state(State.UP, now) if self._successes >= needed else None
 
     def _observe_failure(self, now: float) -> State | None:
         if self.state is State.DOWN:
@@ -104,30 +114,33 @@ class Tracker:
                 self._add_flaps(now, 1.0)
             self._successes = 0
             return None
-        self._mixed = self._mixed or (self.state is State.UP and self._successes > 0)
+        self._is_intermittent = self._is_intermittent or (
+            self.state is State.UP and self._successes > 0
+        )
         self._successes = 0
         self._failures += 1
         if self._failures < self._fall:
             return None
-        self._add_flaps(now, 2.0 if self._mixed else 1.0)
-        return self._enter(State.DOWN, now)
+        self._add_flaps(now, 2.0 if self._is_intermittent else 1.0)
+        return self._change_state(State.DOWN, now)
 
     def _add_flaps(self, now: float, points: float) -> None:
         """Add to the flap score, and adjust `rise` to it."""
-        self._score = self._score * math.exp(-max(0.0, now - self._scored_at) / FADE_S) + points
+        decay = math.exp(-max(0.0, now - self._scored_at) / FADE_S)
+        self._flap_score = self._flap_score * decay + points
         self._scored_at = now
-        more = max(0.0, self._score - 1.0) / FLAPS
-        self._rise_now = min(self._rise_max, int(self._rise * (1.0 + more)))
+        more = max(0.0, self._flap_score - 1.0) / FLAPS
+        self._current_rise = min(self._rise_max, int(self._rise * (1.0 + more)))
 
     @property
     def recovering(self) -> bool:
-        """Whether it is down, but its last check was a success."""
+        """Whether the target is down, but its last check was a success."""
         return self.state is State.DOWN and self._successes > 0
 
     @property
     def recovery_progress(self) -> tuple[int, int]:
-        """While it is down: the consecutive successes so far, and how many it needs."""
-        return self._successes, self._rise_now
+        """The consecutive successes of a target that is down, and how many it needs to be up."""
+        return self._successes, self._current_rise
 
     @property
     def changing(self) -> bool:
@@ -145,10 +158,10 @@ class Tracker:
         if not self.changing:
             return None
         if self.state is State.DOWN:
-            return (self._rise_now - self._successes) * interval_s
+            return (self._current_rise - self._successes) * interval_s
         checks_left = self._fall - self._failures
         if self.state is not State.UP:
-            checks_left = min(checks_left, self._first - self._successes)
+            checks_left = min(checks_left, self._first_rise - self._successes)
         return checks_left * interval_s
 
 

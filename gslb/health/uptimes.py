@@ -44,12 +44,20 @@ class SavedUptimes:
 
 @dataclass(slots=True)
 class Uptimes:
-    """When regions were up, as one node saw it; times are on its monotonic clock."""
+    """Records when each region was up, as one node saw it.
 
-    up_since: dict[str, float] = field(default_factory=dict)  # of the regions that are up
-    # The last moment at which each region was good.
+    `observe` is called with each evaluation of the regions. When all regions of a service are down,
+    `good_before_fall` returns those that worked last. All times are on the monotonic clock.
+
+    Attributes:
+        up_since: For each region that is up, when it came up.
+        good_at: The last moment at which each region was good.
+        seen_at: The last moment at which any region was up.
+    """
+
+    up_since: dict[str, float] = field(default_factory=dict)
     good_at: dict[str, float] = field(default_factory=dict)
-    seen_at: float = -math.inf  # when any region was last up
+    seen_at: float = -math.inf
 
     def observe(self, up: Mapping[str, bool], out: Collection[str], now: float) -> None:
         """Record the current state of the regions.

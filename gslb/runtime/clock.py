@@ -36,7 +36,11 @@ class ClockMark:
 
 
 class NodeClock:
-    """The clock of one node: all of its processes inherit it."""
+    """A clock that starts at Unix time, but never jumps. All processes of a node inherit it.
+
+    To keep times across a restart, save the result of `mark` with them, and pass the saved file to
+    `resume`.
+    """
 
     def __init__(self) -> None:
         self._epoch_s = time.time() - time.monotonic()

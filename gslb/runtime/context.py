@@ -61,8 +61,8 @@ class Sockets:
 
     def of_worker(self, kind: str, index: int) -> list[socket.socket]:
         """Return the sockets of `kind` that worker `index` (0-based) serves."""
-        groups: list[list[socket.socket]] = getattr(self, kind)
-        return groups[index] if index < len(groups) else []
+        by_worker: list[list[socket.socket]] = getattr(self, kind)
+        return by_worker[index] if index < len(by_worker) else []
 
     def _all_of_worker(self, index: int) -> list[socket.socket]:
         kinds = ("dns_udp", "dns_tcp", "http")
@@ -147,7 +147,7 @@ class CommandLineSettings:
 
 @dataclass(slots=True, kw_only=True)
 class NodeOptions:
-    """What a node has before it reads its configuration.
+    """Everything that is known about a node before it has read its configuration.
 
     Attributes:
         name: The name of the edge or region at the start. A reload may have renamed it since.
@@ -216,7 +216,9 @@ class NodeOptions:
 
 @dataclass(slots=True, kw_only=True)
 class NodeContext(NodeOptions):
-    """One node.
+    """The configuration and the resources of a running node.
+
+    It is created once at the start, and control and the workers inherit it when they are forked.
 
     Attributes:
         config: The configuration at the start. Plans has the current one.

@@ -13,8 +13,10 @@ from typing import Any
 
 import uvloop
 
-LONG_S = 0.2  # shorter timers are exact
-STEP_S = 0.05  # longer ones end at the next multiple of this
+# Timers shorter than EXACT_BELOW_S are exact. Longer ones expire at the next multiple of
+# ROUNDING_STEP_S.
+EXACT_BELOW_S = 0.2
+ROUNDING_STEP_S = 0.05
 
 
 class EventLoop(uvloop.Loop):
@@ -23,6 +25,6 @@ class EventLoop(uvloop.Loop):
     def call_later(  # type: ignore[override]  # typeshed wants a TypeVarTuple here
         self, delay: float, callback: Callable[..., Any], *args: Any, context: Context | None = None
     ) -> Any:
-        if delay >= LONG_S:
-            delay += -(self.time() + delay) % STEP_S
+        if delay >= EXACT_BELOW_S:
+            delay += -(self.time() + delay) % ROUNDING_STEP_S
         return super().call_later(delay, callback, *args, context=context)

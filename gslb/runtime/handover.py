@@ -23,23 +23,34 @@ from gslb.runtime.old_worker_table import OldWorkerTable
 
 VARIABLE = "GSLB_HANDOVER"
 
-Key = tuple[int, str]  # kind of socket, where it is bound
+Key = tuple[int, str]  # the type of a socket, and the address to which it is bound
 
 
-def _key(sock: socket.socket) -> Key:
+def _socket_key(sock: socket.socket) -> Key:
     name = sock.getsockname()
     return sock.type, UNIX + name if sock.family == socket.AF_UNIX else host_port(name[0], name[1])
 
 
 @dataclass(slots=True)
 class Inherited:
-    """What a program has inherited from its predecessor; nothing after a normal start."""
+    """The resources that a program has inherited from its predecessor in a restart in place.
+
+    After a normal start, it is empty. While the node opens its listeners, it takes the sockets that
+    it needs from here instead of creating them. `drop` then closes the remaining ones.
+
+    Attributes:
+        sockets: The listening sockets by type and address, in the order of the workers.
+        lock: The path of the state directory, and the descriptor that locks it.
+        old_workers: The process ids of the predecessor's workers, which are still serving.
+        old_worker_table: The shared memory in which these workers report their connections.
+        dry_run: Whether this program should only check that it can start.
+    """
 
     sockets: dict[Key, deque[socket.socket]] = field(default_factory=lambda: defaultdict(deque))
-    lock: tuple[str, int] | None = None  # the state directory and the descriptor that locks it
-    old_workers: tuple[int, ...] = ()  # the predecessor's, which still serve
+    lock: tuple[str, int] | None = None
+    old_workers: tuple[int, ...] = ()
     old_worker_table: OldWorkerTable | None = None
-    dry_run: bool = False  # only check whether this program can start
+    dry_run: bool = False
 
     def has(self, kind: int, host: str, port: int) -> bool:
         """Whether there is a socket of this address that is not taken yet."""
@@ -89,13 +100,13 @@ class Inherited:
 
 
 def descriptors(context: NodeContext) -> list[int]:
-    """The descriptors for the successor, the lock and the table of old workers last."""
+    """Return the descriptors to hand over: the sockets, the lock and the table of old workers."""
     sockets = dict.fromkeys(sock.fileno() for sock in context.sockets.every())
     return [*sockets, context.directory.lock, context.scoreboard.old_workers.descriptor]
 
 
 def pack(context: NodeContext, old_workers: tuple[int, ...], *, dry_run: bool) -> str:
-    """The variable's value for the successor, or for the child that does the dry run."""
+    """Return the value of the environment variable, for the successor or for a dry run."""
     *sockets, lock, table = descriptors(context)
     # Other versions of gslb read these keys, too, so they must not be renamed.
     return json.dumps(
@@ -130,7 +141,7 @@ def unpack(environment: MutableMapping[str, str]) -> Inherited:
             # so that 0.0.0.0 can follow 127.0.0.1 on the same port
             if sock.family != socket.AF_UNIX:
                 sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
-            inherited.sockets[_key(sock)].append(sock)
+            inherited.sockets[_socket_key(sock)].append(sock)
         path, lock = values["lock"]
         os.set_inheritable(lock, False)
         inherited.lock = path, lock

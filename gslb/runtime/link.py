@@ -23,10 +23,10 @@ from gslb.runtime.sealed_memory import SealedMemory
 from gslb.runtime.sockets import receive
 
 PACKET_MAX_BYTES = 32 << 10  # larger messages are sent in a memory file
-WAITING_MAX_BYTES = 4 << 20
-UNREAD_FILES_MAX = 16
-IN_FILE = b"file"
-PACKETS_A_TURN = 64  # then the event loop looks at its other sockets
+WAITING_MAX_BYTES = 4 << 20  # the limit on packets that are queued because the socket is full
+UNREAD_FILES_MAX = 16  # the limit on memory files that the other end may not have read yet
+IN_FILE = b"file"  # the content of a packet whose message is in the attached memory file
+PACKETS_PER_TURN_MAX = 64  # after reading this many, let the event loop serve its other sockets
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,13 +54,22 @@ def pack(message: object, *, in_file: bool = False) -> Packet:
 
 
 def unpack(file: SealedMemory) -> Any:
-    """The message in a memory file. Its buffers are not copied: they stay in the file."""
+    """Decode the message in a memory file. Its buffers are not copied, but stay in the file."""
     content, *buffers = file.parts()
     return pickle.loads(content, buffers=buffers)
 
 
 class Link:
-    """Sends and receives messages over a connected socket of the type SOCK_SEQPACKET."""
+    """Sends and receives messages over a connected socket of the type SOCK_SEQPACKET.
+
+    The link takes ownership of the socket and starts reading at once, so it must be created inside
+    a running event loop.
+
+    Args:
+        sock: One end of a socket pair.
+        on_message: Is called with each message that arrives.
+        on_lost: Is called once if the other end closes or the socket fails, but not after `close`.
+    """
 
     def __init__(
         self,
@@ -68,11 +77,10 @@ class Link:
         on_message: Callable[[Message], None],
         on_lost: Callable[[], None],
     ) -> None:
-        """Take over `sock`, inside a running event loop."""
         sock.setblocking(False)
         self._sock: socket.socket | None = sock
         self._on_message = on_message
-        self._on_lost = on_lost
+        self._on_disconnect = on_lost
         self._waiting: deque[Packet] = deque()
         self._waiting_bytes = 0
         self._unread_files = 0
@@ -80,14 +88,19 @@ class Link:
         self._loop.add_reader(sock.fileno(), self._read)
 
     def send(self, message: Message | Packet) -> bool:
-        """Send or queue a message; False if the link is closed or full, or memory is short."""
+        """Send a message, or queue it if the socket is full. This never blocks.
+
+        Returns:
+            False if the message was not accepted, because the link is closed, its queue is full, or
+            there is no memory for a file.
+        """
         if self._sock is None or self._waiting_bytes > WAITING_MAX_BYTES:
             return False
         try:
             packet = message if isinstance(message, Packet) else pack(message)
         except OSError:
             return False
-        if packet.file is not None and not self._takes_file(self._sock):
+        if packet.file is not None and not self._reserve_file(self._sock):
             return False
         if not self._waiting and self._write(self._sock, packet):
             return True
@@ -97,9 +110,12 @@ class Link:
         self._waiting_bytes += len(packet.content)
         return True
 
-    def _takes_file(self, sock: socket.socket) -> bool:
-        """Whether another file may be sent: those that were not read use memory."""
-        # Has the other end read everything?
+    def _reserve_file(self, sock: socket.socket) -> bool:
+        """Count one more unread memory file, or return False at the limit.
+
+        The number is limited because each file occupies memory until it has been read.
+        """
+        # If the socket's send queue is empty, the other end has read all earlier files.
         if not self._waiting and fcntl.ioctl(sock, termios.TIOCOUTQ, bytes(4)) == bytes(4):
             self._unread_files = 0
         if self._unread_files >= UNREAD_FILES_MAX:
@@ -118,7 +134,7 @@ class Link:
             return False
         except OSError:
             # The other process has ended, or the kernel refuses the packet. A new link starts over.
-            self._loop.call_soon(self._lose)
+            self._loop.call_soon(self._handle_disconnect)
         return True
 
     def _write_waiting(self) -> None:
@@ -130,7 +146,7 @@ class Link:
             self._loop.remove_writer(self._sock.fileno())
 
     def _read(self) -> None:
-        for _ in range(PACKETS_A_TURN):
+        for _ in range(PACKETS_PER_TURN_MAX):
             if self._sock is None:
                 return
             try:
@@ -142,23 +158,23 @@ class Link:
                 descriptors = []
             # closed, or no descriptor is left for the file
             if not content or (content == IN_FILE and not descriptors):
-                self._lose()
+                self._handle_disconnect()
                 return
             self._on_message(
                 unpack(SealedMemory(descriptors[0])) if descriptors else pickle.loads(content)
             )
 
-    def _lose(self) -> None:
+    def _handle_disconnect(self) -> None:
         if self._sock is not None:
             self.close()
-            self._on_lost()
+            self._on_disconnect()
 
     @property
     def closed(self) -> bool:
         return self._sock is None
 
     def close(self) -> None:
-        """Close the socket; what waits is dropped."""
+        """Close the socket, and drop the queued messages."""
         sock = self._sock
         self._sock = None
         if sock is not None:
@@ -171,9 +187,10 @@ class Link:
 def watch_channel(
     channel: socket.socket, on_packet: Callable[[bytes, list[socket.socket]], None]
 ) -> None:
-    """Call `on_packet` with each packet from the supervisor, and the sockets in it.
+    """Call `on_packet` with each packet from the supervisor, and the sockets attached to it.
 
-    A packet is a worker's slot with a link, `dns` with sockets to serve, or an event.
+    There are three kinds of packets: the slot of a worker, with the socket of its link; the word
+    `dns`, with sockets to serve; and an event.
     """
     loop = asyncio.get_running_loop()
     channel.setblocking(False)
@@ -184,7 +201,7 @@ def watch_channel(
         except BlockingIOError:
             return
         except ConnectionResetError:
-            # the supervisor has become the new program, and has not read all of ours
+            # The supervisor has restarted in place before it read all of our packets.
             data = b""
         if not data:
             loop.remove_reader(channel.fileno())

@@ -31,20 +31,20 @@ def local_addresses(version: int) -> list[str]:
     """Return the addresses of IP `version` 4 or 6, except link-local ones. Raises OSError."""
     family, host_bits = (socket.AF_INET, 32) if version == 4 else (socket.AF_INET6, 128)
     addresses = []
-    for kind, body in _dump(_ROUTE.pack(family, 0, 0, 0, _RT_TABLE_LOCAL, 0, 0, 0, 0)):
+    for kind, body in _dump_routes(_ROUTE.pack(family, 0, 0, 0, _RT_TABLE_LOCAL, 0, 0, 0, 0)):
         if kind == _NLMSG_ERROR:  # such as a kernel without IPv6
             break
         _, length, _, _, table, _, _, route_type, _ = _ROUTE.unpack_from(body)
         if (table, route_type, length) != (_RT_TABLE_LOCAL, _RTN_LOCAL, host_bits):
             continue
-        address = ipaddress.ip_address(_attribute(body[_ROUTE.size :], _RTA_DST))
+        address = ipaddress.ip_address(_find_attribute(body[_ROUTE.size :], _RTA_DST))
         if not address.is_link_local:
             addresses.append(str(address))
     return list(dict.fromkeys(addresses))
 
 
-def _dump(request: bytes) -> Iterator[tuple[int, bytes]]:
-    """The type and the body of each message that answers `request`."""
+def _dump_routes(request: bytes) -> Iterator[tuple[int, bytes]]:
+    """Request routes from the kernel, and yield the type and the body of each reply."""
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW) as netlink:
         with contextlib.suppress(OSError):  # Linux before 4.20 sends the routes of all tables
             netlink.setsockopt(_SOL_NETLINK, _NETLINK_GET_STRICT_CHK, 1)
@@ -63,7 +63,7 @@ def _dump(request: bytes) -> Iterator[tuple[int, bytes]]:
                 data = data[_aligned(length) :]
 
 
-def _attribute(data: bytes, wanted: int) -> bytes:
+def _find_attribute(data: bytes, wanted: int) -> bytes:
     while data:
         length, kind = _ATTRIBUTE.unpack_from(data)
         if kind == wanted:
@@ -73,4 +73,5 @@ def _attribute(data: bytes, wanted: int) -> bytes:
 
 
 def _aligned(length: int) -> int:
+    """Round a length up to a multiple of four, as netlink pads its messages and attributes."""
     return length + 3 & ~3

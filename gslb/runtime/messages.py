@@ -65,7 +65,7 @@ class NewTables(Message):
 
 @dataclass(frozen=True, slots=True)
 class FullStatus(Message):
-    """The whole Status, as number `number`."""
+    """A complete Status. `number` is its sequence number, on which later changes build."""
 
     number: int
     status: Status
@@ -109,7 +109,7 @@ class Lease(Message):
 
 @dataclass(frozen=True, slots=True)
 class ProbeCommand(Message):
-    """Send this probe; the prober answers with a ProbeReport of the same number."""
+    """Tells the prober to send one probe. It replies with a ProbeReport of the same number."""
 
     number: int
     target: ProbeTarget
@@ -117,7 +117,8 @@ class ProbeCommand(Message):
 
 # StatusChange has the same fields in the same order, after `number`.
 _FIELDS = tuple(status_field.name for status_field in fields(Status))
-BULK = (NewKeys, NewPlan, NewTables)  # messages of any size, in the order in which they are sent
+# The messages that may have any size, in the order in which a worker must receive them.
+BULK = (NewKeys, NewPlan, NewTables)
 
 
 # Worker to control

@@ -32,7 +32,10 @@ class OldWorker:
 
 
 class OldWorkerTable:
-    """The table of one node; control, the supervisor and all workers have it."""
+    """One node's table of old workers, which the supervisor, control and all workers map.
+
+    Each row is a memoryview of 64-bit integers, indexed by PID, ENDS_MS, CONNECTIONS and BEATS.
+    """
 
     def __init__(self, descriptor: int | None = None) -> None:
         """Create a table, or map the predecessor's.
@@ -46,13 +49,14 @@ class OldWorkerTable:
             os.truncate(descriptor, size)
         self.descriptor = descriptor
         cells = memoryview(mmap.mmap(descriptor, size)).cast("q")
-        self._rows = [cells[at : at + _CELLS] for at in range(0, len(cells), _CELLS)]
+        self._rows = [cells[start : start + _CELLS] for start in range(0, len(cells), _CELLS)]
 
     def row(self, pid: int) -> memoryview | None:
-        """The row of this worker; None if it has none. A free row has the pid 0."""
+        """Return the row of a worker, or None if it has none. The pid 0 finds a free row."""
         return next((row for row in self._rows if row[PID] == pid), None)
 
     def rows(self) -> list[memoryview]:
+        """Return the rows that are in use."""
         return [row for row in self._rows if row[PID]]
 
     def add(self, pid: int, ends_at: float) -> bool:
@@ -78,4 +82,5 @@ class OldWorkerTable:
 
     @property
     def connections(self) -> int:
+        """The number of connections that all old workers still have open."""
         return sum(max(0, row[CONNECTIONS]) for row in self.rows())

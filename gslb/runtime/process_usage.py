@@ -18,7 +18,7 @@ log = logging.getLogger("gslb.tasks")
 
 
 def usage(pid: int) -> dict[str, float]:
-    """Memory, CPU time and open files of a process, by metric; {} if there is no such process."""
+    """Return the memory, CPU time and open files of a process by metric, or {} if it is gone."""
     from prometheus_client import ProcessCollector  # noqa: PLC0415 - workers import this module, and do not need it
 
     metrics = ProcessCollector("gslb", lambda: pid, registry=None).collect()
@@ -35,17 +35,17 @@ async def watch_descriptors() -> None:
 
     In that state, the event loop silently resets new clients.
     """
-    missing = False
+    is_exhausted = False
     while True:
         try:
             os.close(os.eventfd(0))
-            if missing:
+            if is_exhausted:
                 log.warning("file descriptors are available again")
-            missing = False
+            is_exhausted = False
         except OSError as error:
             limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
             whose = f"this process's {limit}" if error.errno == errno.EMFILE else "this machine's"
             reason = f"all of {whose} file descriptors are in use: raise the limit"
             record_failure("opening connections", NodeError(reason))
-            missing = True
+            is_exhausted = True
         await asyncio.sleep(LOOK_S)

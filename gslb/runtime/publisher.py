@@ -31,7 +31,7 @@ from gslb.runtime.messages import (
     diff,
 )
 
-NOTHING = -1  # no Status was sent
+NO_STATUS = -1  # the Status number of a worker that needs a full Status
 
 M = TypeVar("M", bound=Message)
 log = logging.getLogger("gslb.control")
@@ -39,34 +39,54 @@ log = logging.getLogger("gslb.control")
 
 @dataclass(slots=True)
 class WorkerLink:
-    """One linked worker, and what its link has accepted."""
+    """The link to one worker, and what that worker has been sent.
+
+    Attributes:
+        link: The connection to the worker.
+        greeted: Whether the worker has sent Hello.
+        number: The number of the last Status that the link has accepted.
+        bulk: The last packet that the link has accepted of each type in BULK.
+    """
 
     link: Link
-    greeted: bool = False  # it has sent Hello
-    number: int = NOTHING  # the last Status that was sent
-    bulk: dict[type, Packet] = field(default_factory=dict)  # the last message of each large kind
+    greeted: bool = False
+    number: int = NO_STATUS
+    bulk: dict[type, Packet] = field(default_factory=dict)
 
 
 class Publisher:
-    """Sends messages to the workers, and dispatches theirs to the components of control."""
+    """Keeps all workers up to date, and dispatches their messages to the components of control.
+
+    Control calls `join` for each link that the supervisor creates. `publish` sends a new Status to
+    all workers, and `renew` a new Plan, new keys or new tables. Whatever a worker's link can't
+    accept at once is sent by a later call of `settle`. Components register for the workers'
+    messages with `on`, and reply with `send_to`.
+
+    A worker is identified by its slot, which is the index of its row in the scoreboard.
+
+    Attributes:
+        status: The newest Status.
+        number: Its sequence number.
+    """
 
     def __init__(self) -> None:
-        self.status = Status()  # the newest
+        self.status = Status()
         self.number = 0
-        self._new: dict[type, Message] = {}  # keys, Plan and tables that are not encoded yet
-        self._bulk: dict[type, Packet] = {}  # the newest ones
+        # The newest keys, Plan and tables, by type. `settle` encodes them into `_bulk`.
+        self._unencoded: dict[type, Message] = {}
+        self._bulk: dict[type, Packet] = {}
         self._supervisor: socket.socket | None = None
-        # values and packets that the supervisor must still get
-        self._unkept: dict[str, object] = {}
-        self._open = False  # nothing is sent before the first Status
+        # The values and packets that have yet to be sent to the supervisor, by name.
+        self._for_supervisor: dict[str, object] = {}
+        self._has_status = False  # nothing is sent before the first Status
         self._peers: dict[int, WorkerLink] = {}
         self._receivers: dict[type, Callable[[int, Any], None]] = {}  # by the kind of message
-        self._on_lost: list[Callable[[int], None]] = []
-        self._greeters: list[Callable[[], Iterable[Message]]] = []
+        self._disconnect_callbacks: list[Callable[[int], None]] = []
+        self._greeting_sources: list[Callable[[], Iterable[Message]]] = []
 
     @property
     def slots(self) -> list[int]:
-        """The workers that are linked."""
+        """The slots of the workers that have a link."""
         return sorted(self._peers)
 
     def send_to(self, slot: int, message: Message) -> bool:
@@ -80,51 +100,51 @@ class Publisher:
 
     def on_lost(self, lost: Callable[[int], None]) -> None:
         """Call `lost` with the slot whenever the link to a worker ends."""
-        self._on_lost.append(lost)
+        self._disconnect_callbacks.append(lost)
 
     def greet_with(self, messages: Callable[[], Iterable[Message]]) -> None:
         """Send each new worker the result of `messages()`, before its first Plan."""
-        self._greeters.append(messages)
+        self._greeting_sources.append(messages)
 
     def greeting(self) -> list[Message]:
         """Return what a new worker gets before its first Plan."""
-        return [message for messages in self._greeters for message in messages()]
+        return [message for messages in self._greeting_sources for message in messages()]
 
     def join(self, slot: int, sock: socket.socket) -> None:
-        """Take the link to worker `slot` that the supervisor made, in place of an older one."""
+        """Use a new link from the supervisor to worker `slot`, and close any older one."""
         old = self._peers.pop(slot, None)
         if old is not None:
             old.link.close()
-            self._notify_lost(slot)
+            self._notify_disconnect(slot)
 
-        def lost() -> None:
+        def on_disconnect() -> None:
             if slot in self._peers and self._peers[slot].link.closed:
                 del self._peers[slot]
-                self._notify_lost(slot)
+                self._notify_disconnect(slot)
 
-        self._peers[slot] = WorkerLink(Link(sock, partial(self._receive, slot), lost))
+        self._peers[slot] = WorkerLink(Link(sock, partial(self._receive, slot), on_disconnect))
 
-    def _notify_lost(self, slot: int) -> None:
-        for lost in self._on_lost:
-            lost(slot)
+    def _notify_disconnect(self, slot: int) -> None:
+        for callback in self._disconnect_callbacks:
+            callback(slot)
 
-    def _greet(self, slot: int, has: frozenset[int]) -> None:
+    def _greet(self, slot: int, known_files: frozenset[int]) -> None:
         """Send a new or lagging worker everything except the memory files that it has."""
         for message in self.greeting():
             self._peers[slot].link.send(message)
-        present = {
+        known_packets = {
             kind: packet
             for kind, packet in self._bulk.items()
-            if packet.file and packet.file.number in has
+            if packet.file and packet.file.number in known_files
         }
-        self._peers[slot] = WorkerLink(self._peers[slot].link, greeted=True, bulk=present)
+        self._peers[slot] = WorkerLink(self._peers[slot].link, greeted=True, bulk=known_packets)
         self.settle()
 
     def _receive(self, slot: int, message: Message) -> None:
         if isinstance(message, Hello):
             self._greet(slot, message.has)
         elif isinstance(message, WantFull):
-            self._peers[slot].number = NOTHING
+            self._peers[slot].number = NO_STATUS
             self.settle()
         elif type(message) in self._receivers:
             self._receivers[type(message)](slot, message)
@@ -137,7 +157,7 @@ class Publisher:
 
     def renew(self, message: NewKeys | NewPlan | NewTables) -> None:
         """Send new keys, a new Plan or new tables."""
-        self._new[type(message)] = message
+        self._unencoded[type(message)] = message
         self.settle()
 
     def publish(self, status: Status) -> None:
@@ -145,7 +165,7 @@ class Publisher:
         self.number += 1
         change = diff(self.status, status, self.number)
         self.status = status
-        self._open = True
+        self._has_status = True
         self.keep(FullStatus.__name__, FullStatus(self.number, status))
         for peer in self._peers.values():
             if peer.number == self.number - 1 and peer.link.send(change):
@@ -154,14 +174,14 @@ class Publisher:
 
     def settle(self) -> None:
         """Send each worker what it lacks, as far as its link accepts it. Runs at every tick."""
-        if not self._open:
+        if not self._has_status:
             return
         try:
-            for kind in tuple(self._new):
-                self._bulk[kind] = pack(self._new[kind], in_file=True)
+            for kind in tuple(self._unencoded):
+                self._bulk[kind] = pack(self._unencoded[kind], in_file=True)
                 self.keep(kind.__name__, self._bulk[kind])
-                del self._new[kind]
-            self._send_unkept()
+                del self._unencoded[kind]
+            self._send_to_supervisor()
         except OSError as error:  # no memory or no descriptor: the next tick tries again
             log.error("can't publish: %s", error)
         for peer in self._peers.values():
@@ -178,23 +198,23 @@ class Publisher:
                 peer.bulk[kind] = newest
 
     def keep_in(self, supervisor: socket.socket) -> None:
-        """Give the newest files to the supervisor, too, over this non-blocking socket."""
+        """Set the non-blocking socket over which the supervisor gets the newest memory files."""
         self._supervisor = supervisor
 
     def keep(self, name: str, value: object) -> None:
         """Keep a value for the next control process, which finds it in `context.published`."""
-        self._unkept[name] = value
+        self._for_supervisor[name] = value
 
-    def _send_unkept(self) -> None:
-        """Send the supervisor what it has not got yet."""
+    def _send_to_supervisor(self) -> None:
+        """Send the values from `keep` to the supervisor, as far as its socket accepts them."""
         if self._supervisor is None:
             return
         with contextlib.suppress(BlockingIOError):  # the next tick tries again
-            for name, value in tuple(self._unkept.items()):
+            for name, value in tuple(self._for_supervisor.items()):
                 packet = value if isinstance(value, Packet) else pack(value, in_file=True)
                 assert packet.file is not None
                 socket.send_fds(self._supervisor, [name.encode()], [packet.file.descriptor])
-                del self._unkept[name]
+                del self._for_supervisor[name]
 
     def close(self) -> None:
         for peer in self._peers.values():

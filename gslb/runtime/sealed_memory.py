@@ -20,7 +20,11 @@ _SEALS = linux.F_SEAL_WRITE | linux.F_SEAL_SHRINK | linux.F_SEAL_GROW | linux.F_
 
 
 class SealedMemory:
-    """An open memory file; it is closed when this object is no longer used."""
+    """An open, read-only memory file, which is closed when this object is garbage collected.
+
+    The writer creates one with `of`, and sends its `descriptor` to other processes. Each of them
+    wraps the descriptor that it receives, and calls `parts`.
+    """
 
     def __init__(self, descriptor: int) -> None:
         """Take over `descriptor`."""

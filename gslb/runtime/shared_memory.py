@@ -18,6 +18,7 @@ from gslb.common.telemetry import MAX_SERIES
 from gslb.runtime.old_worker_table import OldWorkerTable
 
 HEADER_CELLS = 16
+# The indexes of the cells in a row's header. `Row` describes who writes them.
 (
     BEATS,
     PID,
@@ -71,7 +72,9 @@ class Row:
         """The name of the process, for people."""
         if self.serves == PROBER:
             return PROBER
-        return f"{self.serves} worker {self.slot}".lstrip() if self.slot else "control"
+        if not self.slot:
+            return "control"
+        return f"{self.serves} worker {self.slot}".lstrip()
 
     @property
     def name(self) -> str:
@@ -123,16 +126,18 @@ class Scoreboard:
         row_cells = HEADER_CELLS + counter_cells
         self._map = mmap.mmap(-1, rows * row_cells * _CELL_BYTES)
         whole = memoryview(self._map).cast("q")
-        self.rows = tuple(
-            Row(
-                whole[index * row_cells : index * row_cells + HEADER_CELLS],
-                whole[index * row_cells + HEADER_CELLS : (index + 1) * row_cells],
-                os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC),
-                index,
-                serves[index - 1] if index and serves else "",
+        all_rows = []
+        for slot in range(rows):
+            cells = whole[slot * row_cells : (slot + 1) * row_cells]
+            row = Row(
+                header=cells[:HEADER_CELLS],
+                cells=cells[HEADER_CELLS:],
+                event=os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC),
+                slot=slot,
+                serves=serves[slot - 1] if slot and serves else "",
             )
-            for index in range(rows)
-        )
+            all_rows.append(row)
+        self.rows = tuple(all_rows)
 
     @property
     def workers(self) -> tuple[Row, ...]:

@@ -51,7 +51,11 @@ def receive(
 
 
 def split(listen: str) -> tuple[str, int]:
-    """`"127.0.0.1:53"` or `"[::1]:53"` as (host, port); NodeError for anything else."""
+    """Split an address such as `127.0.0.1:53` or `[::1]:53` into its host and its port.
+
+    Raises:
+        NodeError: The text is not an IP address with a port.
+    """
     try:
         host, port = split_host_port(listen)
         return str(ipaddress.ip_address(host)), port
@@ -133,6 +137,7 @@ def open_socket(
 
 
 def _is_local(host: str) -> bool:
+    """Whether this machine has the address."""
     with socket.socket(
         socket.AF_INET6 if ":" in host else socket.AF_INET, socket.SOCK_DGRAM
     ) as probe:
@@ -143,7 +148,7 @@ def _is_local(host: str) -> bool:
     return True
 
 
-def _refuse_taken(
+def _check_address_free(
     host: str, port: int, kind: socket.SocketKind, inherited: Inherited, *, early: bool
 ) -> None:
     """Raise NodeError if a program other than our predecessor uses this address.
@@ -184,7 +189,7 @@ def open_group(
         NodeError: Another program listens on one of the addresses.
     """
     for host, port in addresses:
-        _refuse_taken(host, port, kind, inherited, early=early)
+        _check_address_free(host, port, kind, inherited, early=early)
         if (
             kind == socket.SOCK_STREAM
             and not inherited.has(kind, host, port)
@@ -216,22 +221,26 @@ def open_listeners(
     listeners: Sequence[Listener], workers: int, inherited: Inherited
 ) -> list[list[socket.socket]]:
     """Return the sockets of each worker, in the order of `listeners`. Unix sockets are shared."""
-    local = [listener for listener in listeners if listener.address.startswith(UNIX)]
-    shared = {
-        listener.address: _unix(listener.address.removeprefix(UNIX), listener.mode, inherited)
-        for listener in local
+    unix_listeners = [listener for listener in listeners if listener.address.startswith(UNIX)]
+    unix_sockets = {
+        listener.address: _inherit_or_open_unix(
+            listener.address.removeprefix(UNIX), listener.mode, inherited
+        )
+        for listener in unix_listeners
     }
-    remote = [split(listener.address) for listener in listeners if listener.address not in shared]
-    own = open_group(remote, socket.SOCK_STREAM, workers, inherited)
+    tcp_addresses = [
+        split(listener.address) for listener in listeners if listener.address not in unix_sockets
+    ]
+    tcp_sockets = open_group(tcp_addresses, socket.SOCK_STREAM, workers, inherited)
     if inherited.dry_run:
-        return own
+        return tcp_sockets
     return [
-        [shared.get(listener.address) or sockets.pop(0) for listener in listeners]
-        for sockets in own
+        [unix_sockets.get(listener.address) or sockets.pop(0) for listener in listeners]
+        for sockets in tcp_sockets
     ]
 
 
-def _unix(path: str, mode: int, inherited: Inherited) -> socket.socket:
+def _inherit_or_open_unix(path: str, mode: int, inherited: Inherited) -> socket.socket:
     sock = inherited.take_unix(path)
     if sock is None:
         return open_unix(path, mode)
@@ -243,7 +252,7 @@ def open_unix(path: str, mode: int) -> socket.socket:
     """Open a Unix socket with this mode, in place of one from a dead process. Raises NodeError."""
     sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
-        if _left_behind(path):
+        if _is_stale_socket(path):
             Path(path).unlink()
         # the file never has more permissions than `mode`, not even for a moment
         before = os.umask(0o777 & ~mode)
@@ -265,7 +274,7 @@ def open_unix(path: str, mode: int) -> socket.socket:
     return sock
 
 
-def _left_behind(path: str) -> bool:
+def _is_stale_socket(path: str) -> bool:
     """Whether `path` is a socket that nobody listens on."""
     try:
         if not stat.S_ISSOCK(Path(path).stat().st_mode):

@@ -13,21 +13,28 @@ from pathlib import Path
 # If more time passes between two checks, this process was itself stopped or starved.
 LOOKS_MAX_S = 0.5
 
-_TICKS = os.sysconf("SC_CLK_TCK")
-# fields of /proc/PID/stat after the name (proc_pid_stat(5): 3, 14, 15)
+_TICKS_PER_S = os.sysconf("SC_CLK_TCK")
+# Indexes into the fields of /proc/PID/stat after the name: fields 3, 14 and 15 of proc_pid_stat(5).
 _STATE = 0
 _UTIME = 11
 _STIME = 12
 
 
 class StallTimer:
-    """Watches one process. `spent_s` is the time that it has used since its last progress."""
+    """Measures for how long one process has been stalled.
+
+    Call `look` periodically with a value that changes whenever the process makes progress, such as
+    its count of heartbeats.
+
+    Attributes:
+        spent_s: The time since the last progress, without the time spent waiting for a CPU.
+    """
 
     def __init__(self, now: float) -> None:
         """`now` and all other times are on the monotonic clock."""
         self.spent_s = 0.0
         self._progress: Hashable = None
-        self._looked = now
+        self._checked_at = now
         self._cpu_s: float | None = None
 
     def look(self, pid: int, progress: Hashable, now: float, cpu_weight: float = 1.0) -> float:
@@ -39,22 +46,24 @@ class StallTimer:
             now: The current time.
             cpu_weight: How much a second counts in which the process was running.
         """
-        elapsed_s = min(now - self._looked, LOOKS_MAX_S)
-        self._looked = now
+        elapsed_s = min(now - self._checked_at, LOOKS_MAX_S)
+        self._checked_at = now
         if progress != self._progress:
             self._progress = progress
             self.spent_s = 0.0
             self._cpu_s = None
             return 0.0
         before = self._cpu_s
-        self._cpu_s, wants_cpu = _cpu(pid)
+        self._cpu_s, wants_cpu = _read_cpu_state(pid)
         if wants_cpu:
-            elapsed_s = 0.0 if before is None else cpu_weight * min(elapsed_s, self._cpu_s - before)
+            # The process may have waited for a CPU, so count only the CPU time that it got.
+            cpu_used_s = 0.0 if before is None else self._cpu_s - before
+            elapsed_s = cpu_weight * min(elapsed_s, cpu_used_s)
         self.spent_s += elapsed_s
         return self.spent_s
 
 
-def _cpu(pid: int) -> tuple[float, bool]:
+def _read_cpu_state(pid: int) -> tuple[float, bool]:
     """Return the CPU time of a process, and whether a thread of it runs or waits for a CPU.
 
     The result is (0, False) if the process has ended.
@@ -69,4 +78,4 @@ def _cpu(pid: int) -> tuple[float, bool]:
             wants_cpu = wants_cpu or fields[_STATE] == b"R"
     except OSError:
         return 0.0, False
-    return used / _TICKS, wants_cpu
+    return used / _TICKS_PER_S, wants_cpu

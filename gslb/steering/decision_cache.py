@@ -23,7 +23,10 @@ Locate = Callable[[str, int, int, int], tuple[int, tuple[Hashable, ...], int]]
 
 
 class DecisionCache(Generic[T]):
-    """Caches the steering decisions of one Plan.
+    """Runs the steering engine once for each class of clients, and caches the result.
+
+    `find` returns the decision for a client, in the form that `convert` has given it. An instance
+    is valid for one Plan. Pass each new Status to `update`.
 
     Args:
         services: The configured services, by name.
@@ -56,6 +59,7 @@ class DecisionCache(Generic[T]):
 
     def _set_status(self, status: Status) -> None:
         self._status = status
+        # The client's address family matters only while a region is down for one family.
         self._by_family = any(addresses.lost for addresses in status.addresses.values())
 
     def permitted(self, service: str, client: Address) -> frozenset[str] | None:

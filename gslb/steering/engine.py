@@ -57,7 +57,9 @@ ADDRESSES_MAX = 8  # addresses in one answer, unless a `limit` is lower
 ALTERNATIVES_MAX = 64  # answers to rotate through
 FALLBACKS_CACHED = 1024
 _NO_EVIDENCE = RegionStatus(State.UNKNOWN, "no evidence yet")
-_TIERS = (("steered", (State.UP, State.UNKNOWN)), ("draining", (State.DRAINING,)))
+# The states in which a region can be answered, the preferred ones first. Each group has the outcome
+# that a decision gets if it uses the group.
+_STATES_BY_OUTCOME = (("steered", (State.UP, State.UNKNOWN)), ("draining", (State.DRAINING,)))
 
 Ranking = tuple[Candidate, ...]  # the best candidate first
 
@@ -135,8 +137,10 @@ def decide(
     notes: list[Note] = []
     restricted = restriction(service, views, status)
     if service.name in status.leaders:
-        status = _by_leader_checks(service.name, status)
-    candidates, views = _reachable(
+        status = _with_leader_checks(service.name, status)
+
+    # Start with the regions that the client can reach, and is allowed to use.
+    candidates, views = _reachable_candidates(
         service, views[len(fences(service.chain)) :], client, family, status, notes
     )
     if not candidates:
@@ -158,14 +162,18 @@ def decide(
     ttl_s, valid_until = _ttl_and_expiry(service, candidates, status, now)
     if restricted is not None and restricted.may_change:
         ttl_s = min(ttl_s, math.ceil(service.ttl_min_s))
-    outcome, pool = _pool(service, candidates, status, last_resort)
-    _note_health(notes, candidates, pool, outcome, service, status, next_best=bool(last_resort))
+
+    # Keep the healthiest of them. If all are down, the fallback addresses may answer instead.
+    outcome, pool = _select_pool(service, candidates, status, last_resort)
+    _add_health_notes(
+        notes, candidates, pool, outcome, service, status, next_best=bool(last_resort)
+    )
     if (
         outcome == "all_down"
         and service.when_all_down is WhenAllDown.FALLBACK
         and restricted is None
     ):
-        fallback = _of_family(service.fallback, family)
+        fallback = _addresses_of_family(service.fallback, family)
         if fallback:
             reason = "all are down: the fallback answers"
             notes.extend(
@@ -181,7 +189,8 @@ def decide(
                 addresses=fallback[:ADDRESSES_MAX],
                 trace=tuple(notes),
             )
-    ranked, substitutes, hashed = _spill(service, pool, client, status, notes)
+    # Remove the regions that are too full for this client, and let the policies rank the others.
+    ranked, substitutes, hashed = _shed_full_regions(service, pool, client, status, notes)
     if len(ranked) < len(pool):
         full = frozenset(
             candidate.region.name
@@ -226,7 +235,7 @@ def decide(
     )
 
 
-def _by_leader_checks(service: str, status: Status) -> Status:
+def _with_leader_checks(service: str, status: Status) -> Status:
     """Return the Status for a `leader` service: its own check replaces the regions' health."""
     checks = {
         service_key(service, region): check
@@ -235,7 +244,7 @@ def _by_leader_checks(service: str, status: Status) -> Status:
     return replace(status, services=checks, last_resort={})
 
 
-def _reachable(
+def _reachable_candidates(
     service: Service,
     views: tuple[Hashable, ...],
     client: Client,
@@ -432,19 +441,19 @@ def _up_first(ranking: Ranking) -> Ranking:
     return ranking
 
 
-def _pool(
+def _select_pool(
     service: Service, candidates: Sequence[Candidate], status: Status, last_resort: Sequence[str]
 ) -> tuple[str, Ranking]:
     """Return the outcome, and the candidates that the policies choose from.
 
     The name of a region is answered with that region alone, as long as it is usable.
     """
-    outcome, pool = _usable(service, candidates, status, last_resort)
+    outcome, pool = _best_available(service, candidates, status, last_resort)
     home = tuple(candidate for candidate in pool if candidate.region.name == service.home)
     return outcome, home or pool
 
 
-def _usable(
+def _best_available(
     service: Service, candidates: Sequence[Candidate], status: Status, last_resort: Sequence[str]
 ) -> tuple[str, Ranking]:
     """Return the outcome, and the candidates in the best state that any of them has."""
@@ -454,7 +463,7 @@ def _usable(
         )
         if chosen:
             return "all_down", chosen
-    for outcome, states in _TIERS:
+    for outcome, states in _STATES_BY_OUTCOME:
         tier = tuple(candidate for candidate in candidates if candidate.state in states)
         if tier:
             return outcome, tier
@@ -469,7 +478,7 @@ def _usable(
     return "all_down", pool
 
 
-def _spill(
+def _shed_full_regions(
     service: Service, pool: Ranking, client: Client, status: Status, notes: list[Note]
 ) -> tuple[Ranking, Mapping[str, Candidate], bool]:
     """Remove the regions that have no room for this client.
@@ -540,7 +549,7 @@ def _apply_overflow(
     )
 
 
-def _note_health(
+def _add_health_notes(
     notes: list[Note],
     candidates: Iterable[Candidate],
     pool: Ranking,
@@ -595,7 +604,7 @@ def _ttl_and_expiry(
 
 
 @lru_cache(maxsize=FALLBACKS_CACHED)
-def _of_family(addresses: tuple[str, ...], family: int | None) -> tuple[str, ...]:
+def _addresses_of_family(addresses: tuple[str, ...], family: int | None) -> tuple[str, ...]:
     """Return the addresses of `family`. The front door gets none: it can't redirect to them."""
     return tuple(
         address

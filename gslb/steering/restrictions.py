@@ -73,7 +73,7 @@ def restriction(
         )
     locations = cast("tuple[str, ...]", views)
     rules = [
-        _rule(fence, location, status)
+        _permitted_by_fence(fence, location, status)
         for fence, location in zip(fences(service.chain), locations, strict=False)
     ]
     binding = [(location, regions) for location, regions in rules if regions is not None]
@@ -88,7 +88,9 @@ def restriction(
     return Restriction(permitted, Fence.name, f"outside the fence for {names}")
 
 
-def _rule(fence: Fence, location: str, status: Status) -> tuple[str, Collection[str] | None]:
+def _permitted_by_fence(
+    fence: Fence, location: str, status: Status
+) -> tuple[str, Collection[str] | None]:
     """Return a client's location, and the regions that the fence permits there (None: all)."""
     if status.geo_missing and location in {"", UNKNOWN}:
         rules = fence.rules()

@@ -62,7 +62,11 @@ log = logging.getLogger("gslb.state")
 
 
 class StateDirectory:
-    """The folder `<path>/<node>`, with mode 0700. It is locked until `close`.
+    """The folder in which one node keeps its state across restarts.
+
+    The folder is `<path>/<node>`, with mode 0700, and is locked until `close`. Each kind of state
+    is one JSON file with a checksum, which `save` replaces atomically and `load` reads. Neither
+    method raises because of the disk.
 
     Attributes:
         lock: The descriptor of the lock file.
@@ -90,7 +94,7 @@ class StateDirectory:
         disk = Path(path) / node
         self.path = disk
         self.unsaved: dict[str, str] = {}
-        self._waiting: dict[str, bytes] = {}  # the content of unsaved files, for `retry`
+        self._unsaved_content: dict[str, bytes] = {}  # the content of unsaved files, for `retry`
         self._incarnation = 0
         inherited = None
         try:
@@ -106,14 +110,14 @@ class StateDirectory:
                 raise StateError(
                     f"can't use the state directory {disk}: {error.strerror}"
                 ) from error
-            self._failed(
+            self._record_failure(
                 str(disk),
                 f"{error.strerror}; until the next start, the state is in memory: {self.path}",
             )
         try:
             _acquire(self.lock)
         except OSError as error:
-            holder = _holder(self.lock)
+            holder = _lock_holder(self.lock)
             os.close(self.lock)
             raise StateLocked(
                 f"the state directory {self.path} is in use by process {holder}: "
@@ -166,26 +170,26 @@ class StateDirectory:
 
         If that fails, `unsaved` names the file, and `retry` tries again.
         """
-        self._waiting.pop(name, None)
+        self._unsaved_content.pop(name, None)
         try:
             body = json.dumps(dict(value), allow_nan=False, separators=(",", ":")).encode()
         except (TypeError, ValueError, RecursionError) as error:
-            self._failed(name, f"it is not JSON: {error}")
+            self._record_failure(name, f"it is not JSON: {error}")
             return False
         data = b"gslb-state %d %s\n%s" % (FORMAT, hashlib.sha256(body).hexdigest().encode(), body)
         if len(data) > FILE_MAX_BYTES:
-            self._failed(name, f"it is longer than the limit of {FILE_MAX_BYTES} bytes")
+            self._record_failure(name, f"it is longer than the limit of {FILE_MAX_BYTES} bytes")
         elif self.write(name, data):
             return True
         else:
-            self._waiting[name] = data
+            self._unsaved_content[name] = data
         return False
 
     def retry(self) -> None:
         """Try again to write the unsaved files."""
-        for name, data in tuple(self._waiting.items()):
+        for name, data in tuple(self._unsaved_content.items()):
             if self.write(name, data):
-                del self._waiting[name]
+                del self._unsaved_content[name]
 
     def write(self, name: str, data: bytes | mmap, modified_ns: int | None = None) -> bool:
         """Replace a file atomically. After a crash or a result of False, the old one is intact."""
@@ -207,14 +211,14 @@ class StateDirectory:
         except OSError as error:
             with contextlib.suppress(OSError):
                 temporary.unlink(missing_ok=True)
-            self._failed(name, str(error.strerror))
+            self._record_failure(name, str(error.strerror))
             return False
         if self.unsaved.pop(name, ""):
             text = f"{self.path / name} can be saved again"
             emit(log, "state file", name, "saved", text, level=logging.INFO)
         return True
 
-    def _failed(self, name: str, reason: str) -> None:
+    def _record_failure(self, name: str, reason: str) -> None:
         """Record a failure to save, and log it once."""
         if self.unsaved.get(name) != reason:
             text = f"can't save {self.path / name}: a restart would use an older one"
@@ -230,17 +234,17 @@ class StateDirectory:
         except FileNotFoundError:
             return {}
         except (OSError, ValueError, RecursionError) as error:
-            self._set_aside(name, error)
+            self._rename_broken(name, error)
             return {}
 
-    def restore(self, name: StateFileName, take: Callable[[JsonObject], object]) -> None:
-        """Pass the value in a file to `take`. If that raises, the file counts as broken."""
+    def restore(self, name: StateFileName, consume: Callable[[JsonObject], object]) -> None:
+        """Pass the value in a file to `consume`. If that raises, the file counts as broken."""
         try:
-            take(self.load(name))
+            consume(self.load(name))
         except (LookupError, TypeError, ValueError, ArithmeticError, AttributeError) as error:
-            self._set_aside(name, error)
+            self._rename_broken(name, error)
 
-    def _set_aside(self, name: str, error: Exception) -> None:
+    def _rename_broken(self, name: str, error: Exception) -> None:
         log.warning(
             "%s is corrupt; renaming it to %s.broken",
             self.path / name,
@@ -261,12 +265,12 @@ def _acquire(lock: int) -> None:
         try:
             return fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except OSError:
-            if Path(f"/proc/{_holder(lock)}").exists() or time.monotonic() >= deadline:
+            if Path(f"/proc/{_lock_holder(lock)}").exists() or time.monotonic() >= deadline:
                 raise
         time.sleep(0.05)
 
 
-def _holder(lock: int) -> str:
+def _lock_holder(lock: int) -> str:
     """Return the process id that is written in the lock file."""
     return os.pread(lock, 32, 0).decode("ascii", "replace").strip() or "unknown"
 

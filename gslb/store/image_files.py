@@ -21,7 +21,13 @@ log = logging.getLogger("gslb.state")
 
 
 class ImageFiles:
-    """The files in a folder whose names begin with `kind`. The newest `files_max` are kept."""
+    """Saves and loads large values of one kind, each in its own file.
+
+    Args:
+        folder: The folder of the files. It is created when the first one is saved.
+        kind: The prefix of their names.
+        files_max: How many of the newest files are kept.
+    """
 
     def __init__(self, folder: Path, kind: str, files_max: int) -> None:
         self._folder = folder

@@ -48,7 +48,7 @@ HINT = "hint"
 # Publishes a report. If the stored one looks newer, the script returns it instead, and the node
 # verifies it. Any other value under the key is replaced, whatever its type. The script uses the
 # clock of Redis, not those of the nodes.
-_PUBLISH = f"""
+_PUBLISH_SCRIPT = f"""
 local value, index = KEYS[1], KEYS[2]
 local data, kind, node, ttl_ms = ARGV[1], ARGV[2], ARGV[3], tonumber(ARGV[4])
 local incarnation, sequence, replace = tonumber(ARGV[5]), tonumber(ARGV[6]), ARGV[7]
@@ -80,7 +80,7 @@ return ''
 
 # Returns whether there are more reports, and the names after ARGV[1] with their values, up to
 # READ_BYTES. A value that is too long is replaced by 1, and a value of another type by 0.
-_READ = f"""
+_READ_SCRIPT = f"""
 local index, after = KEYS[1], ARGV[1]
 local kind = redis.call('TYPE', index).ok
 if kind ~= 'zset' then return {{0, kind == 'none' and {{}} or {{'', 0}}}} end
@@ -109,7 +109,7 @@ return {{0, rows}}
 """
 # Makes room in a full Redis, because health reports matter most. It removes session records, or
 # else the events, which the nodes also have on disk.
-_SHED = f"""
+_SHED_SCRIPT = f"""
 if redis.call('TYPE', KEYS[1]).ok ~= 'zset' then return redis.call('DEL', KEYS[2]) end
 local keys = redis.call('ZREVRANGE', KEYS[1], 0, {SHED_MAX - 1})
 for _, key in ipairs(keys) do
@@ -119,11 +119,22 @@ end
 return #keys
 """
 
-_NOT_SENT = {0: "type", 1: "size"}
+# Maps the numbers that the read script returns in place of a value to the reason for ignoring it.
+_OMITTED_VALUE_REASONS = {0: "type", 1: "size"}
 
 
 class RedisStore(RedisEndpoint):
-    """A Store in one Redis."""
+    """The `Store` that nodes share through Redis: a single server, a Sentinel group or a Cluster.
+
+    See `Store` for the methods. Publishing and reading run as Lua scripts, so that each is atomic
+    and the size of a reply is limited.
+
+    Args:
+        url: The address of Redis; see docs/state.md.
+        signer: Signs this node's reports, and verifies those of other nodes.
+        timeout_s: The time limit of one exchange; by default TIMEOUT_S.
+        client: Replaces the client for `url`, in tests.
+    """
 
     def __init__(
         self,
@@ -139,16 +150,20 @@ class RedisStore(RedisEndpoint):
         self.full_at = -math.inf
         self._signer = signer
         # By kind: the last node that `read` returned, if its caller stopped early.
-        self._after: dict[str, bytes] = {}
-        self._publish_script = self._client.register_script(_PUBLISH)
-        self._read_script = self._client.register_script(_READ)
-        self._shed_script = self._client.register_script(_SHED)
+        self._resume_after: dict[str, bytes] = {}
+        self._publish_script = self._client.register_script(_PUBLISH_SCRIPT)
+        self._read_script = self._client.register_script(_READ_SCRIPT)
+        self._shed_script = self._client.register_script(_SHED_SCRIPT)
 
     async def publish(self, report: Report, ttl_s: float) -> Order:
         data = encode(report, self._signer)
         return await self._with_timeout(self._publish(report, data, max(1, round(ttl_s * 1000))))
 
     async def _publish(self, report: Report, data: bytes, ttl_ms: int) -> Order:
+        """Write a report, making room if Redis is full. Return the order of the stored report.
+
+        A stored value that claims to be newer is kept only if it passes verification.
+        """
         index = f"{self._prefix}:{report.kind}"
         keys = [f"{index}:{report.node}", index]
         arguments: list[bytes | str | int] = [data, report.kind, report.node, ttl_ms, *report.order]
@@ -171,20 +186,26 @@ class RedisStore(RedisEndpoint):
     async def read(self, kind: str) -> AsyncGenerator[tuple[Report, ...]]:
         more = True
         while more:
-            more, rows = await self._with_timeout(self._read(kind, self._after.get(kind, b"")))
+            more, rows = await self._with_timeout(
+                self._fetch_page(kind, self._resume_after.get(kind, b""))
+            )
             while rows:
                 began = time.monotonic()
                 reports = self._decode_batch(kind, rows)
                 # Values with wrong signatures may take at most half of control's time.
                 await asyncio.sleep(time.monotonic() - began)
                 yield reports
-        self._after[kind] = b""
+        self._resume_after[kind] = b""
 
-    async def _read(self, kind: str, after: bytes) -> tuple[bool, list[tuple[bytes, bytes | int]]]:
+    async def _fetch_page(
+        self, kind: str, after: bytes
+    ) -> tuple[bool, list[tuple[bytes, bytes | int]]]:
         """Fetch the next nodes after `after`, with their values, and whether more follow."""
         more, flat = await self._read_script([f"{self._prefix}:{kind}"], [after])
         rows = [(bytes(node), value) for node, value in zip(flat[::2], flat[1::2], strict=True)]
-        if not all(isinstance(value, bytes) or value in _NOT_SENT for _, value in rows):
+        if not all(
+            isinstance(value, bytes) or value in _OMITTED_VALUE_REASONS for _, value in rows
+        ):
             raise TypeError(f"not what the script returns: {rows!r}")
         return bool(more and rows), rows
 
@@ -194,21 +215,22 @@ class RedisStore(RedisEndpoint):
         size = 0
         while rows and size < DECODE_BYTES:
             name, value = rows.pop(0)
-            self._after[kind] = name
+            self._resume_after[kind] = name
             node = name.decode("utf-8", "replace")
             if isinstance(value, bytes):
                 size += max(len(value), DECODE_MIN_BYTES)
                 report = decode(value, kind, node, self._signer)
             else:
-                report = _NOT_SENT[value]
-            self._note_signature(node, report)
+                report = _OMITTED_VALUE_REASONS[value]
+            self._track_unsigned(node, report)
             if isinstance(report, str):
                 self.ignored[report] += 1
             else:
                 reports.append(report)
         return tuple(reports)
 
-    def _note_signature(self, node: str, report: Report | str) -> None:
+    def _track_unsigned(self, node: str, report: Report | str) -> None:
+        """Update `unsigned` with the result of decoding a node's report."""
         is_unsigned = report == "signature" or (isinstance(report, Report) and not report.signed)
         # People read these names, and an attacker may have chosen them.
         if is_unsigned and NODE_NAME.fullmatch(node):
@@ -218,7 +240,7 @@ class RedisStore(RedisEndpoint):
         else:
             self.unsigned.pop(node, None)
 
-    async def _commands(self, *commands: tuple[Any, ...]) -> list[Any]:
+    async def _send_pipeline(self, *commands: tuple[Any, ...]) -> list[Any]:
         """Send several commands in one round trip."""
         async with self._client.pipeline(transaction=False) as pipeline:
             for command in commands:
@@ -227,15 +249,17 @@ class RedisStore(RedisEndpoint):
 
     async def remove(self, kind: str, node: str) -> None:
         index = f"{self._prefix}:{kind}"
-        await self._with_timeout(self._commands(("DEL", f"{index}:{node}"), ("ZREM", index, node)))
+        await self._with_timeout(
+            self._send_pipeline(("DEL", f"{index}:{node}"), ("ZREM", index, node))
+        )
 
     async def ping(self) -> float:
         started = time.monotonic()
-        await self._with_timeout(self._commands(("PING",)))
+        await self._with_timeout(self._send_pipeline(("PING",)))
         return time.monotonic() - started
 
     async def hint(self) -> None:
-        await self._with_timeout(self._commands(("PUBLISH", f"{self._prefix}:{HINT}", "")))
+        await self._with_timeout(self._send_pipeline(("PUBLISH", f"{self._prefix}:{HINT}", "")))
 
     async def hints(self) -> AsyncIterator[None]:
         """Yield for each hint. The Redis Cluster client can't subscribe, so there nodes poll."""

@@ -26,10 +26,11 @@ CONNECTIONS_MAX = 4
 SESSIONS = "session"
 _SENTINEL = "redis+sentinel://"
 _CLUSTER = "redis+cluster://"
-_PORTS = {_SENTINEL: 26_379, _CLUSTER: 6_379}
+_DEFAULT_PORTS = {_SENTINEL: 26_379, _CLUSTER: 6_379}
 _URL = re.compile(r"([\w+]+://)(?:[^@/?#]*@)?([^@?#]*)(?:\?.*)?", re.DOTALL)
-_TLS: Final = ("ssl_ca_certs", "ssl_certfile", "ssl_keyfile")
-# Explanations by a part of Redis's error message. A Redis that refuses writes is still reachable.
+_TLS_OPTIONS: Final = ("ssl_ca_certs", "ssl_certfile", "ssl_keyfile")
+# Maps a part of an error message from Redis to an explanation for the operator. These errors don't
+# mean that Redis is unreachable, only that it refuses to write.
 _REFUSALS = {
     "used memory > 'maxmemory'": "is full: raise its `maxmemory`",
     "read only replica": (
@@ -94,10 +95,10 @@ def connect(url: str, timeout_s: float) -> Redis:
     kind = kind_of(url)
     try:
         if kind == "sentinel":
-            return _sentinel(url, timeout_s)
+            return _sentinel_client(url, timeout_s)
         if kind == "cluster":
-            return _cluster(url, timeout_s)
-        return _single(url, timeout_s)
+            return _cluster_client(url, timeout_s)
+        return _single_client(url, timeout_s)
     except (ValueError, TypeError) as error:
         reason = "user and password must be percent-encoded" if public(url) == "?" else str(error)
         # The original exception may contain a password.
@@ -113,7 +114,7 @@ def _no_retry() -> Retry:
     return Retry(NoBackoff(), 0)  # control/sync/store_sync.py retries
 
 
-def _single(url: str, timeout_s: float) -> Redis:
+def _single_client(url: str, timeout_s: float) -> Redis:
     if not url.startswith(("redis://", "rediss://", "unix://")):
         raise StateError(f"{public(url)!r} is not a Redis URL: {_REMEDY}")
     return Redis.from_url(
@@ -129,16 +130,16 @@ def _split_url(url: str, scheme: str) -> _MultiHostUrl:
     addresses = []
     for netloc in hosts.split(","):
         address = urlsplit(f"//{netloc}")
-        port = address.port or _PORTS[scheme]
+        port = address.port or _DEFAULT_PORTS[scheme]
         if not address.hostname:
             raise ValueError("a host is missing")
         addresses.append((address.hostname, port))
     query = dict(parse_qsl(parts.query))
-    unknown = query.keys() - {"ssl", "sentinel_username", "sentinel_password", *_TLS}
+    unknown = query.keys() - {"ssl", "sentinel_username", "sentinel_password", *_TLS_OPTIONS}
     if unknown:
         raise ValueError(f"unknown option {min(unknown)}")
     tls: _TlsOptions = {}
-    for option in _TLS:
+    for option in _TLS_OPTIONS:
         if option in query:
             tls[option] = query[option]
     if query.get("ssl") == "true" or tls:
@@ -155,7 +156,7 @@ def _split_url(url: str, scheme: str) -> _MultiHostUrl:
     return _MultiHostUrl(addresses, path, tls, login, sentinel_login)
 
 
-def _sentinel(url: str, timeout_s: float) -> Redis:
+def _sentinel_client(url: str, timeout_s: float) -> Redis:
     parts = _split_url(url, _SENTINEL)
     path = parts.path
     if not path or len(path) > 2 or not (len(path) == 1 or path[1].isdigit()):
@@ -173,7 +174,7 @@ def _sentinel(url: str, timeout_s: float) -> Redis:
     return cast("Redis", sentinel.master_for(path[0], db=database, max_connections=CONNECTIONS_MAX))
 
 
-def _cluster(url: str, timeout_s: float) -> Redis:
+def _cluster_client(url: str, timeout_s: float) -> Redis:
     parts = _split_url(url, _CLUSTER)
     if parts.path and parts.path != ["0"]:
         raise ValueError("a Redis Cluster has no databases")
@@ -188,7 +189,15 @@ def _cluster(url: str, timeout_s: float) -> Redis:
 
 
 class RedisEndpoint:
-    """A client of one Redis, for one purpose. It connects on first use, and reconnects."""
+    """The base class of everything that talks to one Redis.
+
+    It owns the client, which connects on first use and reconnects by itself. Subclasses wrap each
+    exchange in `_with_timeout`, so that their callers only have to handle StoreUnavailable.
+
+    Attributes:
+        endpoint: The URL without credentials, for logs and metrics.
+        kind: "single", "sentinel" or "cluster".
+    """
 
     def __init__(
         self, url: str, cluster: str, timeout_s: float, client: Redis | None = None

@@ -79,7 +79,10 @@ class _Challenge(NamedTuple):
 
 
 class ReplayGuard:
-    """Tracks the reports of the other nodes.
+    """Decides whether each report from another node is new, or may be a replay.
+
+    Put the result of `freshness` into each of this node's reports, and pass each received report to
+    `accept`.
 
     In all methods, `now` is this node's monotonic clock and `clock_s` is its wall clock.
 
@@ -92,7 +95,7 @@ class ReplayGuard:
         self._make_token = make_token
         self._challenge = make_token()
         self._challenged_at = -math.inf
-        # Both by kind and node.
+        # The key of both tables is the kind of a report and its node.
         self._senders: dict[tuple[str, str], _Sender] = {}
         self._challenges: dict[tuple[str, str], _Challenge] = {}
         self.hurry = False
@@ -184,7 +187,10 @@ class ReplayGuard:
         clocks = [0.0, *map(statistics.median, votes.values())]
         low = statistics.median_low(clocks)
         high = statistics.median_high(clocks)
-        return -(low + high) / 2, -min(max(low, 0.0), high)
+        median_s = (low + high) / 2
+        # With an even number of clocks, anything between the two in the middle may be right.
+        nearest_plausible_s = min(max(low, 0.0), high)
+        return -median_s, -nearest_plausible_s
 
 
 def sender_time_ms(report: Report) -> int | None:

@@ -60,7 +60,7 @@ class Senders:
         what is removed here never needs to be.
         """
         if self.former:
-            payload = self._renamed(payload)
+            payload = self._with_current_region_names(payload)
         if not self.keys or kind != "region":
             return payload
         region = self._region_of(node)
@@ -80,7 +80,7 @@ class Senders:
         ]
         return {**authorized, "region": region, "overrides": own_overrides}
 
-    def _renamed(self, payload: Mapping[str, object]) -> Mapping[str, object]:
+    def _with_current_region_names(self, payload: Mapping[str, object]) -> Mapping[str, object]:
         """Replace the former names of regions. Overrides are renamed when they are merged."""
         renamed = dict(payload)
         region = payload.get("region")

@@ -27,19 +27,28 @@ if TYPE_CHECKING:
 # Results are cached, because a report is read several times and its signature costs 0.1 ms.
 VERIFIED_MAX = 4096
 _DIGEST_BYTES = 32
-_PERSON = b"gslb-cluster"  # a secret that is also used elsewhere yields a different key here
-_FIELD = b',"signature":"'
-_NODE_FIELD = b',"node_signature":"'
-_END = b'"}'
-SIGNATURE_BYTES = len(_FIELD) + 2 * _DIGEST_BYTES + len(_END) - 1  # what signing adds to a value
-_PUBLIC_BYTES = 32
+# BLAKE2b's personalization: a secret that is also used elsewhere yields a different key here.
+_PERSONALIZATION = b"gslb-cluster"
+_SIGNATURE_PREFIX = b',"signature":"'
+_NODE_SIGNATURE_PREFIX = b',"node_signature":"'
+_SIGNATURE_SUFFIX = b'"}'
+# How much longer the cluster signature makes a value. It replaces the value's closing brace.
+SIGNATURE_BYTES = len(_SIGNATURE_PREFIX) + 2 * _DIGEST_BYTES + len(_SIGNATURE_SUFFIX) - 1
+_PUBLIC_KEY_BYTES = 32
 _NODE_SIGNATURE_BYTES = 128  # a public key and its signature, in base64
 
 
 class Signer:
-    """The keys of one cluster. The first key signs, and all of them verify.
+    """Signs values for the shared store, and verifies values from it.
 
-    Without a key, nothing is signed.
+    A cluster may have several keys, so that they can be rotated: the first one signs, and all of
+    them verify. Without a key, nothing is signed. Call `configure` when a reload changes the keys.
+
+    Attributes:
+        cluster: The name of the cluster, which every signature covers.
+        required: Whether values without a valid signature must be rejected.
+        senders: The nodes that may write reports, and their public keys.
+        public_key: This node's own public key, or b"" if it has none.
     """
 
     def __init__(self, cluster: str, secrets: Sequence[str] = (), *, required: bool = True) -> None:
@@ -64,7 +73,7 @@ class Signer:
             node_key: This node's private key in hexadecimal, which signs its reports.
         """
         self._keys = [
-            blake2b(secret.encode(), digest_size=_DIGEST_BYTES, person=_PERSON).digest()
+            blake2b(secret.encode(), digest_size=_DIGEST_BYTES, person=_PERSONALIZATION).digest()
             for secret in secrets
         ]
         self.required = required and bool(secrets)
@@ -76,21 +85,37 @@ class Signer:
         """Add the signatures that make `body`, a non-empty JSON object, valid under `name`."""
         if self._node_key is not None:
             signature = self._node_key.sign(self._node_digest(name, body[:-1]))
-            body = body[:-1] + _NODE_FIELD + base64.b64encode(self.public_key + signature) + _END
+            body = (
+                body[:-1]
+                + _NODE_SIGNATURE_PREFIX
+                + base64.b64encode(self.public_key + signature)
+                + _SIGNATURE_SUFFIX
+            )
         if not self._keys:
             return body
-        return body[:-1] + _FIELD + self._digest(self._keys[0], name, body[:-1]) + _END
+        return (
+            body[:-1]
+            + _SIGNATURE_PREFIX
+            + self._cluster_mac(self._keys[0], name, body[:-1])
+            + _SIGNATURE_SUFFIX
+        )
 
     def is_signed(self, name: str, data: bytes) -> bool:
         """Whether `data` is signed for `name` with one of the cluster keys."""
-        field = len(data) - SIGNATURE_BYTES - 1
-        if field <= 0 or data[field : field + len(_FIELD)] != _FIELD or not data.endswith(_END):
+        field_start = len(data) - SIGNATURE_BYTES - 1
+        if (
+            field_start <= 0
+            or data[field_start : field_start + len(_SIGNATURE_PREFIX)] != _SIGNATURE_PREFIX
+            or not data.endswith(_SIGNATURE_SUFFIX)
+        ):
             return False
-        body = data[:field]
-        signature = data[field + len(_FIELD) : -len(_END)]
-        return any(compare_digest(self._digest(key, name, body), signature) for key in self._keys)
+        body = data[:field_start]
+        signature = data[field_start + len(_SIGNATURE_PREFIX) : -len(_SIGNATURE_SUFFIX)]
+        return any(
+            compare_digest(self._cluster_mac(key, name, body), signature) for key in self._keys
+        )
 
-    def _digest(self, key: bytes, name: str, body: bytes) -> bytes:
+    def _cluster_mac(self, key: bytes, name: str, body: bytes) -> bytes:
         mac = blake2b(f"{self.cluster}:{name}\0".encode(), key=key, digest_size=_DIGEST_BYTES)
         mac.update(body)
         return mac.hexdigest().encode()
@@ -104,21 +129,21 @@ class Signer:
         """
         if not self.senders.keys:
             return True
-        end = len(data) - SIGNATURE_BYTES - len(_END)
+        end = len(data) - SIGNATURE_BYTES - len(_SIGNATURE_SUFFIX)
         start = end - _NODE_SIGNATURE_BYTES
-        field = start - len(_NODE_FIELD)
-        if field <= 0 or data[field:start] != _NODE_FIELD:
+        field_start = start - len(_NODE_SIGNATURE_PREFIX)
+        if field_start <= 0 or data[field_start:start] != _NODE_SIGNATURE_PREFIX:
             return False
         try:
             key_and_signature = base64.b64decode(data[start:end], validate=True)
         except ValueError:
             return False
-        key = key_and_signature[:_PUBLIC_BYTES]
-        signature = key_and_signature[_PUBLIC_BYTES:]
+        key = key_and_signature[:_PUBLIC_KEY_BYTES]
+        signature = key_and_signature[_PUBLIC_KEY_BYTES:]
         sender = NodeId.parse(name.partition(":")[2])
         if key not in self.senders.keys.get(sender.name, ()):
             return False
-        digest = self._node_digest(name, data[:field])
+        digest = self._node_digest(name, data[:field_start])
         cache_key = digest + key_and_signature
         if cache_key not in self._verified:
             if len(self._verified) >= VERIFIED_MAX:

@@ -13,13 +13,18 @@ LOST_S = 3600.0
 
 
 class UnreachableNodes:
-    """Tracks which other nodes report. All times are on the monotonic clock."""
+    """Tells nodes that have vanished from those that were stopped cleanly.
+
+    Call `record` for each new report, and `compare` after reading all reports of one kind. `since`
+    then returns the nodes whose reports have expired. All times are on the monotonic clock.
+    """
 
     def __init__(self, ttl_s: float) -> None:
         """`ttl_s` is the TTL of a report."""
         self._ttl_s = ttl_s
-        # When the last new report arrived: by kind and node, and for unreachable nodes by node.
+        # When the last new report arrived, by its kind and node.
         self._present: dict[tuple[str, str], float] = {}
+        # The same time for each unreachable node.
         self._unreachable: dict[str, float] = {}
 
     def record(self, kind: str, node: str, now: float) -> None:

@@ -17,7 +17,7 @@ from gslb.balancer.pool import PoolState
 from gslb.balancer.sessions.session import unseal
 from gslb.balancer.sessions.stickiness import ENTRIES_MAX, StickTable
 from gslb.edge.dns.answers import heads
-from gslb.edge.dns.steered_answers import _packed
+from gslb.edge.dns.steered_answers import _pack_address
 from gslb.http.client_address import ADDRESS_CHARS_MAX, client_key, parse_address
 from gslb.http.cookies import without_cookie
 from gslb.http.request import Request
@@ -38,16 +38,16 @@ CONFIGURED = {
     "gslb.http.cookies._set",
     "gslb.http.request._field",
     "gslb.steering.hashing.name64",
-    "gslb.steering.engine._of_family",
-    "gslb.steering.geo.named_networks._table",
+    "gslb.steering.engine._addresses_of_family",
+    "gslb.steering.geo.named_networks._build_table",
     "gslb.steering.geo.centroids._rows",
     "gslb.steering.geo.centroids.table",
     "gslb.common.request_logs.line_format._iso_second",
     "gslb.http.tls.loader._read_once",
-    "gslb.config.compile.fingerprints._fields",
+    "gslb.config.compile.fingerprints._compared_fields",
     "gslb.admin.static_files._files",
     "gslb.edge.dns.records.type_number",
-    "gslb.edge.dns.master_file._meaning",
+    "gslb.edge.dns.master_file._classify_token",
 }
 
 
@@ -85,7 +85,7 @@ BY_CLIENTS = {
         request(b"", ipv6(n)), b""
     ),
     "gslb.balancer.algorithms.ip_hash._octets_of_ipv6": lambda n: octets_of(ipv6(n)),
-    "gslb.edge.dns.steered_answers._packed": lambda n: _packed(ipv6(n).decode()),
+    "gslb.edge.dns.steered_answers._pack_address": lambda n: _pack_address(ipv6(n).decode()),
     "gslb.http.client_address.client_key": lambda n: client_key(ipv6(n)),
     "gslb.http.client_address._parse_address": addresses,
     "gslb.edge.dns.answers.heads": lambda n: heads(n, n, n, n),

@@ -218,7 +218,7 @@ GUARDS = [
         7,
         "gslb/health/probing/runner.py",
         "started + interval_s - self._clock())",
-        "started + interval_s * (0.5 if shared.usual_s is None else 1) - self._clock())",
+        "started + interval_s * (0.5 if group.last_duration_s is None else 1) - self._clock())",
         "tests/io/health/probing/test_runner.py -k test_7",
     ),
     # 8. An override works without the store and without other nodes, and survives a restart.
@@ -447,7 +447,7 @@ GUARDS = [
     Guard(
         10,
         "gslb/health/probing/runner.py",
-        "self._next_turn = turn + self._apart_s",
+        "self._next_turn = turn + self._spacing_s",
         "self._next_turn = turn",
         "tests/io/health/probing/test_runner.py",
     ),

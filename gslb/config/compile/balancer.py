@@ -42,7 +42,10 @@ def compile_balancer(
         region_ca: The CA file for verifying other regions, or "" for the system's CAs.
     """
     routes = tuple(compile_route(route, region, services) for route in balancer.routes)
-    pools = {name: _pool(name, pool, balancer.zone or "") for name, pool in balancer.pools.items()}
+    pools = {
+        name: _compile_pool(name, pool, balancer.zone or "")
+        for name, pool in balancer.pools.items()
+    }
     forwards = any(pool.sticky is not None and pool.sticky.forward for pool in pools.values())
     return Balancer(
         region=region.name,
@@ -56,7 +59,7 @@ def compile_balancer(
         upgrades=balancer.upgrades,
         strict_targets=balancer.strict_targets,
         via=balancer.via,
-        limits=_limits(balancer),
+        limits=_compile_limits(balancer),
         region_failover=compile_region_failover(
             balancer.region_failover, region, services, sessions=forwards, ca=region_ca
         ),
@@ -84,7 +87,7 @@ def compile_route(route: RouteSection, region: Region, services: Mapping[str, Se
         pattern=match.path.text if isinstance(match.path, Regex) else "",
         methods=match.method or (),
         conditions=match.conditions,
-        action=_action(route),
+        action=_compile_action(route),
         rewrite=None if route.rewrite is None else route.rewrite.rule(),
         forward_host=route.host or "",
         request_fields=None if route.request_headers is None else route.request_headers.rule(),
@@ -104,7 +107,7 @@ def _matching_services(host: str, services: Mapping[str, Service]) -> list[Servi
     return [services[host]] if host in services else []
 
 
-def _action(route: RouteSection) -> Split | Redirect | Respond | None:
+def _compile_action(route: RouteSection) -> Split | Redirect | Respond | None:
     """Return a route's action, unless it uses a single pool. Pools of weight 0 are omitted."""
     if route.pools is not None:
         weights = tuple((name, weight) for name, weight in route.pools.items() if weight)
@@ -114,7 +117,7 @@ def _action(route: RouteSection) -> Split | Redirect | Respond | None:
     return None if route.respond is None else route.respond.rule()
 
 
-def _limits(balancer: BalancerSection) -> Limits:
+def _compile_limits(balancer: BalancerSection) -> Limits:
     limits = {name: section.rule(name) for name, section in balancer.limits.items()}
     return Limits(
         rates={name: limit for name, limit in limits.items() if isinstance(limit, RateLimit)},
@@ -126,17 +129,17 @@ def _limits(balancer: BalancerSection) -> Limits:
     )
 
 
-def _pool(name: str, pool: PoolSection, zone: str) -> Pool:
+def _compile_pool(name: str, pool: PoolSection, zone: str) -> Pool:
     """Compile a pool. The keys of the section are the fields of `Pool`."""
     converted = {
         "servers": tuple(server.rule() for server in pool.servers),
-        "sticky": _sticky(name, pool),
+        "sticky": _compile_sticky(name, pool),
         "proxy_protocol": pool.proxy_protocol or "",
     }
     return Pool(name=name, zone=zone, **(dict(pool) | converted))
 
 
-def _sticky(name: str, pool: PoolSection) -> Sticky | None:
+def _compile_sticky(name: str, pool: PoolSection) -> Sticky | None:
     """Return a pool's sticky sessions, with the name of the session cookie filled in.
 
     The cookie is named after the pool if it has no configured name, or if that name would replace
@@ -160,7 +163,7 @@ def session_cookies(config: Config) -> dict[str, tuple[SessionCookie, ...]]:
         ]
         for balancer in balancers:
             for name, pool in balancer.pools.items():
-                sticky = _sticky(name, pool)
+                sticky = _compile_sticky(name, pool)
                 if sticky is None or not sticky.sets_cookie or not sticky.domain:
                     continue
                 if any(inside(host, sticky.domain) for host in (service, *section.aliases)):

@@ -22,8 +22,9 @@ from gslb.model.keys import Hint
 from gslb.model.types import path
 
 REGIONS_MAX = 64  # regions with their own fingerprint; a report has little room for more
-_PERSON = b"gslb-compare"  # signatures use the same secret with another personalization
+_PERSONALIZATION = b"gslb-compare"  # signatures use the same secret with a different one
 _DIGEST_BYTES = 6
+# A field with one of these annotations is a path or a secret, and may differ between hosts.
 _PER_HOST_MARKS = (
     AfterValidator(path),
     Hint("secret"),
@@ -41,11 +42,15 @@ _PER_HOST_KEYS = {
 def fingerprints(config: Config, *, edge: bool) -> dict[str, str]:
     """Return a node's fingerprints by kind; see `KINDS` in control/nodes/differences.py."""
     secrets = config.secrets
-    key = blake2b("".join(secrets.cluster[:1]).encode(), digest_size=32, person=_PERSON).digest()
+    key = blake2b(
+        "".join(secrets.cluster[:1]).encode(), digest_size=32, person=_PERSONALIZATION
+    ).digest()
 
     def fingerprint(*values: object) -> str:
         data = _canonical(values).encode()
-        return blake2b(data, digest_size=_DIGEST_BYTES, key=key, person=_PERSON).hexdigest()
+        return blake2b(
+            data, digest_size=_DIGEST_BYTES, key=key, person=_PERSONALIZATION
+        ).hexdigest()
 
     images = {origin: image.digest for origin, image in config.zone_images.items()}
     result = {"configuration": fingerprint(config, images, tuple(config.regions))}
@@ -87,12 +92,14 @@ def _canonical(value: Any) -> str:
     if isinstance(value, re.Pattern):
         return repr(value.pattern)
     kind: Any = type(value)
-    fields = ",".join(f"{name}={_canonical(getattr(value, name))}" for name in _fields(kind))
+    fields = ",".join(
+        f"{name}={_canonical(getattr(value, name))}" for name in _compared_fields(kind)
+    )
     return f"{kind.__name__}({value.name if isinstance(value, Enum) else fields})"
 
 
 @cache
-def _fields(kind: type[Any]) -> tuple[str, ...]:
+def _compared_fields(kind: type[Any]) -> tuple[str, ...]:
     """Return the fields of a section or dataclass that must be equal on all nodes."""
     if issubclass(kind, BaseModel):
         types = {
@@ -110,12 +117,12 @@ def _fields(kind: type[Any]) -> tuple[str, ...]:
         name
         for name, parts in types.items()
         if name not in per_host
-        and not any(mark in _PER_HOST_MARKS for part in parts for mark in _marks(part))
+        and not any(mark in _PER_HOST_MARKS for part in parts for mark in _type_parts(part))
     )
 
 
-def _marks(part: Any) -> Iterator[Any]:
+def _type_parts(part: Any) -> Iterator[Any]:
     """Yield a type, its arguments and its `Annotated` metadata, recursively."""
     yield part
     for inner in (*get_args(part), *getattr(part, "__metadata__", ())):
-        yield from _marks(inner)
+        yield from _type_parts(inner)

@@ -121,9 +121,9 @@ def compile_plan(
         UnknownName: If the region or the edge is not configured.
         NoBalancer: If another balancer serves the region.
     """
-    regions = {name: _region(section) for name, section in config.regions.items()}
+    regions = {name: _compile_region(section) for name, section in config.regions.items()}
     region = None if region is None else config.region_of(region).region
-    node = _edge(config, edge)
+    node = _edge_section(config, edge)
     served = node.frontdoor if region is None else config.balancer_of(region)
     services = {
         name: compile_service(name, section, regions) for name, section in config.services.items()
@@ -204,9 +204,9 @@ def edge_settings(config: Config, name: str, *, cpu_count: int = 1) -> NodeSetti
     Raises:
         UnknownName: If ``edges`` lists only other names.
     """
-    edge = _edge(config, name)
+    edge = _edge_section(config, name)
     return NodeSettings(
-        _workers(edge.workers, cpu_count),
+        _worker_count(edge.workers, cpu_count),
         edge.admin.listen,
         edge.frontdoor.listen,
         edge.dns.listen,
@@ -224,7 +224,7 @@ def region_settings(config: Config, name: str, *, cpu_count: int = 1) -> NodeSet
     balancer = config.balancer_of(name)
     old_workers_s = balancer.timeouts.worker_shutdown_s
     return NodeSettings(
-        _workers(balancer.workers, cpu_count),
+        _worker_count(balancer.workers, cpu_count),
         balancer.admin,
         balancer.listen,
         old_workers_s=old_workers_s,
@@ -267,7 +267,7 @@ def merged(edge: EdgeSection, change: EdgeSection) -> EdgeSection:
     return edge.model_copy(update=updates)
 
 
-def _edge(config: Config, name: str | None) -> EdgeSection:
+def _edge_section(config: Config, name: str | None) -> EdgeSection:
     if name is None or not config.edges:
         return config.edge
     if name not in config.edges:
@@ -275,14 +275,14 @@ def _edge(config: Config, name: str | None) -> EdgeSection:
     return merged(config.edge, config.edges[name])
 
 
-def _workers(configured: int | str, cpu_count: int) -> int:
+def _worker_count(configured: int | str, cpu_count: int) -> int:
     return configured if isinstance(configured, int) else max(1, min(cpu_count, CPU_WORKERS_MAX))
 
 
 # Regions and services
 
 
-def _region(region: RegionFile) -> Region:
+def _compile_region(region: RegionFile) -> Region:
     ipv4, ipv6 = by_family((*region.addresses, *region.literal_targets))
     return Region(
         name=region.region,
@@ -374,19 +374,19 @@ def compile_zone(
         **timers,
         file_serial=file_serial,
         aliases=aliases,
-        updates=tuple(_update_key(key, origin) for key in zone.updates),
-        secondaries=tuple(map(_secondary, zone.secondaries)),
+        updates=tuple(_compile_update_key(key, origin) for key in zone.updates),
+        secondaries=tuple(map(_compile_secondary, zone.secondaries)),
     )
 
 
-def _secondary(section: SecondarySection) -> Secondary:
+def _compile_secondary(section: SecondarySection) -> Secondary:
     key = None
     if section.key is not None and section.secret is not None:
         key = TsigKey(section.key, section.algorithm, base64.b64decode(section.secret))
     return Secondary(key, section.notify, section.addresses)
 
 
-def _update_key(key: UpdateKeySection, origin: str) -> UpdateKey:
+def _compile_update_key(key: UpdateKeySection, origin: str) -> UpdateKey:
     names = tuple(absolute(name, origin) for name in key.names)
     types = frozenset(map(type_number, key.types))
     return UpdateKey(

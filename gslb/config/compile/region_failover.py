@@ -83,8 +83,8 @@ def compile_region_failover(
 
     pools: dict[frozenset[str], str] = {}
     for service in movable.values():
-        pools.setdefault(_names(service), f"{POOL}-{len(pools) + 1}" if pools else POOL)
-    pool_of = {name: pools[_names(service)] for name, service in movable.items()}
+        pools.setdefault(_region_names(service), f"{POOL}-{len(pools) + 1}" if pools else POOL)
+    pool_of = {name: pools[_region_names(service)] for name, service in movable.items()}
     # Named after their regions, so that a reload never adds a region to the pool of a request that
     # is being retried.
     fenced_pools = {
@@ -122,9 +122,11 @@ def _shared_hosts(
     for name, service in local.items():
         for host in hosts[name]:
             users.setdefault(host, []).append(service)
-    defaults = (
-        {"": next(iter(service_of_host.values())), **service_of_host} if service_of_host else {}
-    )
+    if not service_of_host:
+        return {}
+    # The key "" stands for any other host, whose requests fail over by the first service.
+    first_service = next(iter(service_of_host.values()))
+    defaults = {"": first_service, **service_of_host}
     shared = {}
     for host, name in defaults.items():
         chain = with_fences_of(movable[name].chain, users[host])
@@ -136,13 +138,13 @@ def _shared_hosts(
 def _fenced_sets(service: Service) -> Iterator[frozenset[str]]:
     """Yield the sets of other regions for `RegionFailoverRule.fenced_pools`."""
     for group in fenced_groups(service):
-        regions = group & _names(service)
+        regions = group & _region_names(service)
         if regions:
             yield regions
             yield from (frozenset({name}) for name in sorted(regions))
 
 
-def _names(service: Service) -> frozenset[str]:
+def _region_names(service: Service) -> frozenset[str]:
     return frozenset(region.name for region in service.regions)
 
 

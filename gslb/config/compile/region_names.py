@@ -51,13 +51,13 @@ def region_names(
             and zone_of(host, images)
             and not is_defined(host, zones)
         ):
-            (((url, _), region),) = candidates.items()
+            (url, _), region = next(iter(candidates.items()))
             unmodified = {other.name: other for other in regions} if url == region.url else {}
-            result[host] = _service(host, url, region, users.get(url, []), unmodified)
+            result[host] = _build_service(host, url, region, users.get(url, []), unmodified)
     return result
 
 
-def _service(
+def _build_service(
     name: str, url: str, home: Region, users: Sequence[Service], unmodified: Mapping[str, Region]
 ) -> Service:
     """Create the service of a region name.
@@ -85,7 +85,7 @@ def _service(
         )
         for region in (unmodified.get(member.name, member) for member in first.regions)
         if all(
-            region.name in _names(user)
+            region.name in _region_names_of(user)
             and _scheme_and_port(user.url_of(region)) == _scheme_and_port(url)
             for user in users
         )
@@ -119,7 +119,7 @@ def authorities(
         if (
             region_name is not None
             and region_name.home == other.name
-            and region.name in _names(region_name)
+            and region.name in _region_names_of(region_name)
         ):
             hosts[service.authority_of(other)] = None
     # Routes don't support wildcards with ports.
@@ -137,7 +137,7 @@ def direct_addresses(region: Region, services: Mapping[str, Service]) -> tuple[s
     return (*region.ipv4, *region.ipv6) if is_region_name else ()
 
 
-def _names(service: Service) -> set[str]:
+def _region_names_of(service: Service) -> set[str]:
     return {region.name for region in service.regions}
 
 

@@ -16,6 +16,7 @@ from gslb.model.keys import ERROR, bare, fields_of
 SHOWN_MAX = 60
 NUMBER = re.compile(r"-?\d+(\.\d+)?").fullmatch
 
+# For each of pydantic's range errors, the key of the limit in its context, and our words for it.
 _LIMITS = {
     "greater_than_equal": ("ge", "at least"),
     "less_than_equal": ("le", "at most"),

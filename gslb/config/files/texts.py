@@ -28,13 +28,13 @@ class ConfigTexts:
 
     def __init__(self, directory: Path, kept: Mapping[str, bytes] | None = None) -> None:
         self.directory = directory
-        self._kept = kept
-        self._read: dict[str, bytes] = {}
+        self._saved_texts = kept
+        self._texts_read: dict[str, bytes] = {}
 
     def names(self) -> list[str]:
         """List the directory, or raise `OSError`."""
-        if self._kept is not None:
-            return sorted(name for name in self._kept if "/" not in name)
+        if self._saved_texts is not None:
+            return sorted(name for name in self._saved_texts if "/" not in name)
         return sorted(
             path.name for path in self.directory.iterdir() if not path.name.startswith(".")
         )
@@ -42,21 +42,21 @@ class ConfigTexts:
     def read(self, path: Path, size_max: int) -> bytes:
         """Read up to ``size_max`` + 1 bytes of a file, or raise `OSError`."""
         name = os.path.relpath(path, self.directory)
-        if self._kept is not None:
-            if name not in self._kept:
+        if self._saved_texts is not None:
+            if name not in self._saved_texts:
                 raise FileNotFoundError(2, "it was not part of this configuration", str(path))
-            return self._kept[name]
+            return self._saved_texts[name]
         with path.open("rb") as file:
-            self._read[name] = file.read(size_max + 1)
-        return self._read[name]
+            self._texts_read[name] = file.read(size_max + 1)
+        return self._texts_read[name]
 
     @property
     def version(self) -> str:
         """The version of all texts that were read; see `PackedTexts`."""
-        return _version(self._read if self._kept is None else self._kept)
+        return _version(self._texts_read if self._saved_texts is None else self._saved_texts)
 
     def pack(self) -> PackedTexts:
-        return PackedTexts.of(self._read if self._kept is None else self._kept)
+        return PackedTexts.of(self._texts_read if self._saved_texts is None else self._saved_texts)
 
 
 @dataclass(frozen=True, slots=True)

@@ -91,7 +91,10 @@ def dotted(path: Iterable[str | int]) -> str:
 
 @dataclass(slots=True)
 class Document:
-    """A parsed file.
+    """A parsed YAML file, together with the errors that validation finds in it.
+
+    A value is addressed by its path, a tuple of keys and list indexes such as `("edge", "dns",
+    "listen", 0)`. Checks report an error with `add_at`, which looks up the line of that path.
 
     Attributes:
         file: Its name, for messages.
@@ -108,6 +111,7 @@ class Document:
     def add(
         self, line: int, message: str, remedy: str = "", path: tuple[str | int, ...] = ()
     ) -> None:
+        """Add a problem at a line. Beyond PROBLEMS_MAX, one last problem says there are more."""
         if len(self.problems) < PROBLEMS_MAX:
             self.problems.append(ConfigProblem(self.file, line, dotted(path), message, remedy))
         elif len(self.problems) == PROBLEMS_MAX:
@@ -118,12 +122,12 @@ class Document:
         self, path: tuple[str | int, ...], message: str, remedy: str = "", line: int = 0
     ) -> None:
         """Add a problem at ``path``, unless an invalid value below or above may have caused it."""
-        if not self.any_invalid_in(path) and not any(
-            path[: len(invalid)] == invalid for invalid in self.invalid_paths
-        ):
+        is_below_invalid = any(path[: len(invalid)] == invalid for invalid in self.invalid_paths)
+        if not self.any_invalid_in(path) and not is_below_invalid:
             self.add(line or self.line(*path), message, remedy, path)
 
     def any_invalid_in(self, path: tuple[str | int, ...]) -> bool:
+        """Whether the schema has rejected the value at ``path``, or any value below it."""
         return any(invalid[: len(path)] == path for invalid in self.invalid_paths)
 
     def holder(self, *path: str | int) -> tuple[YamlMapping | YamlSequence, str | int] | None:
@@ -159,10 +163,10 @@ class Document:
 
     def line_of(self, word: str, *path: str | int) -> int:
         """Return the line of the key or value ``word`` below ``path``, else that of ``path``."""
-        return _find(self.at(*path), word) or self.line(*path)
+        return _find_line(self.at(*path), word) or self.line(*path)
 
 
-def _find(tree: Any, word: str) -> int:
+def _find_line(tree: Any, word: str) -> int:
     """Return the line of ``word`` in a tree, or 0 if it isn't there."""
     if isinstance(tree, YamlMapping):
         pairs: Iterable[tuple[Any, int]] = ((tree[key], tree.lines[key]) for key in tree)
@@ -175,7 +179,7 @@ def _find(tree: Any, word: str) -> int:
     for value, line in pairs:
         if value == word:
             return line
-        if inner_line := _find(value, word):
+        if inner_line := _find_line(value, word):
             return inner_line
     return 0
 
@@ -194,7 +198,7 @@ def read(file: str, data: bytes) -> Document:
     """Parse a file. Errors are not raised, but added to the document's ``problems``."""
     document = Document(file, YamlMapping(1))
     try:
-        text = _text(data)
+        text = _decode(data)
         try:  # the compiled parser is 25 times as fast, but the pure one has better messages
             tree = _Builder(document, YAML(typ="safe").parse(text)).document()
         except (YAMLError, ValueError):
@@ -212,7 +216,7 @@ def read(file: str, data: bytes) -> Document:
     return document
 
 
-def _text(data: bytes) -> str:
+def _decode(data: bytes) -> str:
     if len(data) > FILE_BYTES_MAX:
         raise _FatalError(
             0,
@@ -237,7 +241,7 @@ def _pure_events(text: str) -> Iterator[Event]:
         mark = error.problem_mark or error.context_mark
         reason = " ".join(str(error.problem or error.context or "not YAML").split())
         raise _FatalError(
-            mark.line + 1 if mark else line, f"this is not YAML: {reason}", _remedy(reason)
+            mark.line + 1 if mark else line, f"this is not YAML: {reason}", _remedy_for(reason)
         ) from None
     except ReaderError as error:
         line = text.count("\n", 0, error.position) + 1
@@ -248,7 +252,7 @@ def _pure_events(text: str) -> Iterator[Event]:
         ) from None
 
 
-def _remedy(reason: str) -> str:
+def _remedy_for(reason: str) -> str:
     if "\\t" in reason or "tab" in reason:
         return "indent with spaces, not tabs"
     if "mapping values are not allowed" in reason:
@@ -265,7 +269,7 @@ class _Builder:
         self._document = document
         self._events = events
         self._anchors: dict[str, tuple[Any, int]] = {}
-        self._values = 0
+        self._value_count = 0
 
     def document(self) -> Any:
         """Return the value of the file's only YAML document."""
@@ -278,20 +282,20 @@ class _Builder:
                     remedy = "one file is one document: remove the ---"
                     raise _FatalError(event.start_mark.line + 1, "a second document begins", remedy)
             elif not isinstance(event, (DocumentEndEvent, StreamEndEvent)) and documents:
-                tree = self._value(event, 0)
+                tree = self._build_value(event, 0)
         return tree
 
-    def _value(self, event: Event, depth: int) -> Any:
+    def _build_value(self, event: Event, depth: int) -> Any:
         line = event.start_mark.line + 1
-        self._count(1, line)
+        self._count_values(1, line)
         if isinstance(event, AliasEvent):
             if event.anchor not in self._anchors:
                 remedy = f"quote text that starts with *, or write the &{event.anchor} first"
                 raise _FatalError(line, f"*{event.anchor} is not defined", remedy)
             value, size = self._anchors[event.anchor]
-            self._count(size, line)
+            self._count_values(size, line)
             return value
-        before = self._values
+        before = self._value_count
         tag = getattr(event, "tag", None)
         if tag not in {None, "!"}:
             self._document.add(
@@ -300,7 +304,7 @@ class _Builder:
                 "remove it; quote text that starts with !",
             )
         if isinstance(event, ScalarEvent):
-            value = self._scalar(event, line)
+            value = self._build_scalar(event, line)
         elif depth >= DEPTH_MAX:
             raise _FatalError(
                 line,
@@ -308,24 +312,24 @@ class _Builder:
                 "no setting is nested that deeply",
             )
         elif isinstance(event, MappingStartEvent):
-            value = self._mapping(line, depth)
+            value = self._build_mapping(line, depth)
         else:
-            value = self._sequence(line, depth)
+            value = self._build_sequence(line, depth)
         anchor = getattr(event, "anchor", None)
         if anchor is not None:
-            self._anchors[anchor] = (value, self._values - before)
+            self._anchors[anchor] = (value, self._value_count - before)
         return value
 
-    def _count(self, values: int, line: int) -> None:
-        self._values += values
-        if self._values > VALUES_MAX:
+    def _count_values(self, values: int, line: int) -> None:
+        self._value_count += values
+        if self._value_count > VALUES_MAX:
             raise _FatalError(
                 line,
                 f"more than {VALUES_MAX:,} values",
                 "an alias counts with all its values: use fewer",
             )
 
-    def _mapping(self, line: int, depth: int) -> YamlMapping:
+    def _build_mapping(self, line: int, depth: int) -> YamlMapping:
         mapping = YamlMapping(line)
         for event in self._events:
             if isinstance(event, MappingEndEvent):
@@ -335,8 +339,8 @@ class _Builder:
                 raise _FatalError(
                     key_line, "a key is not plain text", "quote keys that start with [, { or *"
                 )
-            key = self._text(event.value, key_line)
-            value = self._value(next(self._events), depth + 1)
+            key = self._without_surrogates(event.value, key_line)
+            value = self._build_value(next(self._events), depth + 1)
             if key in mapping:
                 remedy = f"it is on line {mapping.lines[key]}, too: remove one"
                 self._document.add(key_line, f"the key {key!r} is defined twice", remedy)
@@ -347,16 +351,16 @@ class _Builder:
                 mapping.put(key, value, key_line)
         return mapping
 
-    def _sequence(self, line: int, depth: int) -> YamlSequence:
+    def _build_sequence(self, line: int, depth: int) -> YamlSequence:
         items = YamlSequence(line)
         for event in self._events:
             if isinstance(event, SequenceEndEvent):
                 break
             items.lines.append(event.start_mark.line + 1)
-            items.append(self._value(event, depth + 1))
+            items.append(self._build_value(event, depth + 1))
         return items
 
-    def _text(self, text: str, line: int) -> str:
+    def _without_surrogates(self, text: str, line: int) -> str:
         r"""Return the text without lone surrogates like ``"\ud800"``, which are reported."""
         if text.isascii():
             return text
@@ -369,8 +373,8 @@ class _Builder:
             )
         return whole
 
-    def _scalar(self, event: ScalarEvent, line: int) -> Any:
-        text = self._text(event.value, line)
+    def _build_scalar(self, event: ScalarEvent, line: int) -> Any:
+        text = self._without_surrogates(event.value, line)
         if event.style:
             return text
         if text in _KEYWORDS:

@@ -14,12 +14,15 @@ from gslb.model import SharedBytes
 from gslb.store.image_files import ImageFiles
 
 IMAGES_BYTES_MIN = 1 << 16  # smaller images are compiled as quickly as they are read
-_KEY = "all"
+_FILE_KEY = "all"
 _LENGTH_BYTES = 8
 
 
 class ZoneCache:
     """The zone images of the last configuration, backed by a file that nodes may share.
+
+    For each configuration that is loaded, call `begin`, then `get` for each zone and `put` for each
+    one that had to be compiled, and finally `end`.
 
     Args:
         folder: The directory of the file, or None for the configured state directory.
@@ -27,44 +30,44 @@ class ZoneCache:
 
     def __init__(self, folder: str | Path | None) -> None:
         self._folder = Path(folder) if folder else None
-        self._images: Mapping[str, SharedBytes] = {}
-        self._stored: Mapping[str, SharedBytes] | None = None
-        self._next: dict[str, SharedBytes] = {}
-        self._is_new = False
+        self._previous_images: Mapping[str, SharedBytes] = {}
+        self._images_on_disk: Mapping[str, SharedBytes] | None = None
+        self._current_images: dict[str, SharedBytes] = {}
+        self._has_new_images = False
 
     def begin(self, state_directory: Path) -> None:
         """Start loading a configuration. Images that it doesn't use are dropped at the next one."""
         self._folder = self._folder or state_directory
-        self._images = self._next or self._images
-        self._next = {}
-        self._stored = None
-        self._is_new = False
+        self._previous_images = self._current_images or self._previous_images
+        self._current_images = {}
+        self._images_on_disk = None
+        self._has_new_images = False
 
     def get(self, key: str) -> SharedBytes | None:
         """Return the image of the zone whose sources have the digest ``key``, if it is cached."""
-        image = self._images.get(key)
+        image = self._previous_images.get(key)
         if image is None:
-            if self._stored is None:
-                packed = self._file().load(_KEY)
-                self._stored = _unpack(packed.data) if packed is not None else {}
-            image = self._stored.get(key)
+            if self._images_on_disk is None:
+                packed = self._file().load(_FILE_KEY)
+                self._images_on_disk = _unpack(packed.data) if packed is not None else {}
+            image = self._images_on_disk.get(key)
         if image is not None:
-            self._next[key] = image
+            self._current_images[key] = image
         return image
 
     def put(self, key: str, image: SharedBytes) -> None:
         """Add the image of a valid zone."""
-        self._next[key] = image
-        self._is_new = True
+        self._current_images[key] = image
+        self._has_new_images = True
 
     def end(self) -> None:
         """Finish loading a configuration, and write the file if there are new images."""
-        self._stored = None
+        self._images_on_disk = None
         if (
-            self._is_new
-            and sum(len(image.data) for image in self._next.values()) >= IMAGES_BYTES_MIN
+            self._has_new_images
+            and sum(len(image.data) for image in self._current_images.values()) >= IMAGES_BYTES_MIN
         ):
-            self._file().save(_KEY, SharedBytes(_pack(self._next)))
+            self._file().save(_FILE_KEY, SharedBytes(_pack(self._current_images)))
 
     def _file(self) -> ImageFiles:
         assert self._folder is not None

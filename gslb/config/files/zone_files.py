@@ -23,17 +23,17 @@ class ZoneFiles:
     def __init__(self, texts: ConfigTexts, main: Path) -> None:
         self._texts = texts
         self._main = main
-        self._folders = (_normalized(main.parent), _normalized(texts.directory))
-        self._read: dict[Path, bytes] = {}
+        self._allowed_folders = (_normalized(main.parent), _normalized(texts.directory))
+        self._contents_by_path: dict[Path, bytes] = {}
 
     def main(self) -> bytes:
         """Return the content of the master file, or raise `ValueError` with a message for users."""
-        return self._content(self._main)
+        return self._read_file(self._main)
 
     def include(self, name: str) -> tuple[str, bytes]:
         """Return the path and the content of an included file, or raise `ValueError`."""
-        path = self._path(name)
-        return str(path), self._content(path)
+        path = self._resolve_include(name)
+        return str(path), self._read_file(path)
 
     def contents(self) -> Iterator[bytes]:
         """Yield the contents of all files that the zone may consist of."""
@@ -42,30 +42,30 @@ class ZoneFiles:
         while pending:
             for name in _INCLUDED.findall(contents[pending.pop()]):
                 try:
-                    path = self._path(name.decode("latin-1"))
+                    path = self._resolve_include(name.decode("latin-1"))
                     if path not in contents and len(contents) < FILES_MAX:
-                        contents[path] = self._content(path)
+                        contents[path] = self._read_file(path)
                         pending.append(path)
                 except ValueError:  # the master file reader will report it
                     continue
         yield from contents.values()
 
-    def _path(self, name: str) -> Path:
+    def _resolve_include(self, name: str) -> Path:
         path = _normalized(self._main.parent / name)
-        if not any(path.is_relative_to(folder) for folder in self._folders):
+        if not any(path.is_relative_to(folder) for folder in self._allowed_folders):
             raise ValueError(f"{name} is outside {self._main.parent}: copy it there")
         return path
 
-    def _content(self, path: Path) -> bytes:
-        if path not in self._read:
+    def _read_file(self, path: Path) -> bytes:
+        if path not in self._contents_by_path:
             try:
                 data = self._texts.read(path, BYTES_MAX)
             except OSError as error:
                 raise ValueError(f"can't read {path}: {error.strerror}") from None
             if len(data) > BYTES_MAX:
                 raise ValueError(f"{path} is longer than {BYTES_MAX >> 20} MiB")
-            self._read[path] = data
-        return self._read[path]
+            self._contents_by_path[path] = data
+        return self._contents_by_path[path]
 
 
 def _normalized(path: Path) -> Path:

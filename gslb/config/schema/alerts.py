@@ -28,7 +28,7 @@ ALERTMANAGERS_MAX = 8
 PAGERDUTY = "https://events.pagerduty.com/v2/enqueue"
 
 
-def _mailbox(text: str) -> str:
+def _validate_mailbox(text: str) -> str:
     local, at, domain = text.partition("@")
     if not (
         at
@@ -42,7 +42,7 @@ def _mailbox(text: str) -> str:
     return text
 
 
-def _server(text: str) -> str:
+def _validate_mail_server(text: str) -> str:
     host, colon, port = text.rpartition(":")
     if not (colon and host and port.isdigit() and 0 < int(port) < 65_536):
         raise refusal(
@@ -51,7 +51,7 @@ def _server(text: str) -> str:
     return text
 
 
-Mailbox = Annotated[str, AfterValidator(_mailbox), Hint("mail address")]
+Mailbox = Annotated[str, AfterValidator(_validate_mailbox), Hint("mail address")]
 Alertmanagers = Annotated[
     tuple[HookUrl, ...],
     Strict(False),
@@ -68,7 +68,7 @@ Alertmanagers = Annotated[
 class EmailSection(Section):
     """Notification by mail."""
 
-    server: Annotated[str, AfterValidator(_server), Hint("host:port")] = Field(
+    server: Annotated[str, AfterValidator(_validate_mail_server), Hint("host:port")] = Field(
         description="the SMTP server"
     )
     tls: Literal["starttls", "tls", "none"] = Field(

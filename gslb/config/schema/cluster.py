@@ -314,13 +314,13 @@ class DrillSection(Section):
 # Secrets, reloads and logs
 
 
-def _private_key(text: str) -> str:
+def _validate_private_key(text: str) -> str:
     if not re.fullmatch("[0-9a-f]{64}", text):
         raise refusal("this is not the private key of a node", "generate one with `gslb keys`")
     return text
 
 
-def _public_keys(value: Any) -> tuple[str, ...]:
+def _parse_public_keys(value: Any) -> tuple[str, ...]:
     keys = [value] if isinstance(value, str) else value
     if not isinstance(keys, list) or len(keys) > NODE_KEYS_MAX:
         raise refusal(
@@ -333,7 +333,7 @@ def _public_keys(value: Any) -> tuple[str, ...]:
 
 
 PublicKeys = Annotated[
-    tuple[str, ...], PlainValidator(_public_keys), Hint("public key, or a list of them")
+    tuple[str, ...], PlainValidator(_parse_public_keys), Hint("public key, or a list of them")
 ]
 
 
@@ -347,7 +347,7 @@ class SecretsSection(Section):
     cluster: ClusterKeys = Field(
         (), repr=False, description="signs what nodes write to Redis; the same on every node"
     )
-    node: Annotated[Secret, AfterValidator(_private_key)] = Field(
+    node: Annotated[Secret, AfterValidator(_validate_private_key)] = Field(
         None,
         repr=False,
         description="signs what this host writes to Redis; different on each host: see `node_keys`",
@@ -395,7 +395,7 @@ class LogSection(Section):
     )
 
 
-def _safety(rule: SafetyRule) -> SafetyRule:
+def _validate_safety_rule(rule: SafetyRule) -> SafetyRule:
     if not rule.keep_up and not rule.capacity:
         raise refusal("this rule has no condition", "write keep_up: 1, or min_capacity: 50%")
     return rule
@@ -428,7 +428,9 @@ class ClusterFile(Section):
         ),
     )
     safety: Annotated[
-        tuple[Annotated[SafetyRule, AfterValidator(_safety)], ...], Strict(False), MaxLen(64)
+        tuple[Annotated[SafetyRule, AfterValidator(_validate_safety_rule)], ...],
+        Strict(False),
+        MaxLen(64),
     ] = Field((), description="rules that no override may break without `--break-glass`")
     drills: Annotated[tuple[DrillSection, ...], Strict(False), MaxLen(64)] = Field(
         (), description="scheduled drills: see docs/drills.md"

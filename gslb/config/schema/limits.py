@@ -17,7 +17,7 @@ LIMITS_MAX = 256  # limits of a balancer
 COUNT_MAX = 10_000_000
 
 
-def _key(text: str) -> str:
+def _validate_key(text: str) -> str:
     try:
         LimitKey(text, 64)
     except ValueError as error:
@@ -25,7 +25,7 @@ def _key(text: str) -> str:
     return text
 
 
-def _rate(value: Any) -> Rate:
+def _parse_rate(value: Any) -> Rate:
     try:
         rate = parse_rate(value)
     except ValueError:
@@ -43,10 +43,10 @@ class LimitSection(Section):
     A limit has exactly one of `rate`, `concurrency` and `adaptive`.
     """
 
-    rate: Annotated[Rate | None, PlainValidator(_rate), Hint("requests/time, such as `100/s`")] = (
-        Field(None, description="the maximum request rate, for each key")
-    )
-    key: Annotated[str, AfterValidator(_key), Hint("key")] = Field(
+    rate: Annotated[
+        Rate | None, PlainValidator(_parse_rate), Hint("requests/time, such as `100/s`")
+    ] = Field(None, description="the maximum request rate, for each key")
+    key: Annotated[str, AfterValidator(_validate_key), Hint("key")] = Field(
         "all",
         description=(
             f"whose requests are counted together: {', '.join(f'`{kind}`' for kind in LIMIT_KINDS)}"

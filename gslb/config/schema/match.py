@@ -25,7 +25,7 @@ _PATH = re.compile(r"/[\x21\x22\x24-\x3e\x40-\x7e]*")
 _METHOD = re.compile(r"[A-Z][A-Z_-]{0,31}")
 # RFC 9110 §5.5
 _VALUE = re.compile(r"[\x21-\x7e\x80-\xff](?:[\t\x20-\x7e\x80-\xff]*[\x21-\x7e\x80-\xff])?")
-_KINDS = ("exact", "prefix", "present", "regex")
+_CONDITION_KINDS = ("exact", "prefix", "present", "regex")
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,7 +53,7 @@ def regex(value: object) -> str:
 # Host, path, method
 
 
-def _host_pattern(text: str) -> str:
+def _validate_host_pattern(text: str) -> str:
     """Validate a host name. With a leading ``*.``, it matches all names below it."""
     if text.startswith("*.") and len(text) <= HOST_NAME_MAX:
         return "*." + host_name(text[2:])
@@ -65,10 +65,12 @@ def _host_pattern(text: str) -> str:
     return host_name(text)
 
 
-HostPattern = Annotated[str, AfterValidator(_host_pattern), Hint("DNS name, or `*.` and one")]
+HostPattern = Annotated[
+    str, AfterValidator(_validate_host_pattern), Hint("DNS name, or `*.` and one")
+]
 
 
-def _path(value: object) -> str | Regex:
+def _parse_path(value: object) -> str | Regex:
     if isinstance(value, Mapping):
         if set(value) != {"regex"}:
             raise refusal(
@@ -90,7 +92,7 @@ def _path(value: object) -> str | Regex:
     return normal_path(value)
 
 
-def _methods(value: object) -> tuple[str, ...]:
+def _parse_methods(value: object) -> tuple[str, ...]:
     methods = [value] if isinstance(value, str) else value
     if not isinstance(methods, list) or not 0 < len(methods) <= METHODS_MAX:
         raise refusal("this is not a method", "write one, or a list of them: [GET, HEAD]")
@@ -122,17 +124,18 @@ def field_value(value: object) -> str:
     return value
 
 
-def _condition(value: object) -> tuple[str, str]:
+def _parse_condition(value: object) -> tuple[str, str]:
     """Parse a condition into its kind and its text."""
     if not isinstance(value, Mapping):
         return "exact", field_value(value)
     if len(value) != 1:
         raise refusal(
-            "this is not a condition", f"write a value, or one of {{{'}, {'.join(_KINDS)}}}: …"
+            "this is not a condition",
+            f"write a value, or one of {{{'}, {'.join(_CONDITION_KINDS)}}}: …",
         )
     ((kind, text),) = value.items()
-    if kind not in _KINDS:
-        raise refusal(f"unknown key {kind!r}", suggest(str(kind), _KINDS))
+    if kind not in _CONDITION_KINDS:
+        raise refusal(f"unknown key {kind!r}", suggest(str(kind), _CONDITION_KINDS))
     if kind == "present":
         if not isinstance(text, bool):
             raise refusal(
@@ -142,7 +145,7 @@ def _condition(value: object) -> tuple[str, str]:
     return kind, regex(text) if kind == "regex" else field_value(text)
 
 
-def _parameter(name: str) -> str:
+def _validate_parameter_name(name: str) -> str:
     if not re.fullmatch(r"[!$%'()*+,./0-9:;?@A-Z\[\]^_`a-z{|}~-]{1,128}", name):
         raise refusal(
             f"{name!r} is not a parameter's name",
@@ -153,12 +156,14 @@ def _parameter(name: str) -> str:
 
 ConditionValue = Annotated[
     Any,
-    PlainValidator(_condition),
+    PlainValidator(_parse_condition),
     Hint("value, or `{prefix: …}`, `{regex: …}`, `{present: true}`"),
 ]
 Headers = Annotated[dict[FieldName, ConditionValue], MinLen(1), MaxLen(CONDITIONS_MAX)]
 Query = Annotated[
-    dict[Annotated[str, AfterValidator(_parameter), Hint("parameter")], ConditionValue],
+    dict[
+        Annotated[str, AfterValidator(_validate_parameter_name), Hint("parameter")], ConditionValue
+    ],
     MinLen(1),
     MaxLen(CONDITIONS_MAX),
 ]
@@ -173,13 +178,13 @@ class MatchSection(Section):
             "a host name; the name of a service also matches its `aliases` and this region's `url`"
         ),
     )
-    path: Annotated[Any, PlainValidator(_path), Hint("path, glob or `{regex: …}`")] = Field(
+    path: Annotated[Any, PlainValidator(_parse_path), Hint("path, glob or `{regex: …}`")] = Field(
         None,
         description=(
             "an exact path, all below (`/api/*`), a glob (`/v*/photo`), or a regular expression"
         ),
     )
-    method: Annotated[Any, PlainValidator(_methods), Hint("method, or list of them")] = Field(
+    method: Annotated[Any, PlainValidator(_parse_methods), Hint("method, or list of them")] = Field(
         None, description="the request's method"
     )
     headers: Headers | None = Field(None, description="conditions for header fields")
@@ -196,11 +201,9 @@ class MatchSection(Section):
     @property
     def conditions(self) -> tuple[Condition, ...]:
         """The conditions on header fields and query parameters."""
-        fields = ((name.lower(), condition) for name, condition in (self.headers or {}).items())
-        return (
-            *(Condition("header", name, *condition) for name, condition in fields),
-            *(
-                Condition("query", name, *condition)
-                for name, condition in (self.query or {}).items()
-            ),
-        )
+        conditions = []
+        for name, (kind, text) in (self.headers or {}).items():
+            conditions.append(Condition("header", name.lower(), kind, text))
+        for name, (kind, text) in (self.query or {}).items():
+            conditions.append(Condition("query", name, kind, text))
+        return tuple(conditions)

@@ -74,7 +74,7 @@ class ServerSection(Section):
         )
 
 
-def _health(value: Any) -> HealthCheck | None:
+def _parse_health(value: Any) -> HealthCheck | None:
     if value == "none":
         return None
     if not isinstance(value, Mapping):
@@ -83,7 +83,7 @@ def _health(value: Any) -> HealthCheck | None:
     return plugins.build_check(HealthCheck, value)
 
 
-def _sticky(rule: Sticky) -> Sticky:
+def _validate_sticky(rule: Sticky) -> Sticky:
     if rule.by != "cookie" and not (rule.by.startswith("learned:") and TOKEN(rule.by[8:])):
         try:
             parse_key(rule.by)
@@ -100,7 +100,7 @@ def _without_name(value: Any) -> Any:
     return {"name": None, **value} if isinstance(value, dict) else value
 
 
-def _retries(rule: Retries) -> Retries:
+def _separate_retry_statuses(rule: Retries) -> Retries:
     """Move the status codes in ``on`` to ``statuses``."""
     statuses = frozenset(reason for reason in rule.on if isinstance(reason, int))
     if not statuses:
@@ -108,7 +108,7 @@ def _retries(rule: Retries) -> Retries:
     return replace(rule, on=rule.on - statuses | {"status"}, statuses=statuses)
 
 
-def _discovery(rule: Discovery) -> Discovery:
+def _validate_discovery(rule: Discovery) -> Discovery:
     if (rule.port == 0) != (rule.kind == "SRV"):
         raise refusal(
             "A and AAAA need a port, SRV contains one",
@@ -151,7 +151,7 @@ class PoolSection(Section):
     servers: Annotated[tuple[ServerSection, ...], MaxLen(SERVERS_MAX)] = Field(
         (), description="the pool's servers; without any, `discover` finds them"
     )
-    discovery: Annotated[Discovery, AfterValidator(_discovery)] | None = Field(
+    discovery: Annotated[Discovery, AfterValidator(_validate_discovery)] | None = Field(
         None, alias="discover", description="more servers, from DNS records: see docs/discovery.md"
     )
     algorithm: Annotated[
@@ -163,17 +163,16 @@ class PoolSection(Section):
         validate_default=True,
         description="how a server is chosen: a name, or `{name: {options}}`",
     )
-    health: Annotated[HealthCheck | None, PlainValidator(_health), Hint("check, or `none`")] = (
-        Field(
-            {"type": "tcp"},
-            validate_default=True,
-            description=(
-                "how servers are checked; with `none` they always count as up; default: `{type: "
-                "tcp}`"
-            ),
-        )
+    health: Annotated[
+        HealthCheck | None, PlainValidator(_parse_health), Hint("check, or `none`")
+    ] = Field(
+        {"type": "tcp"},
+        validate_default=True,
+        description=(
+            "how servers are checked; with `none` they always count as up; default: `{type: tcp}`"
+        ),
     )
-    retries: Annotated[Retries, AfterValidator(_retries)] = Field(
+    retries: Annotated[Retries, AfterValidator(_separate_retry_statuses)] = Field(
         Retries(), description="when a request is sent again, if possible to another server"
     )
     limits: Annotated[tuple[Name, ...], Strict(False), MaxLen(LIMITS_MAX)] = Field(
@@ -236,9 +235,9 @@ class PoolSection(Section):
             "start; default: at once"
         ),
     )
-    sticky: Annotated[Sticky, BeforeValidator(_without_name), AfterValidator(_sticky)] | None = (
-        Field(None, description="sticky sessions: see docs/sticky.md")
-    )
+    sticky: (
+        Annotated[Sticky, BeforeValidator(_without_name), AfterValidator(_validate_sticky)] | None
+    ) = Field(None, description="sticky sessions: see docs/sticky.md")
     connections: Connections = Field(
         Connections(), description="persistent connections of each worker to each server"
     )

@@ -45,7 +45,7 @@ CONNECTIONS_MAX = 1_000_000
 _PROTOCOL = re.compile(r"[a-z0-9!#$%&'*+.^_`|~-]{1,32}(/[a-z0-9!#$%&'*+.^_`|~-]{1,32})?")
 
 
-def _protocol(text: str) -> str:
+def _validate_protocol(text: str) -> str:
     if not _PROTOCOL.fullmatch(text):
         raise refusal(
             f"{text!r} is not a protocol name",
@@ -58,7 +58,7 @@ def _protocol(text: str) -> str:
     return text
 
 
-Protocol = Annotated[str, AfterValidator(_protocol), Hint("protocol")]
+Protocol = Annotated[str, AfterValidator(_validate_protocol), Hint("protocol")]
 
 
 class CorrectionSection(Section):
@@ -238,7 +238,7 @@ class BalancerSection(Section):
 # A balancer that is not ours
 
 
-def _check(value: Any, info: ValidationInfo) -> CheckRule:
+def _parse_check(value: Any, info: ValidationInfo) -> CheckRule:
     if not isinstance(value, Mapping):
         raise refusal(
             "this is not a check",
@@ -250,7 +250,7 @@ def _check(value: Any, info: ValidationInfo) -> CheckRule:
     return plugins.build_check(CheckRule, value, info.context)
 
 
-Check = Annotated[Any, PlainValidator(_check), Hint("check")]
+Check = Annotated[Any, PlainValidator(_parse_check), Hint("check")]
 
 
 class RegionFile(Section):
@@ -334,6 +334,7 @@ class RegionFile(Section):
 
     @property
     def named_targets(self) -> tuple[str, ...]:
+        """The targets that are host names, and so have to be resolved."""
         return tuple(
             target
             for target in self.targets
@@ -342,6 +343,7 @@ class RegionFile(Section):
 
     @property
     def literal_targets(self) -> tuple[str, ...]:
+        """The targets that are IP addresses."""
         return tuple(target for target in self.targets if target not in self.named_targets)
 
     @model_validator(mode="after")

@@ -31,7 +31,8 @@ from gslb.model.types import PORT_MAX, URL_MAX, FieldName, Name, host_name
 FIELDS_MAX = 32
 WEIGHT_MAX = 10_000
 DESTINATIONS = ("pool", "pools", "redirect", "respond")
-_BESIDE_POOLS = (
+# The keys of a route that make sense only if it sends requests to a pool.
+_KEYS_FOR_POOL_ROUTES = (
     "rewrite",
     "host",
     "request_headers",
@@ -45,7 +46,7 @@ Fields = Annotated[dict[FieldName, FieldValue], MaxLen(FIELDS_MAX)]
 Pattern = Annotated[str, PlainValidator(regex), Hint("RE2 expression")]
 
 
-def _new_path(text: str) -> str:
+def _validate_new_path(text: str) -> str:
     if (
         not text.startswith("/")
         or len(text) > URL_MAX
@@ -56,20 +57,20 @@ def _new_path(text: str) -> str:
     return text
 
 
-def _prefix(text: str) -> str:
+def _validate_prefix(text: str) -> str:
     if "?" in text:
         raise refusal(f"{text!r} contains a query", "write the beginning of a path, such as /new")
-    return _new_path(text)
+    return _validate_new_path(text)
 
 
-NewPath = Annotated[str, AfterValidator(_new_path), Hint("path")]
-Prefix = Annotated[str, AfterValidator(_prefix), Hint("path")]
+NewPath = Annotated[str, AfterValidator(_validate_new_path), Hint("path")]
+Prefix = Annotated[str, AfterValidator(_validate_prefix), Hint("path")]
 
 
 # Redirects and fixed responses
 
 
-def _location_template(text: str) -> str:
+def _validate_location_template(text: str) -> str:
     if len(text) > URL_MAX:
         raise refusal("this is longer than a URL may be", f"write at most {URL_MAX} characters")
     try:
@@ -80,7 +81,7 @@ def _location_template(text: str) -> str:
     return text
 
 
-def _redirect_host(text: str) -> str:
+def _validate_redirect_host(text: str) -> str:
     if "{" in text or "*" in text:
         raise refusal(f"{text!r} is not a host", "leave it out to keep the request's")
     return host_name(text)
@@ -89,13 +90,13 @@ def _redirect_host(text: str) -> str:
 class RedirectSection(Section):
     """Redirects the client: to `to`, or to the same URL with some parts changed."""
 
-    to: Annotated[str, AfterValidator(_location_template), Hint("template")] | None = Field(
-        None, description="the target, with `{scheme}`, `{host}`, `{path}` and `{query}`"
+    to: Annotated[str, AfterValidator(_validate_location_template), Hint("template")] | None = (
+        Field(None, description="the target, with `{scheme}`, `{host}`, `{path}` and `{query}`")
     )
     scheme: Literal["http", "https"] | None = Field(
         None, description="another scheme; its port is left out"
     )
-    host: Annotated[str, AfterValidator(_redirect_host), Hint("DNS name")] | None = Field(
+    host: Annotated[str, AfterValidator(_validate_redirect_host), Hint("DNS name")] | None = Field(
         None, description="another host"
     )
     port: Annotated[int, Ge(1), Le(PORT_MAX)] | None = Field(None, description="another port")
@@ -127,6 +128,7 @@ class RedirectSection(Section):
 
     @property
     def location(self) -> str:
+        """The template of the Location field: ``to``, or else one made of the changed parts."""
         if self.to is not None:
             return self.to
         start = ""
@@ -254,7 +256,7 @@ def _check_editable(path: tuple[str, ...], names: Any, untouchable: frozenset[st
             raise refusal_at(field_path, f"only the proxy sets {name}", remedy)
 
 
-def _split_key(text: str) -> str:
+def _validate_split_key(text: str) -> str:
     if text == "request":
         return text
     try:
@@ -264,7 +266,7 @@ def _split_key(text: str) -> str:
     return text
 
 
-def _forward_host(text: str) -> str:
+def _validate_forward_host(text: str) -> str:
     if not HOST(text.encode("utf-8")) or re.search(r":\Z", text):
         raise refusal(
             f"{text!r} is not a host",
@@ -289,7 +291,7 @@ class RouteSection(Section):
     pools: Weights | None = Field(
         None, description="several pools and their weights: `{web: 90, canary: 10}`"
     )
-    by: Annotated[str, AfterValidator(_split_key), Hint("`request` or key")] = Field(
+    by: Annotated[str, AfterValidator(_validate_split_key), Hint("`request` or key")] = Field(
         "request",
         description=(
             "how requests are divided among `pools`: `request` by weight alone, or a key, whose "
@@ -303,7 +305,7 @@ class RouteSection(Section):
     rewrite: RewriteSection | None = Field(
         None, description="change the path for the server; the query stays"
     )
-    host: Annotated[str, AfterValidator(_forward_host), Hint("host")] | None = Field(
+    host: Annotated[str, AfterValidator(_validate_forward_host), Hint("host")] | None = Field(
         None, description="the Host field for the server; default: the client's"
     )
     request_headers: HeadersSection | None = Field(
@@ -341,7 +343,7 @@ class RouteSection(Section):
                 raise refusal("this route has no destination", remedy)
             raise refusal(f"both {written[0]} and {written[1]}", remedy)
         if written[0] in {"redirect", "respond"}:
-            for key in (*_BESIDE_POOLS, "by"):
+            for key in (*_KEYS_FOR_POOL_ROUTES, "by"):
                 if key in self.model_fields_set:
                     raise refusal_at(
                         (key,),

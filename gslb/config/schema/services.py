@@ -97,7 +97,7 @@ class AllDown:
     fallback: Annotated[tuple[Address, ...], MinLen(1), MaxLen(FALLBACK_MAX)] = ()
 
 
-def _all_down(value: Any) -> AllDown:
+def _parse_when_all_down(value: Any) -> AllDown:
     keywords = [kind.value for kind in WhenAllDown if kind is not WhenAllDown.FALLBACK]
     parsed = plugins.validate(AllDown, value) if isinstance(value, Mapping) else None
     if value == WhenAllDown.FALLBACK or (parsed is not None and not parsed.fallback):
@@ -218,7 +218,7 @@ class ServiceSection(Section):
     ttl: TtlSection = Field(TtlSection(), description="the range of the answers' TTL")
     when_all_down: Annotated[
         Any,
-        PlainValidator(_all_down),
+        PlainValidator(_parse_when_all_down),
         Hint("`all`, `primary`, `last_good` or `{fallback: [addresses]}`"),
     ] = Field("all", validate_default=True, description="the answer if no region is up")
     drill: DrillRequestSection = Field(
@@ -231,7 +231,7 @@ class ServiceSection(Section):
 _OWNER_LABEL = re.compile(r"[a-z0-9_]([a-z0-9_/-]{0,61}[a-z0-9_])?")
 
 
-def _owner(text: str) -> str:
+def _validate_owner(text: str) -> str:
     """Validate an owner name like ``@`` or ``*.apps``. It is relative unless it ends with a dot."""
     if text == "@":
         return text
@@ -253,7 +253,7 @@ def _owner(text: str) -> str:
     return name
 
 
-def _record_type(text: str) -> str:
+def _validate_record_type(text: str) -> str:
     kind = text.upper()
     if kind == "SOA":
         remedy = "its values are the zone's contact, ttl, refresh, retry, expire and minimum"
@@ -267,10 +267,10 @@ def _record_type(text: str) -> str:
         ) from None
 
 
-Owner = Annotated[str, AfterValidator(_owner), Hint("name in the zone")]
+Owner = Annotated[str, AfterValidator(_validate_owner), Hint("name in the zone")]
 
 
-def _contact(text: str) -> str:
+def _validate_contact(text: str) -> str:
     local, at, domain = text.partition("@")
     plain = text.isascii() and text.isprintable() and " " not in text and len(text) <= CONTACT_MAX
     if not plain or not local or bool(at) != bool(domain):
@@ -282,7 +282,7 @@ def _contact(text: str) -> str:
     return text
 
 
-Contact = Annotated[str, AfterValidator(_contact), Hint("mail address")]
+Contact = Annotated[str, AfterValidator(_validate_contact), Hint("mail address")]
 
 
 class RecordSection(Section):
@@ -294,8 +294,8 @@ class RecordSection(Section):
             "as its first label is a wildcard (RFC 4592)"
         )
     )
-    type: Annotated[str, AfterValidator(_record_type), Hint(f"{', '.join(TYPES)}, …")] = Field(
-        description="the record's type; write unlisted types by number, such as `TYPE65400`"
+    type: Annotated[str, AfterValidator(_validate_record_type), Hint(f"{', '.join(TYPES)}, …")] = (
+        Field(description="the record's type; write unlisted types by number, such as `TYPE65400`")
     )
     ttl: Ttl | None = Field(
         None, description="how long resolvers may cache it; default: the zone's `ttl`"
@@ -308,13 +308,13 @@ class RecordSection(Section):
 # Dynamic updates
 
 
-def _owner_pattern(text: str) -> str:
-    _owner(text.replace("*", "x"))
+def _validate_owner_pattern(text: str) -> str:
+    _validate_owner(text.replace("*", "x"))
     return text.lower()
 
 
-def _update_type(text: str) -> str:
-    kind = _record_type(text)
+def _validate_update_type(text: str) -> str:
+    kind = _validate_record_type(text)
     if kind in {"ALIAS", "CNAME", "DNAME", "NS"}:
         raise refusal(f"{kind} records can't be set by updates", "write them into `records`")
     return kind
@@ -370,7 +370,9 @@ class UpdateKeySection(Section):
         repr=False, description="its secret: base64, or a key file as `tsig-keygen` writes it"
     )
     names: Annotated[
-        tuple[Annotated[str, AfterValidator(_owner_pattern), Hint("name in the zone")], ...],
+        tuple[
+            Annotated[str, AfterValidator(_validate_owner_pattern), Hint("name in the zone")], ...
+        ],
         Strict(False),
         MinLen(1),
         MaxLen(UPDATE_NAMES_MAX),
@@ -379,7 +381,7 @@ class UpdateKeySection(Section):
         description="the names whose records it may set; `*` is anything",
     )
     types: Annotated[
-        tuple[Annotated[str, AfterValidator(_update_type), Hint("type of record")], ...],
+        tuple[Annotated[str, AfterValidator(_validate_update_type), Hint("type of record")], ...],
         Strict(False),
         MinLen(1),
     ] = Field(("TXT",), description="the types that it may set")

@@ -66,7 +66,7 @@ def check_all(
     _check_edges(main.document, cluster, region_names)
     for name, service in cluster.services.items():
         _check_service(main.document, name, service)
-        # Otherwise, the name may be in a file that couldn't be read.
+        # Report unknown regions only if the name of every region could be read from its file.
         if "" not in region_names and len(region_names) == len(regions):
             path: KeyPath = ("services", key_as_written(main.document, "services", name), "regions")
             _check_known(main.document, path, service.regions, "region", region_names)
@@ -83,7 +83,7 @@ def check_all(
         main.document, cluster, [source.model.url for source in regions if source.model is not None]
     )
     images, notes = check_zones(main, cluster, texts, zones)
-    config = _config(cluster, regions, images, notes)
+    config = _build_config(cluster, regions, images, notes)
     check_restrictions(main.document, config)
     if not main.document.problems and not any(source.document.problems for source in regions):
         check_secondaries(main.document, config)
@@ -98,7 +98,7 @@ def _check_region(
         return
     document = source.document
     if region.balancer is not None:
-        aliases = _aliases(cluster, source.region)
+        aliases = _services_by_alias(cluster, source.region)
         _check_balancer(document, region.balancer, source.pools, admins, aliases)
         _check_limits(document, region.balancer, source.limits)
     _check_unique(document, ("addresses",), region.addresses, "address")
@@ -109,7 +109,7 @@ def _check_region(
             _check_network(document, ("internal", "networks"), network)
 
 
-def _config(
+def _build_config(
     cluster: ClusterFile,
     regions: Sequence[Source[RegionFile]],
     zones: dict[str, SharedBytes],
@@ -140,7 +140,7 @@ def _check_known(
             document.add_at((*path, index), f"there is no {kind} {name!r}", suggest(name, defined))
 
 
-def _split(listen: str) -> tuple[ipaddress.IPv4Address | ipaddress.IPv6Address, int]:
+def _split_listen(listen: str) -> tuple[ipaddress.IPv4Address | ipaddress.IPv6Address, int]:
     """Split a validated ``address:port``."""
     host, port = split_host_port(listen)
     return ipaddress.ip_address(host), port
@@ -149,8 +149,8 @@ def _split(listen: str) -> tuple[ipaddress.IPv4Address | ipaddress.IPv6Address, 
 def _overlap(listen: str, other: str) -> bool:
     if UNIX in {listen[: len(UNIX)], other[: len(UNIX)]}:
         return listen == other
-    address, port = _split(listen)
-    other_address, other_port = _split(other)
+    address, port = _split_listen(listen)
+    other_address, other_port = _split_listen(other)
     same_host = address == other_address or address.is_unspecified or other_address.is_unspecified
     return same_host and address.version == other_address.version and port == other_port
 
@@ -215,7 +215,7 @@ def _check_targets(document: Document, region: RegionFile, cluster: ClusterFile 
     if cluster is not None:
         edges = [cluster.edge, *(merged(cluster.edge, change) for change in cluster.edges.values())]
     doors = [
-        _split(listener.address)
+        _split_listen(listener.address)
         for edge in edges
         for listener in edge.frontdoor.listen
         if UNIX not in listener.address
@@ -244,7 +244,7 @@ def _check_targets(document: Document, region: RegionFile, cluster: ClusterFile 
             )
 
 
-def _aliases(cluster: ClusterFile | None, region: str) -> dict[str, str]:
+def _services_by_alias(cluster: ClusterFile | None, region: str) -> dict[str, str]:
     """Return the service of each alias, for the services in a region."""
     services = cluster.services if cluster is not None else {}
     return {
@@ -269,7 +269,7 @@ def _check_balancer(
         balancer: Its ``balancer`` section.
         pools: The names of all pools, including invalid ones.
         admins: The admin addresses of all nodes.
-        aliases: The result of `_aliases`.
+        aliases: The result of `_services_by_alias`.
     """
     prefix: KeyPath = ("balancer",)
     listens: list[tuple[KeyPath, str]] = [
@@ -277,7 +277,7 @@ def _check_balancer(
     ]
     _check_listens(document, [*listens, ((*prefix, "admin"), balancer.admin)])
     remote = [listen.address for listen in balancer.listen if not listen.address.startswith(UNIX)]
-    own = [(str(address), port) for address, port in map(_split, [*remote, balancer.admin])]
+    own = [(str(address), port) for address, port in map(_split_listen, [*remote, balancer.admin])]
     for name, pool in balancer.pools.items():
         path: KeyPath = (*prefix, "pools", name, "servers")
         _check_unique(document, path, [server.name for server in pool.servers], "server id")

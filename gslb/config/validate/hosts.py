@@ -45,6 +45,5 @@ def check_hosts(main: Source[ClusterFile], regions: Sequence[Source[RegionFile]]
 def serves(hosts: set[str], name: str | None) -> bool:
     """Return whether any of these hosts of routes, which may be wildcards, matches a name."""
     labels = (name or "").split(".")
-    return not hosts.isdisjoint(
-        {"*", name, *(f"*.{'.'.join(labels[at:])}" for at in range(1, len(labels)))}
-    )
+    wildcards = ("*." + ".".join(labels[start:]) for start in range(1, len(labels)))
+    return not hosts.isdisjoint({"*", name, *wildcards})

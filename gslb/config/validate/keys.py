@@ -24,7 +24,7 @@ from gslb.http.tls.contexts import set_ciphers
 from gslb.http.tls.material import CertificateInfo
 from gslb.model import KeyPair, Listener, ListenTls
 
-_MISSING = "its clients use HTTPS: add one with this name"
+_MISSING_CERTIFICATE_REMEDY = "its clients use HTTPS: add one with this name"
 
 
 def check_keys(
@@ -63,7 +63,11 @@ def check_keys(
         urls = [urlsplit(url) for url in (region.url, *served.values())]
         https_hosts = {
             **failover_names.get(source.region, {}),
-            **{url.hostname or "": _MISSING for url in urls if url.scheme == "https"},
+            **{
+                url.hostname or "": _MISSING_CERTIFICATE_REMEDY
+                for url in urls
+                if url.scheme == "https"
+            },
         }
         listen = region.balancer.listen
         _check_listeners(
@@ -154,8 +158,12 @@ def _check_listeners(
     )
     for host in dict.fromkeys([*https_hosts, *(() if serves_plain_http else hosts)]):
         if not {host, f"*.{host.partition('.')[2]}"} & names:  # RFC 6125 §6.4.3
-            where = (*path, secure[0][0], "tls", "certificates")
-            document.add_at(where, f"no certificate is for {host}", https_hosts.get(host, _MISSING))
+            certificates_path = (*path, secure[0][0], "tls", "certificates")
+            document.add_at(
+                certificates_path,
+                f"no certificate is for {host}",
+                https_hosts.get(host, _MISSING_CERTIFICATE_REMEDY),
+            )
 
 
 def _check_listener(

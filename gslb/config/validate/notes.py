@@ -53,22 +53,22 @@ def notes(config: Config) -> list[str]:
     plan = compile_plan(config, generation=1, region=None, geo=None)
     result = [
         *config.zone_notes,
-        *_locations(config),
-        *_countries(config),
-        *_lost_rankings(config),
-        *_challenges(config),
-        *_unencrypted_failover(config),
-        *_https_records(config),
-        *_unquoted_txt(config),
-        *_targets(config, plan),
-        *_public_names(config, plan),
-        *_untrusted_proxies(config),
-        *_missing_geo(config),
-        *_families(config, plan),
-        *_wildcard_urls(config),
+        *_note_distant_locations(config),
+        *_note_unknown_countries(config),
+        *_note_discarded_rankings(config),
+        *_note_acme_challenges(config),
+        *_note_unencrypted_failover(config),
+        *_note_https_records(config),
+        *_note_unquoted_txt(config),
+        *_note_missing_targets(config, plan),
+        *_note_public_names(config, plan),
+        *_note_untrusted_proxies(config),
+        *_note_missing_geo(config),
+        *_note_missing_families(config, plan),
+        *_note_wildcard_urls(config),
         *region_notes(config),
         *forwarding_notes(config),
-        *_shared_fences(plan),
+        *_note_shared_fences(plan),
     ]
     if config.state.redis and config.secrets.cluster and not config.node_keys:
         result.append(
@@ -93,7 +93,7 @@ def notes(config: Config) -> list[str]:
     return result
 
 
-def _locations(config: Config) -> Iterator[str]:
+def _note_distant_locations(config: Config) -> Iterator[str]:
     """Note regions far from their country (a missing minus sign?), which misleads ``nearest``."""
     for name, region in sorted(config.regions.items()):
         location = region.location
@@ -109,7 +109,7 @@ def _locations(config: Config) -> Iterator[str]:
             )
 
 
-def _countries(config: Config) -> Iterator[str]:
+def _note_unknown_countries(config: Config) -> Iterator[str]:
     """Note rules for country codes that don't exist, such as ``UK``: they match no client."""
     for name, service in config.services.items():
         codes = {
@@ -129,7 +129,7 @@ def _countries(config: Config) -> Iterator[str]:
                 yield f"{name}: no country has the code {code}{hint}, so its rule matches no client"
 
 
-def _missing_geo(config: Config) -> Iterator[str]:
+def _note_missing_geo(config: Config) -> Iterator[str]:
     """Note services whose policies need client locations, if there is no source for them."""
     if config.geo.database is not None or config.geo.corrections:
         return
@@ -146,7 +146,7 @@ def _missing_geo(config: Config) -> Iterator[str]:
         )
 
 
-def _families(config: Config, plan: Plan) -> Iterator[str]:
+def _note_missing_families(config: Config, plan: Plan) -> Iterator[str]:
     """Note services whose clients get a distant region if the near one lacks their IP version."""
     affected: dict[tuple[int, tuple[str, ...]], list[str]] = {}
     for name, service in plan.services.items():
@@ -164,7 +164,7 @@ def _families(config: Config, plan: Plan) -> Iterator[str]:
         )
 
 
-def _shared_fences(plan: Plan) -> Iterator[str]:
+def _note_shared_fences(plan: Plan) -> Iterator[str]:
     """Note fences that also restrict other services, because these share a URL in a region."""
     users: dict[str, list[Service]] = {}
     for service in plan.services.values():
@@ -187,7 +187,7 @@ def _shared_fences(plan: Plan) -> Iterator[str]:
                 )
 
 
-def _wildcard_urls(config: Config) -> Iterator[str]:
+def _note_wildcard_urls(config: Config) -> Iterator[str]:
     """Note wildcard services whose redirect URLs lose the name that the client requested."""
     if not has_front_door(config):
         return
@@ -205,12 +205,12 @@ def _wildcard_urls(config: Config) -> Iterator[str]:
             )
 
 
-def _lost_rankings(config: Config) -> Iterator[str]:
+def _note_discarded_rankings(config: Config) -> Iterator[str]:
     """Note policies whose ranking of the regions is discarded by a later policy."""
     for name, service in config.services.items():
         for chain in (service.steering, *service.by_location.rule().values()):
             for policy, later in itertools.combinations(chain, 2):
-                if isinstance(later, RANKING) and _ranks(policy):
+                if isinstance(later, RANKING) and _order_matters(policy):
                     yield (
                         f"{name}: {later.name} comes after {policy.name}, and puts the regions in "
                         f"another order. If the order of {policy.name} is meant, write it behind "
@@ -218,7 +218,7 @@ def _lost_rankings(config: Config) -> Iterator[str]:
                     )
 
 
-def _ranks(policy: Policy) -> bool:
+def _order_matters(policy: Policy) -> bool:
     """Return whether a policy's order of the regions may matter. ``geo`` yields only a set."""
     if not isinstance(policy, (Asn, Cidr)):
         return isinstance(policy, RANKING)
@@ -226,7 +226,7 @@ def _ranks(policy: Policy) -> bool:
     return policy.others == "last" or any(len(regions) > 1 for regions in rules.values())
 
 
-def _challenges(config: Config) -> Iterator[str]:
+def _note_acme_challenges(config: Config) -> Iterator[str]:
     """Note services whose ACME challenge no update key may set, in zones that have such keys."""
     names = (
         host.removeprefix("*.")
@@ -252,7 +252,7 @@ def _challenges(config: Config) -> Iterator[str]:
                 )
 
 
-def _unencrypted_failover(config: Config) -> Iterator[str]:
+def _note_unencrypted_failover(config: Config) -> Iterator[str]:
     """Note regions to which another region forwards HTTPS requests without TLS."""
     with_tls = {
         name
@@ -273,7 +273,7 @@ def _unencrypted_failover(config: Config) -> Iterator[str]:
         )
 
 
-def _https_records(config: Config) -> Iterator[str]:
+def _note_https_records(config: Config) -> Iterator[str]:
     """Note services with an HTTPS record, which makes browsers use TLS, and a plain region."""
     for name, service in config.services.items():
         image = config.zone_images.get(zone_of(name, config.zone_images) or "")
@@ -291,7 +291,7 @@ def _https_records(config: Config) -> Iterator[str]:
             )
 
 
-def _untrusted_proxies(config: Config) -> Iterator[str]:
+def _note_untrusted_proxies(config: Config) -> Iterator[str]:
     """Note regions behind a balancer that terminates TLS and isn't a trusted proxy."""
     for name, balancer in config.balancers.items():
         has_tls = any(listen.tls is not None for listen in balancer.listen)
@@ -307,7 +307,7 @@ def _untrusted_proxies(config: Config) -> Iterator[str]:
             )
 
 
-def _unquoted_txt(config: Config) -> Iterator[str]:
+def _note_unquoted_txt(config: Config) -> Iterator[str]:
     """Note unquoted TXT records: each word is a string, and SPF joins them without spaces."""
     for origin, zone in config.zones.items():
         for record in zone.records:
@@ -323,7 +323,7 @@ def _unquoted_txt(config: Config) -> Iterator[str]:
                 )
 
 
-def _targets(config: Config, plan: Plan) -> Iterator[str]:
+def _note_missing_targets(config: Config, plan: Plan) -> Iterator[str]:
     """Note routes, targets and records that refer to names without records."""
     zones = Zones(plan.zones.values(), plan.services.values())
     for region, balancer in config.balancers.items():
@@ -332,24 +332,24 @@ def _targets(config: Config, plan: Plan) -> Iterator[str]:
                 continue
             # Only if a service has a similar name, which suggests a typo.
             suggestion, has_similar, _ = suggest(host, plan.services).partition("?")
-            if has_similar and not _exists(wire_name(host), zones):
+            if has_similar and not _has_records(wire_name(host), zones):
                 yield (
                     f"{region}: there are no records for {host}, so its route gets no requests: "
                     f"{suggestion}?"
                 )
     for region, region_file in config.regions.items():
         for target in region_file.named_targets:
-            service = _service(wire_name(target), zones)
+            service = _service_answering(wire_name(target), zones)
             if service is not None:
                 yield (
                     f"{region}: its target {target} has no records, so the service {service.name} "
                     "answers for it"
                 )
     for origin in config.zone_images:
-        yield from _record_targets(config, origin, zones)
+        yield from _note_record_targets(config, origin, zones)
 
 
-def _record_targets(config: Config, origin: str, zones: Zones) -> Iterator[str]:
+def _note_record_targets(config: Config, origin: str, zones: Zones) -> Iterator[str]:
     """Note records whose target doesn't exist, or repeats the origin for lack of a trailing dot."""
     image = ZoneImage(config.zone_images[origin].data)
     wire_origin = wire_name(origin)
@@ -369,7 +369,7 @@ def _record_targets(config: Config, origin: str, zones: Zones) -> Iterator[str]:
                         f"{record}, since a name without its last dot is in the zone. Write "
                         f"{intended} with its last dot"
                     )
-                elif not _exists(target, zones) and not _is_updatable(config, name.lower()):
+                elif not _has_records(target, zones) and not _is_updatable(config, name.lower()):
                     yield f"{record}, which has no records"
 
 
@@ -380,13 +380,13 @@ def _is_updatable(config: Config, name: str) -> bool:
     )
 
 
-def _service(name: bytes, zones: Zones) -> Service | None:
+def _service_answering(name: bytes, zones: Zones) -> Service | None:
     zone = zones.find(name)
     node = zone.node(name) if zone is not None and zone.cut(name) is None else None
     return node.service if node is not None else None
 
 
-def _exists(name: bytes, zones: Zones) -> bool:
+def _has_records(name: bytes, zones: Zones) -> bool:
     """Return whether a name has records. Names outside our zones are assumed to."""
     zone = zones.find(name)
     if zone is None or zone.cut(name) is not None:
@@ -395,7 +395,7 @@ def _exists(name: bytes, zones: Zones) -> bool:
     return node is not None and bool(node.rrsets or node.service)
 
 
-def _public_names(config: Config, plan: Plan) -> Iterator[str]:
+def _note_public_names(config: Config, plan: Plan) -> Iterator[str]:
     """Note aliases in our zones without a record, and CNAMEs to services that lack the alias."""
     zones = Zones(plan.zones.values(), ())
     for alias, service in plan.aliases.items():

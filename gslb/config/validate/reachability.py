@@ -11,6 +11,7 @@ from __future__ import annotations
 import ipaddress
 import ssl
 from collections.abc import Sequence
+from typing import NamedTuple
 from urllib.parse import urlsplit
 
 from gslb.balancer.own_address import is_loopback
@@ -29,10 +30,16 @@ from gslb.http.tls.contexts import SniTable, verification_error
 from gslb.model import UNIX, Listener, ListenTls, Service, host_of
 from gslb.model.units import host_port
 
-Conflict = tuple[str, str]  # a problem with a listener, and its remedy
-
 _BEHIND_A_PROXY = "If a proxy is in front of this listener, add it to trusted_proxies"
-_WRONG_DATE = frozenset({9, 10})  # OpenSSL's X509_V_ERR_…; keys.py reports these
+# OpenSSL's X509_V_ERR_CERT_NOT_YET_VALID and X509_V_ERR_CERT_HAS_EXPIRED. keys.py reports these.
+_WRONG_DATE = frozenset({9, 10})
+
+
+class Conflict(NamedTuple):
+    """A reason why a listener can't serve a URL, and what the operator can do about it."""
+
+    message: str
+    remedy: str
 
 
 def check_reachability(
@@ -48,7 +55,7 @@ def check_reachability(
         has_keys = keys.files and keys.node in {None, region.region}
         if conflict := _url_conflict(region, region.url, cluster.probe.ca, has_keys=has_keys):
             source.document.add_at(
-                ("url",), f"edges would see this region down: {conflict[0]}", conflict[1]
+                ("url",), f"edges would see this region down: {conflict.message}", conflict.remedy
             )
         for name, service in cluster.services.items():
             if region.region in service.regions:
@@ -79,8 +86,8 @@ def _with_listener(listener: Listener, url: str, conflict: Conflict | None) -> C
     """Complete the message of a conflict with the URL and the listener."""
     if conflict is None:
         return None
-    message, remedy = conflict
-    return f"{url} leads to the listener {listener.address}, {message}", remedy
+    message = f"{url} leads to the listener {listener.address}, {conflict.message}"
+    return Conflict(message, conflict.remedy)
 
 
 def _listener_at(region: RegionFile, url: str) -> Listener | None:
@@ -119,7 +126,7 @@ def _is_address(host: str) -> bool:
 def _protocol_conflict(listener: Listener, url: str) -> Conflict | None:
     """Return why this listener can't serve the clients of this URL."""
     if listener.proxy_networks:
-        return (
+        return Conflict(
             "which expects a PROXY header",
             "write the URL of the proxy in front of it, or of another listener",
         )
@@ -127,30 +134,32 @@ def _protocol_conflict(listener: Listener, url: str) -> Conflict | None:
         return None  # the servers speak the protocol
     # Clients would end up at a host and port for which no route or certificate is checked.
     if listener.redirect:
-        return (
+        return Conflict(
             "which redirects to HTTPS",
             "write https://, with the port of the listener that has tls",
         )
     if url.startswith("https:") and listener.tls is None:
-        return (
+        return Conflict(
             "which has no tls",
             f"write http://, or the port of a listener with tls. {_BEHIND_A_PROXY}",
         )
     if url.startswith("http:") and listener.tls is not None:
-        return "which has tls", "write https://, or the port of a listener without tls"
+        return Conflict("which has tls", "write https://, or the port of a listener without tls")
     return None
 
 
 def _node_conflict(listener: Listener) -> Conflict | None:
     """Return why a listener that clients can use doesn't serve probes and forwarded requests."""
     if listener.pool:
-        return "which forwards TCP connections to servers", "write the port of a listener for HTTP"
+        return Conflict(
+            "which forwards TCP connections to servers", "write the port of a listener for HTTP"
+        )
     if listener.tls is not None and listener.tls.client_ca:
         remedy = (
             "nodes have none: give the region's url a listener without client_ca. Send clients to "
             "this one by the `urls` of their service, with frontdoor: {mode: redirect}"
         )
-        return "which requires a client certificate", remedy
+        return Conflict("which requires a client certificate", remedy)
     return None
 
 
@@ -171,7 +180,7 @@ def _certificate_conflict(
             (material.facts.names, material) for material in map(read_pair, pairs)
         ).own(name)
         if presented is None:
-            return (
+            return Conflict(
                 f"whose certificate is not for {name}",
                 "add this name to it; for an address, the first one counts",
             )
@@ -183,7 +192,7 @@ def _certificate_conflict(
     if error is None or error.verify_code in _WRONG_DATE:
         return None
     remedy = "add its CA to probe.ca in gslb.yaml, and put intermediate certificates into its file"
-    return f"whose certificate nodes can't verify ({error.verify_message})", remedy
+    return Conflict(f"whose certificate nodes can't verify ({error.verify_message})", remedy)
 
 
 # Services
@@ -203,14 +212,16 @@ def _check_service(
         ):
             document.add_at(
                 (*path, "urls", region.region),
-                f"the front door can't use it: {conflict[0]}",
-                conflict[1],
+                f"the front door can't use it: {conflict.message}",
+                conflict.remedy,
             )
     if service.check is not None and (
         conflict := _check_conflict(cluster, name, region, has_keys=has_keys)
     ):
         document.add_at(
-            (*path, "check"), f"it would always fail in {region.region}: {conflict[0]}", conflict[1]
+            (*path, "check"),
+            f"it would always fail in {region.region}: {conflict.message}",
+            conflict.remedy,
         )
 
 
@@ -247,12 +258,15 @@ def _check_conflict(
     is_handshake = isinstance(rule.check.request(), Handshake)
     conflict = None
     if is_handshake and listener.tls is None:
-        conflict = "which has no tls", "give the check a `url` with https, or choose the type http"
+        conflict = Conflict(
+            "which has no tls", "give the check a `url` with https, or choose the type http"
+        )
     elif rule.check.name == "grpc" and not listener.http2:
-        conflict = "which has no HTTP/2", "write http2: true there"
+        conflict = Conflict("which has no HTTP/2", "write http2: true there")
     elif not is_handshake and (own_url or rule.url):  # otherwise the region's URL is reported
         conflict = _protocol_conflict(listener, url) or _node_conflict(listener)
-        conflict = conflict and (conflict[0], "give the check the `url` of another listener")
+        if conflict is not None:
+            conflict = Conflict(conflict.message, "give the check the `url` of another listener")
     if (
         conflict is None
         and listener.tls is not None

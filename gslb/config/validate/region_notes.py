@@ -28,20 +28,20 @@ PRIVATE = tuple(
 
 def region_notes(config: Config) -> Iterator[str]:
     """Yield all notes about regions and their balancers."""
-    yield from _addresses(config)
-    yield from _times(config)
+    yield from _note_addresses(config)
+    yield from _note_timings(config)
     for name, balancer in config.balancers.items():
         notes = (
-            *_listeners(config, name),
-            *_servers(balancer),
-            *_redirects(balancer),
-            *_paths(config, name),
+            *_note_listeners(config, name),
+            *_note_servers(balancer),
+            *_note_redirects(balancer),
+            *_note_paths(config, name),
         )
         yield from (f"{name}: {note}" for note in notes)
-    yield from _sessions(config)
+    yield from _note_sessions(config)
 
 
-def _addresses(config: Config) -> Iterator[str]:
+def _note_addresses(config: Config) -> Iterator[str]:
     """Note addresses that several regions share, or that no health check covers."""
     regions_at: dict[str, list[str]] = {}
     for name, region in config.regions.items():
@@ -99,7 +99,7 @@ def _is_unlisted_address(host: str, region: RegionFile) -> bool:
     )
 
 
-def _times(config: Config) -> Iterator[str]:
+def _note_timings(config: Config) -> Iterator[str]:
     """Note timings with which the loss of a region affects clients for minutes."""
     probe = config.probe
     detection_s = (
@@ -122,7 +122,7 @@ def _times(config: Config) -> Iterator[str]:
             )
 
 
-def _listeners(config: Config, name: str) -> Iterator[str]:
+def _note_listeners(config: Config, name: str) -> Iterator[str]:
     """Note addresses without a listener or a proxy in front, and very short timeouts."""
     balancer = config.balancers[name]
     region = config.regions[name]
@@ -150,7 +150,7 @@ def _listeners(config: Config, name: str) -> Iterator[str]:
             yield f"timeouts.{key} ends requests after {after_s * 1000:g} ms"
 
 
-def _servers(balancer: BalancerSection) -> Iterator[str]:
+def _note_servers(balancer: BalancerSection) -> Iterator[str]:
     """Note pools without a usable server, duplicate servers, and slow health checks."""
     for name, pool in balancer.pools.items():
         if (
@@ -176,7 +176,7 @@ def _servers(balancer: BalancerSection) -> Iterator[str]:
             yield f"the pool {name} would detect a server failure after {detection_s:,.0f} s"
 
 
-def _redirects(balancer: BalancerSection) -> Iterator[str]:
+def _note_redirects(balancer: BalancerSection) -> Iterator[str]:
     """Note redirects to HTTPS that lead nowhere, or loop."""
     listeners = [listener for listener in balancer.listen if not listener.pool]
     if all(listener.redirect == "https" for listener in listeners):
@@ -195,7 +195,7 @@ def _redirects(balancer: BalancerSection) -> Iterator[str]:
             )
 
 
-def _paths(config: Config, region: str) -> Iterator[str]:
+def _note_paths(config: Config, region: str) -> Iterator[str]:
     """Note unreachable routes, and services with only exact paths, where ``/`` should be ``/*``."""
     taken: set[str] = set()
     for route in config.balancers[region].routes:
@@ -208,7 +208,7 @@ def _paths(config: Config, region: str) -> Iterator[str]:
         if takes_all(route):
             taken.add(host)
     for name, service in config.services.items():
-        paths = {route.match.path for route in _routes(config.balancers[region], name)}
+        paths = {route.match.path for route in _routes_serving(config.balancers[region], name)}
         exact = {path for path in paths if isinstance(path, str) and "*" not in path}
         directories = sorted(path for path in exact if path.endswith("/"))
         if region in service.regions and directories and paths == exact:
@@ -219,11 +219,11 @@ def _paths(config: Config, region: str) -> Iterator[str]:
             )
 
 
-def _routes(balancer: BalancerSection, service: str) -> list[RouteSection]:
+def _routes_serving(balancer: BalancerSection, service: str) -> list[RouteSection]:
     return [route for route in balancer.routes if serves({route.match.host or "*"}, service)]
 
 
-def _sessions(config: Config) -> Iterator[str]:
+def _note_sessions(config: Config) -> Iterator[str]:
     """Note sticky sessions that browsers reject, or that end when a client changes regions."""
     for name, balancer in config.balancers.items():
         plain = not balancer.trusted_proxies and all(
@@ -246,7 +246,7 @@ def _sessions(config: Config) -> Iterator[str]:
     unsigned = []
     for name, service in config.services.items():
         pools = {
-            region: _sticky(config.balancers[region], name)
+            region: _sticky_pools(config.balancers[region], name)
             for region in service.regions
             if region in config.balancers
         }
@@ -267,9 +267,9 @@ def _sessions(config: Config) -> Iterator[str]:
         )
 
 
-def _sticky(balancer: BalancerSection, service: str) -> dict[str, PoolSection]:
+def _sticky_pools(balancer: BalancerSection, service: str) -> dict[str, PoolSection]:
     """Return the pools with sticky sessions that serve a service."""
-    routes = _routes(balancer, service)
+    routes = _routes_serving(balancer, service)
     named = {name for route in routes for name in (route.pool, *(route.pools or ()))}
     return {
         name: pool

@@ -25,7 +25,7 @@ from gslb.steering.restrictions import fences, follows_leader, is_restricted
 def check_restrictions(document: Document, config: Config) -> None:
     """Check each service on its own. ``config`` may have other errors."""
     for name, service in config.services.items():
-        path = _path(document, name)
+        path = _service_path(document, name)
         for kind in type(service.by_location).model_fields:
             for code, chain in getattr(service.by_location, kind).items():
                 if is_restricted(chain):
@@ -157,7 +157,7 @@ def check_secondaries(document: Document, config: Config) -> None:
     if not all(image.data for image in config.zone_images.values()):
         return  # the caller reads no zones
     plan = compile_plan(config, generation=0, region=None, geo=None)
-    for origin, name, service in _transferred(plan):
+    for origin, name, service in _transferred_services(plan):
         for user in sorted(restricted.intersection(service.users or (service.name,))):
             answered = f"the secondaries of {origin} would answer {name}"
             message = (
@@ -172,14 +172,14 @@ def check_secondaries(document: Document, config: Config) -> None:
                 remedy = (
                     "move this name to a zone without secondaries, and point to it with a CNAME"
                 )
-                document.add_at((*_path(document, user), "steering"), message, remedy)
+                document.add_at((*_service_path(document, user), "steering"), message, remedy)
             else:
                 remedy = "write a CNAME instead, or remove the secondaries of this zone"
                 message += f"; its ALIAS leads to {service.name}"
                 document.add_at(_alias_path(document, config, origin, name), message, remedy)
 
 
-def _transferred(plan: Plan) -> Iterator[tuple[str, str, Service]]:
+def _transferred_services(plan: Plan) -> Iterator[tuple[str, str, Service]]:
     """Yield zone, name and service for each steered name or ALIAS in a zone with secondaries."""
     for name, service in plan.services.items():
         origin = zone_of(name, plan.zones)
@@ -195,7 +195,7 @@ def _transferred(plan: Plan) -> Iterator[tuple[str, str, Service]]:
                 yield origin, decode_name(owner).removesuffix("."), steered[0]
 
 
-def _path(document: Document, service: str) -> KeyPath:
+def _service_path(document: Document, service: str) -> KeyPath:
     return "services", key_as_written(document, "services", service)
 
 

@@ -50,7 +50,7 @@ def check_routes(
             document.add_at(
                 (*_ROUTES, index, "mirror", "pool"), message, "mirror to a pool without http2"
             )
-    for index, covering in _unreachable(document, balancer, aliases):
+    for index, covering in _find_unreachable(document, balancer, aliases):
         line = document.line(*_ROUTES, covering)
         message = f"this route is unreachable: the one on line {line} takes them all"
         document.add_at((*_ROUTES, index), message, "put it before that one, or remove it")
@@ -68,7 +68,7 @@ def _pools_named(route: RouteSection) -> Iterator[tuple[KeyPath, str]]:
 # Routes that are never reached
 
 
-def _unreachable(
+def _find_unreachable(
     document: Document, balancer: BalancerSection, aliases: Mapping[str, str]
 ) -> Iterator[tuple[int, int]]:
     """Yield the index of each route that an earlier one shadows, and that of the first such route.
@@ -78,7 +78,7 @@ def _unreachable(
     expressions aren't compared with each other.
     """
     routes = balancer.routes
-    patterns = _Patterns(document, routes)
+    patterns = _PathPatterns(document, routes)
     earlier: dict[tuple[str, str], list[int]] = {}
     for index, route in enumerate(routes):
         match = route.match
@@ -105,7 +105,7 @@ def _unreachable(
             earlier.setdefault((match.host or "", _path_key(match)), []).append(index)
 
 
-class _Patterns:
+class _PathPatterns:
     """All globs and regular expressions of a file, to match an exact path in one pass."""
 
     def __init__(self, document: Document, routes: Iterable[RouteSection]) -> None:
@@ -143,7 +143,7 @@ def _path_key(match: MatchSection) -> str:
 def _covering_hosts(host: str, aliases: Mapping[str, str]) -> set[str]:
     """Return the route hosts that include this host: any, itself, wildcards, and its service."""
     labels = host.removeprefix("*.").split(".")
-    hosts = {"", host, *(f"*.{'.'.join(labels[at:])}" for at in range(1, len(labels)))}
+    hosts = {"", host, *(f"*.{'.'.join(labels[start:])}" for start in range(1, len(labels)))}
     return hosts.union(*(_covering_hosts(aliases[alias], {}) for alias in hosts & aliases.keys()))
 
 

@@ -46,7 +46,7 @@ def check_urls(main: Source[ClusterFile], regions: Sequence[Source[RegionFile]])
                 hosts.setdefault(url, []).extend((name, *service.aliases))
         _check_cookies(source.document, source.model.balancer, hosts)
         for url, names in users.items():
-            for name, route_index in _captured(routes, names):
+            for name, route_index in _find_captured_services(routes, names):
                 if name in reported:
                     continue
                 reported.add(name)
@@ -59,11 +59,16 @@ def check_urls(main: Source[ClusterFile], regions: Sequence[Source[RegionFile]])
                 )
                 path: KeyPath = ("services", key_as_written(main.document, "services", name))
                 main.document.add(
-                    main.document.line(*path), message, _remedy(name, cluster, regions), path
+                    main.document.line(*path),
+                    message,
+                    _suggest_own_urls(name, cluster, regions),
+                    path,
                 )
 
 
-def _remedy(name: str, cluster: ClusterFile, regions: Sequence[Source[RegionFile]]) -> str:
+def _suggest_own_urls(
+    name: str, cluster: ClusterFile, regions: Sequence[Source[RegionFile]]
+) -> str:
     """Suggest separate URLs for a service, with the schemes and ports of its regions."""
     urls = []
     for source in regions:
@@ -150,7 +155,9 @@ def _check_cookies(
                 break
 
 
-def _captured(routes: Sequence[RouteSection], names: Sequence[str]) -> Iterator[tuple[str, int]]:
+def _find_captured_services(
+    routes: Sequence[RouteSection], names: Sequence[str]
+) -> Iterator[tuple[str, int]]:
     """Yield each service whose own route is never reached, and the route that captures it.
 
     Routes with a path or another condition can tell clients apart, so only routes after one
@@ -169,8 +176,10 @@ def _captured(routes: Sequence[RouteSection], names: Sequence[str]) -> Iterator[
     for name in names:
         if not _serves(first, name):
             later = [route for route in routes[index + 1 :] if _serves(route, name)]
-            last = next((at for at, route in enumerate(later) if takes_all(route)), len(later))
-            if any(_target(route) != _target(first) for route in later[: last + 1]):
+            last = next(
+                (position for position, route in enumerate(later) if takes_all(route)), len(later)
+            )
+            if any(_destination(route) != _destination(first) for route in later[: last + 1]):
                 yield name, index
 
 
@@ -188,5 +197,5 @@ def takes_all(route: RouteSection) -> bool:
     )
 
 
-def _target(route: RouteSection) -> tuple[object, ...]:
+def _destination(route: RouteSection) -> tuple[object, ...]:
     return route.pool, route.pools, route.redirect, route.respond

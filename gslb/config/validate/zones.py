@@ -172,8 +172,8 @@ class ZoneCheck:
     def image(self, cache: ZoneCache | None) -> SharedBytes:
         """Return the zone's image. If the zone has errors, report them and return an empty one."""
         self._check_nameservers()
-        files = self._files(self._zone.file) if self._zone.file is not None else None
-        key = self._digest(files)
+        files = self._open_files(self._zone.file) if self._zone.file is not None else None
+        key = self._source_digest(files)
         cached = cache.get(key) if cache is not None else None
         if cached is not None:
             return cached
@@ -194,7 +194,7 @@ class ZoneCheck:
                 return image
         return SharedBytes(b"")
 
-    def _digest(self, files: ZoneFiles | None) -> str:
+    def _source_digest(self, files: ZoneFiles | None) -> str:
         """Return a digest of everything that the image depends on, including gslb's version."""
         records = [inline(section, self._origin, self._zone) for section in self._zone.records]
         sources = (
@@ -253,7 +253,7 @@ class ZoneCheck:
                     (*path, "data"), str(error), f"write it as in a zone file{example}"
                 )
 
-    def _files(self, name: str) -> ZoneFiles | None:
+    def _open_files(self, name: str) -> ZoneFiles | None:
         """Open the zone's files. If the master file is unreadable, report it and return None."""
         files = ZoneFiles(self._texts, Path(name))
         try:

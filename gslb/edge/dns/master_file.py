@@ -31,15 +31,8 @@ _WORDS_CACHED = 4096
 
 _NEEDS_TOKENIZER = re.compile(r"""["();\\$\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\xff]""").search
 _INDENTS = frozenset(" \t\xc2")  # a no-break space has two bytes
-_CONTINUATION_STARTS = (
-    "",
-    " ",
-    "\t",
-    ")",
-    ";",
-    "\r",
-    "\n",
-)  # what a line inside parentheses begins with
+# A line that continues an entry inside parentheses begins with one of these.
+_CONTINUATION_STARTS = ("", " ", "\t", ")", ";", "\r", "\n")
 _UNCLOSED_MESSAGE = "unmatched '('"
 _BOM = b"\xef\xbb\xbf"
 _TTL = re.compile(r"(?:\d++[smhdw]?)+", re.IGNORECASE | re.ASCII)

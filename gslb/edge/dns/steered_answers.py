@@ -316,10 +316,8 @@ class SteeredAnswers:
             return None
         service, family, _ = response.steered
         if service.is_wildcard and not response.answer:
-            name, response = (
-                _WILDCARD_NAME,
-                replace(response, steered=(service, family, _WILDCARD_NAME)),
-            )
+            name = _WILDCARD_NAME
+            response = replace(response, steered=(service, family, name))
         cname_chain = b"".join(wire for _, _, wire in pieces(response, name))
         # These determine every byte after the question.
         key = service.name, family, len(name), cname_chain, dnssec

@@ -69,14 +69,14 @@ class GrpcCheck:
             raise ValueError(f"authority {self.authority!r} is not a host name")
 
     def request(self) -> ProbeAction:
-        return Exchange(_call(self).data_to_send(), alpn="h2")
+        return Exchange(_start_call(self).data_to_send(), alpn="h2")
 
     def is_complete(self, data: bytes) -> bool:
         """Whether the answer is complete, or invalid."""
-        return _end(data) is not None
+        return _find_answer_end(data) is not None
 
     def evaluate(self, reply: ProbeReply) -> Result:
-        answer = _read(self, reply.body[: _end(reply.body)])
+        answer = _parse_answer(self, reply.body[: _find_answer_end(reply.body)])
         if answer.reason or not answer.done:
             return Result(False, answer.reason or "the connection ended before the answer did")
         if answer.headers.get(":status") != "200":
@@ -90,11 +90,11 @@ class GrpcCheck:
             else:
                 name = "that is not a number"
             return Result(False, f"gRPC status {name}")
-        status = _serving(answer.body)
+        status = _serving_status(answer.body)
         return Result(status == "SERVING", f"it is {status}")
 
 
-def _call(check: GrpcCheck) -> H2Connection:
+def _start_call(check: GrpcCheck) -> H2Connection:
     """Return an HTTP/2 connection on which the call has been started."""
     from h2.config import H2Configuration  # noqa: PLC0415 - takes 20 ms, and is seldom needed
     from h2.connection import H2Connection  # noqa: PLC0415 - as above
@@ -114,17 +114,17 @@ def _call(check: GrpcCheck) -> H2Connection:
         ],
     )
     name = check.service.encode()
-    message = b"\x0a" + _varint(len(name)) + name if name else b""
+    message = b"\x0a" + _encode_varint(len(name)) + name if name else b""
     connection.send_data(1, b"\0" + struct.pack("!I", len(message)) + message, end_stream=True)
     return connection
 
 
-def _varint(number: int) -> bytes:
+def _encode_varint(number: int) -> bytes:
     """Encode a Protocol Buffers varint of at most two bytes."""
     return bytes((number,)) if number < 128 else bytes((number & 127 | 128, number >> 7))
 
 
-def _end(data: bytes) -> int | None:
+def _find_answer_end(data: bytes) -> int | None:
     """Return the offset at which the answer ends or fails, or None while it is incomplete.
 
     This is called whenever bytes arrive, so it reads only the frame headers (RFC 9113 §4.1).
@@ -153,11 +153,11 @@ def _end(data: bytes) -> int | None:
     return offset
 
 
-def _read(check: GrpcCheck, data: bytes) -> _Answer:
-    from h2 import events  # noqa: PLC0415 - see _call
-    from h2.exceptions import ProtocolError  # noqa: PLC0415 - see _call
+def _parse_answer(check: GrpcCheck, data: bytes) -> _Answer:
+    from h2 import events  # noqa: PLC0415 - see _start_call
+    from h2.exceptions import ProtocolError  # noqa: PLC0415 - see _start_call
 
-    connection = _call(check)
+    connection = _start_call(check)
     headers: dict[str, str] = {}
     body = b""
     try:
@@ -181,7 +181,7 @@ def _read(check: GrpcCheck, data: bytes) -> _Answer:
     return _Answer(done, headers, body)
 
 
-def _serving(body: bytes) -> str:
+def _serving_status(body: bytes) -> str:
     """Return the status in a HealthCheckResponse: field 1, a varint that defaults to 0."""
     message = body[5:]
     if body[:1] != b"\0" or len(message) != int.from_bytes(body[1:5], "big"):

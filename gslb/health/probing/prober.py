@@ -45,17 +45,22 @@ log = logging.getLogger("gslb.control")
 
 
 class Prober:
-    """Sends probes over HTTP, TCP and TLS, and runs commands."""
+    """Sends single probes over HTTP, TCP, UDP or TLS, runs commands, and evaluates the results.
+
+    The target's check decides what is sent, and whether the reply is good. This class adds the
+    timeout and the TLS context, and turns every error into a failed result with a readable reason.
+    `ProbeRunner` decides when probes are sent.
+    """
 
     def __init__(self) -> None:
         self._commands = CommandRunner()
         self.keys = TlsSecrets()
-        self._context = lru_cache(CONTEXTS_MAX)(self._make_context)  # equal probes share it
+        self._cached_context = lru_cache(CONTEXTS_MAX)(self._make_context)  # equal probes share it
 
     def certify(self, keys: TlsSecrets) -> None:
         """Use these certificates and CAs from now on."""
         self.keys = keys
-        self._context.cache_clear()
+        self._cached_context.cache_clear()
 
     def _make_context(self, tls: ServerTls, alpn: str, token: str) -> ssl.SSLContext:
         context = client_contexts([tls], {}, self.keys, log.error, alpn)[tls]
@@ -88,7 +93,7 @@ class Prober:
         request = target.check.request()
         try:
             async with _time_limit(target.timeout_s):
-                reply = await self._reply(target, request, self._context_for(target, request))
+                reply = await self._send(target, request, self._context_for(target, request))
         except TimeoutError:
             reason = f"no answer within {target.timeout_s:g} s"
             if target.notes.has_gap:
@@ -102,7 +107,7 @@ class Prober:
             return Result(False, f"a malformed reply: {error}"), None
         except OSError as error:
             failure = "can't be run" if isinstance(request, Command) else "no connection"
-            return Result(False, f"{failure}: {_reason(error)}"), None
+            return Result(False, f"{failure}: {_describe_os_error(error)}"), None
         except ValueError as error:  # an invalid URL that the validation has missed
             return Result(False, f"the probe can't be sent: {type(error).__name__}"), None
         return target.check.evaluate(reply), reply
@@ -113,11 +118,11 @@ class Prober:
             return None
         # All server names share one context.
         tls = replace(target.tls or ServerTls(), server_name="")
-        return self._context(
+        return self._cached_context(
             tls, action.alpn if isinstance(action, Exchange) else HTTP, target.token
         )
 
-    async def _reply(
+    async def _send(
         self, target: ProbeTarget, action: ProbeAction, context: ssl.SSLContext | None
     ) -> ProbeReply:
         if isinstance(action, ProbeRequest):
@@ -162,7 +167,7 @@ _LOCAL_RESOURCES = {
 }
 
 
-def _reason(error: OSError) -> str:
+def _describe_os_error(error: OSError) -> str:
     """Return the message for an error, such as `Connection refused`. Some blame this host."""
     if error.errno in _LOCAL_RESOURCES:
         return f"the probing host has no {_LOCAL_RESOURCES[error.errno]} left"

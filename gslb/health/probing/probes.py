@@ -39,8 +39,8 @@ COMMANDS_MAX = 16  # concurrently; the wait for a slot counts towards the timeou
 INTERIM_MAX = 10  # 1xx responses before the final one
 _READ_BYTES = 65_536
 # Offsets in Linux's struct tcp_info, and its size.
-_BYTES_RECEIVED = 128
-_OUT_OF_ORDER = 224
+_BYTES_RECEIVED_OFFSET = 128
+_OUT_OF_ORDER_OFFSET = 224
 _TCP_INFO_BYTES = 228
 _Certificate = tuple[float | None, str]  # see `peer_certificate`
 
@@ -127,7 +127,7 @@ async def send_request(
         HttpError: The response is malformed.
     """
     parts = urlsplit(target.url)
-    reader, writer = await _open(target, context)
+    reader, writer = await _open_connection(target, context)
     try:
         fields = {
             "Host": parts.netloc,
@@ -147,7 +147,7 @@ async def send_request(
         writer.transport.abort()
 
 
-async def _open(
+async def _open_connection(
     target: ProbeTarget, context: ssl.SSLContext | None
 ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
     """Connect in the same way as requests do: with a PROXY header and TLS, if configured.
@@ -159,7 +159,7 @@ async def _open(
     default_port = 80 if context is None and parts.scheme == "http" else 443
     port = parts.port or default_port
     if target.addresses:
-        reader, writer = await _connect(target, port)
+        reader, writer = await _connect_to_any_address(target, port)
     else:
         reader, writer = await asyncio.open_connection(host, port)
     try:
@@ -184,12 +184,12 @@ def _has_gap(transport: asyncio.BaseTransport) -> bool:
         return False
     if len(tcp_info) < _TCP_INFO_BYTES:  # Linux before 5.4
         return False
-    (received,) = struct.unpack_from("Q", tcp_info, _BYTES_RECEIVED)
-    (out_of_order,) = struct.unpack_from("I", tcp_info, _OUT_OF_ORDER)
+    (received,) = struct.unpack_from("Q", tcp_info, _BYTES_RECEIVED_OFFSET)
+    (out_of_order,) = struct.unpack_from("I", tcp_info, _OUT_OF_ORDER_OFFSET)
     return not received and out_of_order > 0
 
 
-async def _connect(
+async def _connect_to_any_address(
     target: ProbeTarget, port: int
 ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
     """Connect to the first of the target's addresses that accepts. Raises OSError."""
@@ -208,7 +208,7 @@ async def exchange(
     """Send bytes, and read the reply. Raises OSError."""
     if action.udp:
         return await _exchange_datagram(target, action.send)
-    reader, writer = await _open(target, context)
+    reader, writer = await _open_connection(target, context)
     is_complete = target.check.is_complete  # type: ignore[attr-defined]  # see Check.request
     try:
         certificate = peer_certificate(writer.transport)
@@ -236,7 +236,7 @@ async def _exchange_datagram(target: ProbeTarget, request: bytes) -> ProbeReply:
 async def handshake(target: ProbeTarget, action: Handshake, context: ssl.SSLContext) -> ProbeReply:
     """Perform a TLS handshake with the first address. Raises OSError."""
     name = action.server_name or target.server_name
-    _, writer = await _open(
+    _, writer = await _open_connection(
         replace(target, server_name=name, addresses=target.addresses[:1]), context
     )
     try:
@@ -247,7 +247,7 @@ async def handshake(target: ProbeTarget, action: Handshake, context: ssl.SSLCont
 
 async def connect(target: ProbeTarget) -> ProbeReply:
     """Connect to the first address, without TLS. Raises OSError."""
-    _, writer = await _open(replace(target, addresses=target.addresses[:1]), None)
+    _, writer = await _open_connection(replace(target, addresses=target.addresses[:1]), None)
     writer.transport.abort()
     return ProbeReply()
 

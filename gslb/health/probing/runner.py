@@ -16,6 +16,7 @@ import random
 from collections.abc import Awaitable, Callable, Collection, Hashable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from functools import partial
+from typing import NamedTuple
 
 from gslb.common.tasks import Contained, keep_running
 from gslb.health.check import Check
@@ -30,35 +31,62 @@ LATE_FACTOR = 2.0  # a probe is late if it takes this many times as long as the 
 START_SPREAD_S = 0.001  # time between the first probes of new targets
 
 
+class _Outcome(NamedTuple):
+    """The result of a probe, as the arguments of OnResult that follow the key."""
+
+    ok: bool
+    reason: str
+    took_s: float
+    excerpt: bytes | None
+    ended_at: float
+
+
 @dataclass(slots=True)
 class _ProbeGroup:
-    """Targets that differ only in their intervals: one probe serves them all."""
+    """Targets that differ only in their intervals, so that one probe serves them all.
+
+    Attributes:
+        target: The probe to send.
+        members: The targets that get its results, by key.
+        task: The task that sends the probes, or None until it is started.
+        certificate_expires_at: When the certificate in the last reply expires.
+        certificate: The label of that certificate.
+        last_duration_s: How long the last probe took, or None if it failed.
+        last_outcome: The result of the last probe, which new members get at once.
+        due_event: Is set when the next probe is due.
+        first_address: The index of the address that the last probe tried first.
+    """
 
     target: ProbeTarget
     members: dict[Hashable, ProbeTarget] = field(default_factory=dict)
     task: asyncio.Task[None] | None = None
-    certificate_ends: float | None = None  # when the last certificate expires
-    certificate: str = ""  # its label
-    usual_s: float | None = None  # how long the last probe took; None if it failed
-    last: tuple[bool, str, float, bytes | None, float] | None = None  # its result, as for OnResult
-    pause: asyncio.Event = field(default_factory=asyncio.Event)  # set: the next probe is due
-    # Each probe starts with the next address, so one that drops packets doesn't hide the others.
-    turn: int = -1
+    certificate_expires_at: float | None = None
+    certificate: str = ""
+    last_duration_s: float | None = None
+    last_outcome: _Outcome | None = None
+    due_event: asyncio.Event = field(default_factory=asyncio.Event)
+    first_address: int = -1
 
     def next_target(self) -> ProbeTarget:
+        """Return the target for the next probe.
+
+        Each probe starts with the next address, so one that drops packets doesn't hide the others.
+        """
         addresses = self.target.addresses
         if len(addresses) < 2:
             return self.target
-        self.turn = (self.turn + 1) % len(addresses)
-        return replace(self.target, addresses=addresses[self.turn :] + addresses[: self.turn])
+        self.first_address = (self.first_address + 1) % len(addresses)
+        rotated = addresses[self.first_address :] + addresses[: self.first_address]
+        return replace(self.target, addresses=rotated)
 
     def late_after_s(self) -> float | None:
         """Return after how long the next probe starts without waiting for this one, if ever."""
-        if self.usual_s is None or not self.target.overlapping:
+        if self.last_duration_s is None or not self.target.overlapping:
             return None
-        return max(self.target.fast_interval_s, LATE_FACTOR * self.usual_s)
+        return max(self.target.fast_interval_s, LATE_FACTOR * self.last_duration_s)
 
 
+# The fields of a ProbeTarget that must be equal for targets to share a probe; see `set_targets`.
 _GroupKey = tuple[Check, str, float, ServerTls | None, str, str, tuple[str, ...], bool]
 # Called with the key, ok, reason, the round-trip time in seconds, the excerpt (see Result; None if
 # no reply arrived), and the current time.
@@ -66,7 +94,11 @@ OnResult = Callable[[Hashable, bool, str, float, bytes | None, float], None]
 
 
 class ProbeRunner:
-    """Probes targets until it is stopped. All methods must be called in the same event loop.
+    """Probes a set of targets periodically, until it is stopped.
+
+    Call `set_targets` with a key for each target, and then `start`. The result of every probe is
+    passed to `on_result` with that key. The targets can be replaced at any time. All methods must
+    be called in the same event loop.
 
     Args:
         on_result: Receives every result; see OnResult.
@@ -92,12 +124,12 @@ class ProbeRunner:
         self._on_result = on_result
         self._clock = clock
         self._rng = rng
-        self._changing = changing
-        self._shared: dict[_GroupKey, _ProbeGroup] = {}
+        self._is_changing = changing
+        self._groups: dict[_GroupKey, _ProbeGroup] = {}
         self._slots = asyncio.Semaphore(concurrent_max)
-        self._apart_s = 1.0 / rate_max
+        self._spacing_s = 1.0 / rate_max
         self._next_turn = -math.inf
-        self._probing = False
+        self._is_running = False
         self._send_probe = probe or Prober().probe
 
     # What to probe
@@ -116,7 +148,7 @@ class ProbeRunner:
                 f"{len(targets)} health check targets; at most {TARGETS_MAX} are probed by one node"
             )
         groups: dict[_GroupKey, _ProbeGroup] = {}
-        before = {group_key: frozenset(group.members) for group_key, group in self._shared.items()}
+        before = {group_key: frozenset(group.members) for group_key, group in self._groups.items()}
         for key, target in targets.items():
             options = (
                 target.tls,
@@ -127,59 +159,59 @@ class ProbeRunner:
             )
             group_key = (target.check, target.url, target.timeout_s, *options)
             if group_key not in groups:
-                groups[group_key] = self._shared.get(group_key) or _ProbeGroup(target)
+                groups[group_key] = self._groups.get(group_key) or _ProbeGroup(target)
                 groups[group_key].members = {}
             groups[group_key].members[key] = target
-        for group_key, group in self._shared.items():
+        for group_key, group in self._groups.items():
             if group_key not in groups and group.task is not None:
                 group.task.cancel()
-        self._shared = groups
-        if self._probing:
-            self._launch()
+        self._groups = groups
+        if self._is_running:
+            self._start_new_groups()
         for group_key, group in groups.items():
-            if group.last is not None:
+            if group.last_outcome is not None:
                 for key in group.members.keys() - before[group_key]:
-                    self._report(key, *group.last)
+                    self._report(key, *group.last_outcome)
 
     def hurry(self, keys: Collection[Hashable]) -> None:
         """Probe these targets now, without waiting for their interval."""
-        for shared in self._shared.values():
-            if not shared.members.keys().isdisjoint(keys):
-                shared.pause.set()
+        for group in self._groups.values():
+            if not group.members.keys().isdisjoint(keys):
+                group.due_event.set()
 
-    def _launch(self) -> None:
+    def _start_new_groups(self) -> None:
         """Start probing the new targets, one after another to avoid a burst."""
-        waiting = [shared for shared in self._shared.values() if shared.task is None]
-        for number, shared in enumerate(waiting):
-            name = f"probes of {name_of(next(iter(shared.members)))}"
-            shared.task = keep_running(
-                name, partial(self._keep_probing, shared, number * START_SPREAD_S)
+        waiting = [group for group in self._groups.values() if group.task is None]
+        for number, group in enumerate(waiting):
+            name = f"probes of {name_of(next(iter(group.members)))}"
+            group.task = keep_running(
+                name, partial(self._keep_probing, group, number * START_SPREAD_S)
             )
 
     async def start(self) -> None:
-        self._probing = True
-        self._launch()
+        self._is_running = True
+        self._start_new_groups()
 
     async def stop(self) -> None:
         """Cancel all probes. No result is reported after this."""
-        self._probing = False
-        tasks = [shared.task for shared in self._shared.values() if shared.task is not None]
+        self._is_running = False
+        tasks = [group.task for group in self._groups.values() if group.task is not None]
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
-        self._shared = {}
+        self._groups = {}
 
     def certificates(self) -> Iterator[tuple[Hashable, float, str]]:
         """Yield each key, the seconds until its certificate expires, and the label of that."""
         now = self._clock()
-        for shared in self._shared.values():
-            if shared.certificate_ends is not None:
-                for key in shared.members:
-                    yield key, shared.certificate_ends - now, shared.certificate
+        for group in self._groups.values():
+            if group.certificate_expires_at is not None:
+                for key in group.members:
+                    yield key, group.certificate_expires_at - now, group.certificate
 
     # Probing
 
-    async def _keep_probing(self, shared: _ProbeGroup, delay_s: float) -> None:
+    async def _keep_probing(self, group: _ProbeGroup, delay_s: float) -> None:
         """Probe one address until cancelled, at the shortest interval of its targets."""
         await asyncio.sleep(delay_s)
         async with asyncio.TaskGroup() as probes:
@@ -187,38 +219,38 @@ class ProbeRunner:
                 await self._wait_for_rate_limit()
                 await self._slots.acquire()
                 started = self._clock()
-                probe = probes.create_task(self._probe_and_report(shared, started))
+                probe = probes.create_task(self._probe_and_report(group, started))
                 probe.add_done_callback(lambda _: self._slots.release())
-                done, _ = await asyncio.wait({probe}, timeout=shared.late_after_s())
+                done, _ = await asyncio.wait({probe}, timeout=group.late_after_s())
                 if done:
                     jitter = self._rng.uniform(1 - JITTER, 1 + JITTER)
-                    interval_s = self._interval_s(shared) * jitter
+                    interval_s = self._interval_s(group) * jitter
                 else:
                     interval_s = 0.0  # the probe is late
-                await _pause(shared.pause, started + interval_s - self._clock())
+                await _sleep_until_due(group.due_event, started + interval_s - self._clock())
 
     async def _wait_for_rate_limit(self) -> None:
         """Wait until `rate_max` allows the next probe."""
         now = self._clock()
         turn = max(now, self._next_turn)
-        self._next_turn = turn + self._apart_s
+        self._next_turn = turn + self._spacing_s
         if turn > now:
             await asyncio.sleep(turn - now)
 
-    async def _probe_and_report(self, shared: _ProbeGroup, started: float) -> None:
+    async def _probe_and_report(self, group: _ProbeGroup, started: float) -> None:
         """Send one probe, and report its result for all targets that share it."""
-        result = await self._send_probe(shared.next_target())
+        result = await self._send_probe(group.next_target())
         now = self._clock()
-        shared.usual_s = now - started if result.ok else None
+        group.last_duration_s = now - started if result.ok else None
         if result.excerpt is not None:
-            shared.certificate_ends = None
+            group.certificate_expires_at = None
             if result.expires_in_s is not None:
-                shared.certificate_ends = now + result.expires_in_s
-            shared.certificate = result.certificate
-        shared.last = result.ok, result.reason, now - started, result.excerpt, now
-        for key in tuple(shared.members):
-            if key in shared.members:  # a callback may have changed the targets
-                self._report(key, *shared.last)
+                group.certificate_expires_at = now + result.expires_in_s
+            group.certificate = result.certificate
+        group.last_outcome = _Outcome(result.ok, result.reason, now - started, result.excerpt, now)
+        for key in tuple(group.members):
+            if key in group.members:  # a callback may have changed the targets
+                self._report(key, *group.last_outcome)
 
     def _report(
         self, key: Hashable, ok: bool, reason: str, took_s: float, body: bytes | None, now: float
@@ -232,18 +264,18 @@ class ProbeRunner:
                 key, False, "its reply can't be used: see this node's log", took_s, None, now
             )
 
-    def _interval_s(self, shared: _ProbeGroup) -> float:
+    def _interval_s(self, group: _ProbeGroup) -> float:
         """Return the shortest interval that any of the targets needs now."""
         return min(
             (
-                target.fast_interval_s if self._changing(key) else target.interval_s
-                for key, target in shared.members.items()
+                target.fast_interval_s if self._is_changing(key) else target.interval_s
+                for key, target in group.members.items()
             ),
-            default=shared.target.interval_s,
+            default=group.target.interval_s,
         )
 
 
-async def _pause(due: asyncio.Event, seconds: float) -> None:
+async def _sleep_until_due(due: asyncio.Event, seconds: float) -> None:
     """Sleep for `seconds`, or until `due` is set."""
     due.clear()
     timer = asyncio.get_running_loop().call_later(max(0.0, seconds), due.set)

@@ -103,5 +103,9 @@ def service_probe(
 
 def shared(probes: Mapping[Pair, ServiceProbe]) -> dict[Pair, Pair]:
     """Map each pair to the one whose results it uses: the first by name with an equal probe."""
-    first: dict[tuple[str, ServiceProbe], Pair] = {}
-    return {pair: first.setdefault((pair[1], probes[pair]), pair) for pair in sorted(probes)}
+    first_with_probe: dict[tuple[str, ServiceProbe], Pair] = {}
+    checked_as = {}
+    for pair in sorted(probes):
+        _, region = pair
+        checked_as[pair] = first_with_probe.setdefault((region, probes[pair]), pair)
+    return checked_as

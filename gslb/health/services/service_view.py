@@ -32,8 +32,8 @@ from gslb.health.tracker import Tracker
 from gslb.model import RegionStatus, Service, State
 from gslb.model.identifiers import service_key
 
-OBSERVERS = 5  # of each check in each region
-_BEST_FIRST = tuple(State).index
+OBSERVERS = 5  # at most this many nodes check a service in one region
+_BEST_FIRST = tuple(State).index  # a sort key: State declares its members from best to worst
 
 
 @dataclass(slots=True)
@@ -55,14 +55,21 @@ class ServiceObservation:
 
 @dataclass(slots=True)
 class ServiceHealth:
-    """All evidence about services. `node` and `vantage` are as in RegionHealth.
+    """Collects the evidence about services in regions, and derives where each one is down.
+
+    A "pair" is a service together with one of its regions. Only a few nodes check each pair, and
+    they share their results. Call `configure` for each Plan, and `choose` periodically to update
+    which pairs this node checks. Pass in evidence with `record_probe` and `record_report`, and call
+    `evaluate` for the result.
 
     Attributes:
-        shared: For each service in each region, the pair whose check it uses. See `shared` in
-            probes.py.
-        options: The options of all pairs that are checked.
-        observations: The pairs that this node checks.
-        views: By node.
+        node: This observer's name.
+        vantage: The region that this observer belongs to, or "" at an edge.
+        shared: Maps each pair to the pair whose check it uses, because pairs with equal probes
+            share one. See `shared` in probes.py.
+        options: The probe options of each pair that any node checks.
+        observations: The results for the pairs that this node checks.
+        views: The last results of each other observer, by node.
         down: The pairs that were down in the last evaluation.
     """
 
@@ -74,27 +81,28 @@ class ServiceHealth:
     views: dict[str, ServiceView] = field(default_factory=dict)
     down: frozenset[Pair] = frozenset()
     _received_at: dict[str, float] = field(default_factory=dict)  # by node
-    _names: Mapping[str, str] = field(default_factory=dict)  # of services, by short name
+    _services_by_short_name: Mapping[str, str] = field(default_factory=dict)
     # The observers among which `observations` were chosen.
     _observers: Mapping[str, str] = field(default_factory=dict)
     _report: JsonObject | None = None  # None if it is out of date
-    # The result of the last evaluation, the pairs with newer evidence, and the inputs that applied
-    # to all pairs.
+    # The result of the last evaluation, which is reused for the pairs without newer evidence.
     _statuses: dict[Pair, RegionStatus] = field(default_factory=dict)
-    _changed: set[Pair] = field(default_factory=set)
-    _scope: tuple[set[str], bool, set[str]] | None = None
+    _changed_pairs: set[Pair] = field(default_factory=set)
+    # The inputs of that evaluation that affect all pairs: the suspects, whether this node was
+    # isolated, and the regions that were evaluated. If they change, nothing is reused.
+    _last_inputs: tuple[set[str], bool, set[str]] | None = None
 
     def configure(self, shared: Mapping[Pair, Pair], options: Mapping[Pair, ProbeOptions]) -> None:
         """Set the services that have a check. The evidence about those that remain is kept."""
         self.shared = shared
         self.options = {pair: options[pair] for pair in {*shared.values()}}
         self.down = self.down.intersection(self.options)
-        self._names = {short_name(service): service for service, _ in self.options}
+        self._services_by_short_name = {short_name(service): service for service, _ in self.options}
         self.views = {
-            node: read_report(view.vantage, view.report, self._names)
+            node: read_report(view.vantage, view.report, self._services_by_short_name)
             for node, view in self.views.items()
         }
-        self._choose()
+        self._assign_checks()
 
     # Assignment of checks
 
@@ -105,7 +113,7 @@ class ServiceHealth:
             del self._received_at[node]
         if self._current_observers() == self._observers:
             return False
-        self._choose()
+        self._assign_checks()
         return True
 
     def _current_observers(self) -> dict[str, str]:
@@ -114,7 +122,8 @@ class ServiceHealth:
         observers[self.node] = self.vantage or self.node
         return observers
 
-    def _choose(self) -> None:
+    def _assign_checks(self) -> None:
+        """Work out which pairs this node checks. Those that it already checks keep their state."""
         regions: dict[str, list[str]] = {}
         for service, region in self.options:
             regions.setdefault(service, []).append(region)
@@ -134,7 +143,7 @@ class ServiceHealth:
             observation.options = options
             self.observations[pair] = observation
         self._report = None
-        self._scope = None
+        self._last_inputs = None
 
     # Evidence
 
@@ -151,7 +160,7 @@ class ServiceHealth:
         changed = observation.tracker.observe(ok, now) is not None
         if changed or before != (ok, reason, observation.doubtful):
             self._report = None
-            self._changed.add(pair)
+            self._changed_pairs.add(pair)
         return changed
 
     def record_report(
@@ -172,10 +181,10 @@ class ServiceHealth:
             old = ServiceView(vantage, ServiceReport())
         elif (old.vantage, old.report) == (vantage, report):
             return set()
-        new = read_report(vantage, report, self._names)
+        new = read_report(vantage, report, self._services_by_short_name)
         self.views[node] = new
-        self._changed |= old.up ^ new.up
-        self._changed.update(pair for pair, _ in old.down.items() ^ new.down.items())
+        self._changed_pairs |= old.up ^ new.up
+        self._changed_pairs.update(pair for pair, _ in old.down.items() ^ new.down.items())
         return (new.down.keys() - old.down.keys()) & self.observations.keys()
 
     def report(self) -> JsonObject:
@@ -211,18 +220,20 @@ class ServiceHealth:
             for name, status in regions.items()
             if not status.forced and status.state is not State.DOWN
         }
-        scope = {*suspects}, isolated, open_regions
-        if scope == self._scope and not self._changed:
+        inputs = {*suspects}, isolated, open_regions
+        if inputs == self._last_inputs and not self._changed_pairs:
             return self._statuses
         views = {node: view for node, view in self.views.items() if view.vantage not in suspects}
         doubtful = {pair for pair, observation in self.observations.items() if observation.doubtful}
         candidates = doubtful.union(self.down, *(view.down for view in views.values()))
         statuses: dict[Pair, RegionStatus] = {}
-        if scope == self._scope:
+        if inputs == self._last_inputs:
             statuses = {
-                pair: status for pair, status in self._statuses.items() if pair not in self._changed
+                pair: status
+                for pair, status in self._statuses.items()
+                if pair not in self._changed_pairs
             }
-            candidates &= self._changed
+            candidates &= self._changed_pairs
         down = {*self.down}
         for pair in candidates:
             if pair not in self.options or pair[1] not in open_regions:
@@ -236,14 +247,14 @@ class ServiceHealth:
                 statuses[pair] = status
         self.down = frozenset(down)
         self._statuses = statuses
-        self._scope = scope
-        self._changed = set()
+        self._last_inputs = inputs
+        self._changed_pairs = set()
         return statuses
 
     def _evaluate_pair(
         self, pair: Pair, views: Mapping[str, ServiceView], *, own: bool, isolated: bool
     ) -> RegionStatus:
-        states, reason = self._votes(pair, views, own=own)
+        states, reason = self._collect_votes(pair, views, own=own)
         observation = self.observations.get(pair)
         before = State.DOWN if pair in self.down else State.UP
         is_changing = (
@@ -275,7 +286,7 @@ class ServiceHealth:
         pair = self.shared.get(pair, pair)
         vantage = self.vantage or self.node
         views = {node: view for node, view in self.views.items() if view.vantage not in suspects}
-        states, reason = self._votes(pair, views, own=vantage not in suspects)
+        states, reason = self._collect_votes(pair, views, own=vantage not in suspects)
         if states.get(vantage) is State.UNKNOWN:
             # All checks so far have failed. A start must not wait for `fall` of them.
             states[vantage] = State.DOWN
@@ -291,7 +302,7 @@ class ServiceHealth:
         )
         return replace(status, reason=status.reason + reason)
 
-    def _votes(
+    def _collect_votes(
         self, pair: Pair, views: Mapping[str, ServiceView], *, own: bool
     ) -> tuple[dict[str, State], str]:
         """Return the state that each vantage sees, and a check's result to append to the reason."""
@@ -367,15 +378,22 @@ def choose(
         regions: Its regions. The nodes of a region don't check it.
         observers: The vantage of each node. A vantage has one vote, so one of its nodes is enough.
     """
+    # At each vantage, the node with the highest score runs the check.
     best: dict[str, tuple[bytes, str]] = {}
     for node, vantage in observers.items():
-        best[vantage] = max(best.get(vantage, (b"", "")), (_hash(check, node), node))
-    ranked = sorted(best, key=lambda vantage: _hash(check, vantage), reverse=True)[: OBSERVERS + 1]
-    return {
-        region: tuple([best[vantage][1] for vantage in ranked if vantage != region][:OBSERVERS])
-        for region in regions
-    }
+        scored_node = _rendezvous_score(check, node), node
+        best[vantage] = max(best.get(vantage, scored_node), scored_node)
+    node_at = {vantage: node for vantage, (_, node) in best.items()}
+
+    # One spare vantage replaces the region that is being checked.
+    ranked = sorted(node_at, key=lambda vantage: _rendezvous_score(check, vantage), reverse=True)
+    ranked = ranked[: OBSERVERS + 1]
+    chosen = {}
+    for region in regions:
+        nodes = [node_at[vantage] for vantage in ranked if vantage != region]
+        chosen[region] = tuple(nodes[:OBSERVERS])
+    return chosen
 
 
-def _hash(check: str, name: str) -> bytes:
+def _rendezvous_score(check: str, name: str) -> bytes:
     return blake2b(f"{check} {name}".encode(), digest_size=8).digest()

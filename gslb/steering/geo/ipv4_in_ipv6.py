@@ -20,11 +20,11 @@ from __future__ import annotations
 
 # The first address and the prefix length of each range, in address order.
 RANGES = (
-    (0, 96),
-    (0xFFFF << 32, 96),
-    (0x0064_FF9B << 96, 96),
-    (0x2001_0000 << 96, 32),
-    (0x2002 << 112, 16),
+    (0, 96),  # ::/96
+    (0xFFFF << 32, 96),  # ::ffff:0:0/96, IPv4-mapped
+    (0x0064_FF9B << 96, 96),  # 64:ff9b::/96, NAT64
+    (0x2001_0000 << 96, 32),  # 2001::/32, Teredo
+    (0x2002 << 112, 16),  # 2002::/16, 6to4
 )
 WHOLE_ADDRESS = 128
 _LOW_32 = 0xFFFF_FFFF
@@ -46,9 +46,9 @@ def unwrap(address: int) -> tuple[int, int] | None:
         address.
     """
     top = address >> 96
-    if top >> 16 == 0x2002:
+    if top >> 16 == 0x2002:  # 6to4
         return address >> 80 & _LOW_32, 16
-    if top == 0x2001_0000:
+    if top == 0x2001_0000:  # Teredo
         client = ~address & _LOW_32
         return None if client == _LOW_32 else (client, WHOLE_ADDRESS)
     if address >> 32 == 0:

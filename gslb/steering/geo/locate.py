@@ -44,19 +44,19 @@ def chain_key(service: Service) -> bytes:
     return blake2b(depends_on.encode(), digest_size=16).digest()
 
 
-class _Chain:
-    """The classes and the table of one chain key.
+class _ChainClasses:
+    """The client classes of the services that have the same `chain_key`.
 
     The classes of the table are numbered from 1 upwards, and those that were found without the
     table from -1 downwards. So the views of a class id never change.
     """
 
-    __slots__ = ("_ids", "_networks", "_service", "_views_without_table", "table")
+    __slots__ = ("_ids_by_network", "_ids_by_views", "_service", "_views_without_table", "table")
 
     def __init__(self, service: Service) -> None:
         self._service = service
-        self._ids: dict[Views, int] = {}
-        self._networks: dict[ClientNetwork, int] = {}
+        self._ids_by_views: dict[Views, int] = {}
+        self._ids_by_network: dict[ClientNetwork, int] = {}
         self._views_without_table: list[Views] = []
         self.table: ClassTable | None = None
 
@@ -73,20 +73,27 @@ class _Chain:
 
     def class_of(self, network: ClientNetwork) -> int:
         """Return the class of a network, for a client that is looked up in the database."""
-        class_id = self._networks.get(network)
+        class_id = self._ids_by_network.get(network)
         if class_id is None:
             class_views = self.views_of(network)
-            class_id = self._ids.setdefault(class_views, ~len(self._views_without_table))
+            class_id = self._ids_by_views.setdefault(class_views, ~len(self._views_without_table))
             if class_id == ~len(self._views_without_table):
                 self._views_without_table.append(class_views)
-            if len(self._networks) >= NETWORKS_CACHED:
-                self._networks.clear()
-            self._networks[network] = class_id
+            if len(self._ids_by_network) >= NETWORKS_CACHED:
+                self._ids_by_network.clear()
+            self._ids_by_network[network] = class_id
         return class_id
 
 
 class Locator:
-    """Finds the classes of clients for a set of services.
+    """Maps the address of a client to its class, for each of a set of services.
+
+    A "view" is what one policy needs to know about a client, such as its country or the order of
+    the regions by distance. Clients with equal views for all policies of a service form a "class",
+    and can share one steering decision.
+
+    `find` works as soon as the Locator is created. It becomes faster, and its scopes wider, when
+    the prefix tables are passed to `install`.
 
     Args:
         database: The database of locations. Without one, no client has a location.
@@ -104,15 +111,15 @@ class Locator:
     ) -> None:
         self._database = database
         self._asn = asn
-        self._named = NamedNetworks(services.values(), corrections or {})
-        self._by_key: dict[bytes, _Chain] = {}
-        self._chains: dict[str, _Chain] = {}
+        self._named_networks = NamedNetworks(services.values(), corrections or {})
+        self._by_key: dict[bytes, _ChainClasses] = {}
+        self._chains: dict[str, _ChainClasses] = {}
         for name, service in services.items():
             key = chain_key(service)
             if key not in self._by_key:
-                self._by_key[key] = _Chain(service)
+                self._by_key[key] = _ChainClasses(service)
             self._chains[name] = self._by_key[key]
-        if database is None and asn is None and not self._named.cidrs:
+        if database is None and asn is None and not self._named_networks.cidrs:
             nowhere = build(NOWHERE, ClientNetwork)
             for chain in self._by_key.values():
                 chain.table = nowhere.regroup(chain.views_of)
@@ -164,7 +171,9 @@ class Locator:
 
     def location_name(self, address: int, family: int) -> str:
         """Return the name of a client's location, for `explain`. See Database.location_name."""
-        if self.locate(address, family)[0].location != _look_up(self._database, address, family)[0]:
+        network, _ = self.locate(address, family)
+        location_in_database, _ = _look_up(self._database, address, family)
+        if network.location != location_in_database:
             return "set in geo.corrections"
         return self._database.location_name(address, family) if self._database is not None else ""
 
@@ -174,11 +183,11 @@ class Locator:
         asn, asn_length = _look_up(self._asn, address, family)
         network = ClientNetwork(location, asn=asn or 0)
         length = max(length, asn_length)
-        table = self._named.table
+        table = self._named_networks.table
         if table is None:
             return network, length
         class_id, scope = table.find(address, family)
-        return self._named.describe(network, table.views[class_id]), max(length, scope)
+        return self._named_networks.describe(network, table.views[class_id]), max(length, scope)
 
     def holder(self, address: int, family: int) -> str:
         """Return the holder of a client's network, for `explain`. See AsnDatabase.holder."""
@@ -197,5 +206,6 @@ def _look_up(database: GeoFile[T] | None, address: int, family: int) -> tuple[T 
     client = unwrap(address)
     if client is None:
         return None, WHOLE_ADDRESS
-    value, length = database.lookup(client[0], 4)
-    return value, shifted(length, client[1])
+    ipv4_address, shift = client
+    value, length = database.lookup(ipv4_address, 4)
+    return value, shifted(length, shift)

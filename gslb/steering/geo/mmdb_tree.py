@@ -16,6 +16,7 @@ from collections.abc import Collection, Iterator
 from mmap import mmap
 
 NETWORKS_MAX = 1 << 26  # per family; a damaged tree could yield networks without end
+# Tables for `bytes.translate` that extract the upper and the lower four bits of each byte.
 _HIGH_NIBBLES = bytes(value >> 4 for value in range(256))
 _LOW_NIBBLES = bytes(value & 15 for value in range(256))
 

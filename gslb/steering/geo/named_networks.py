@@ -19,7 +19,17 @@ TABLES_CACHED = 4  # a new Plan with the same networks reuses the table
 
 
 class NamedNetworks:
-    """The named networks of some services, and the corrections of locations, by network."""
+    """Finds out which of the networks that the configuration names contain a client.
+
+    Look the client up in `table`, and pass the resulting view to `describe`.
+
+    Args:
+        services: The services whose policies and regions may name networks.
+        corrections: The corrected locations, by network.
+
+    Attributes:
+        cidrs: All named networks, in CIDR notation.
+    """
 
     def __init__(self, services: Iterable[Service], corrections: Mapping[str, Location]) -> None:
         self._corrections = corrections
@@ -36,7 +46,7 @@ class NamedNetworks:
     @property
     def table(self) -> ClassTable | None:
         """A table whose views are `ClientNetwork.cidrs`, built on first use; None if empty."""
-        return _table(self.cidrs) if self.cidrs else None
+        return _build_table(self.cidrs) if self.cidrs else None
 
     def describe(self, network: ClientNetwork, cidrs: tuple[str, ...]) -> ClientNetwork:
         """Return `network` for its clients that are in `cidrs`, with any corrected location."""
@@ -45,7 +55,7 @@ class NamedNetworks:
 
 
 @lru_cache(maxsize=TABLES_CACHED)
-def _table(named: frozenset[str]) -> ClassTable:
+def _build_table(named: frozenset[str]) -> ClassTable:
     return build(_intervals(named), lambda cidrs: cidrs or ())
 
 

@@ -25,10 +25,11 @@ from gslb.steering.geo.prefixes import ClassTable, class_type
 
 MAGIC = b"gslbpfx1"
 ALIGNMENT = 8
-SHIFT4 = 16
+SHIFT4 = 16  # an image's index of IPv4 intervals has one entry for each /16
 _HEADER = struct.Struct("=8sQ")
-_TABLE = struct.Struct("=16s2I18Q")
-_CODES: Mapping[int, Literal["B", "H", "I"]] = {1: "B", 2: "H", 4: "I"}  # by size of a class id
+_TABLE_HEADER = struct.Struct("=16s2I18Q")
+# The type code of `array` and `memoryview` for each size of a class id in bytes.
+_TYPE_CODES: Mapping[int, Literal["B", "H", "I"]] = {1: "B", 2: "H", 4: "I"}
 
 
 class Views(dict[int, Any]):
@@ -60,18 +61,18 @@ def encode_view(view: Any) -> bytes:
 
 def decode_view(text: bytes) -> Any:
     """Decode the result of `encode_view`."""
-    return _frozen(json.loads(text))
+    return _lists_to_tuples(json.loads(text))
 
 
-def _frozen(value: Any) -> Any:
+def _lists_to_tuples(value: Any) -> Any:
     if isinstance(value, list):
-        return tuple(map(_frozen, value))
+        return tuple(map(_lists_to_tuples, value))
     return sys.intern(value) if isinstance(value, str) else value
 
 
 def pack(tables: Mapping[bytes, ClassTable]) -> bytes:
     """Return the image of some tables, given by their chain keys."""
-    offset = _HEADER.size + _TABLE.size * len(tables)
+    offset = _HEADER.size + _TABLE_HEADER.size * len(tables)
     heads = [_HEADER.pack(MAGIC, len(tables))]
     body: list[bytes] = []
     for key, table in tables.items():
@@ -82,7 +83,9 @@ def pack(tables: Mapping[bytes, ClassTable]) -> bytes:
             offset += len(column) + len(padding)
             body += (column, padding)
         heads.append(
-            _TABLE.pack(key, array(class_type(table.views)).itemsize, table.unlocated, *extents)
+            _TABLE_HEADER.pack(
+                key, array(class_type(table.views)).itemsize, table.unlocated, *extents
+            )
         )
     return b"".join((*heads, *body))
 
@@ -98,9 +101,9 @@ def _columns(table: ClassTable) -> Iterator[bytes]:
     yield array("Q", table.lows6.values()).tobytes()
     yield array("I", accumulate(map(len, texts))).tobytes()
     yield b"".join(texts)
-    yield array(
-        "I", (bisect_left(table.starts4, n << SHIFT4) for n in range((1 << 32 - SHIFT4) + 1))
-    ).tobytes()
+    # The index has one extra entry, which marks the end of the last /16.
+    block_starts = range(0, (1 << 32) + 1, 1 << SHIFT4)
+    yield array("I", (bisect_left(table.starts4, start) for start in block_starts)).tobytes()
 
 
 def unpack(data: bytes | memoryview) -> dict[bytes, ClassTable]:
@@ -115,24 +118,24 @@ def unpack(data: bytes | memoryview) -> dict[bytes, ClassTable]:
         raise ValueError("not an image of prefix tables of this version")
     tables = {}
     for number in range(count):
-        key, class_bytes, unlocated, *extents = _TABLE.unpack_from(
-            image, _HEADER.size + _TABLE.size * number
+        key, class_bytes, unlocated, *extents = _TABLE_HEADER.unpack_from(
+            image, _HEADER.size + _TABLE_HEADER.size * number
         )
         columns = [
             image[start : start + size]
             for start, size in zip(extents[::2], extents[1::2], strict=True)
         ]
         starts4, classes4, starts6, classes6, indexes, lows, ends, texts, firsts4 = columns
-        code = _CODES[class_bytes]
+        code = _TYPE_CODES[class_bytes]
         tables[key] = ClassTable(
-            starts4.cast("I"),
-            classes4.cast(code),
-            starts6.cast("Q"),
-            dict(zip(indexes.cast("I"), lows.cast("Q"), strict=True)),
-            classes6.cast(code),
-            Views(ends.cast("I"), texts),
-            unlocated,
-            firsts4.cast("I"),
-            SHIFT4,
+            starts4=starts4.cast("I"),
+            classes4=classes4.cast(code),
+            starts6=starts6.cast("Q"),
+            lows6=dict(zip(indexes.cast("I"), lows.cast("Q"), strict=True)),
+            classes6=classes6.cast(code),
+            views=Views(ends.cast("I"), texts),
+            unlocated=unlocated,
+            firsts4=firsts4.cast("I"),
+            shift4=SHIFT4,
         )
     return tables

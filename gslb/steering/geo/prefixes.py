@@ -21,7 +21,8 @@ _END_4 = 1 << 32
 _END_6 = 1 << 128
 
 Network = tuple[int, int, int, Any]  # family, first address, prefix length, value
-NOWHERE: tuple[Network, ...] = ((4, 0, 0, None), (6, 0, 0, None))  # without a database
+# The networks to use without a database: 0.0.0.0/0 and ::/0, both without a location.
+NOWHERE: tuple[Network, ...] = ((4, 0, 0, None), (6, 0, 0, None))
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,8 +89,9 @@ class ClassTable:
             client = unwrap(address)
             if client is None:
                 return self.unlocated, WHOLE_ADDRESS
-            class_id, scope = self.find(client[0], 4)
-            return class_id, shifted(scope, client[1])
+            ipv4_address, shift = client
+            class_id, scope = self.find(ipv4_address, 4)
+            return class_id, shifted(scope, shift)
         before = address ^ (starts[index] << 64 | lows.get(index, 0)) - 1 if index else _END_6
         index += 1
         if index < len(starts):
@@ -103,16 +105,16 @@ class ClassTable:
         """Return a table whose views are `views_of(view)`, with equal neighbours merged."""
         assert isinstance(self.views, tuple)  # not from an image
         numbers: dict[Hashable, int] = {}
-        new_class = [
-            EMBEDDED,
-            *(numbers.setdefault(views_of(view), len(numbers) + 1) for view in self.views[1:]),
-        ]
+        new_class = [EMBEDDED]  # by the old class
+        for view in self.views[1:]:
+            class_id = numbers.setdefault(views_of(view), len(numbers) + 1)
+            new_class.append(class_id)
         # If all clients have one class, the embedded address doesn't matter, and the scope is 0.
         if len(numbers) == 1:
             new_class[EMBEDDED] = 1
-        starts4, classes4 = _merged(self.starts4, self.classes4, new_class)
-        starts6, classes6 = _merged(self._whole_starts6(), self.classes6, new_class)
-        return _table(
+        starts4, classes4 = _renumber_and_merge(self.starts4, self.classes4, new_class)
+        starts6, classes6 = _renumber_and_merge(self._whole_starts6(), self.classes6, new_class)
+        return _make_table(
             starts4, classes4, starts6, classes6, [None, *numbers], new_class[self.unlocated]
         )
 
@@ -127,16 +129,18 @@ class ClassTable:
                 return EMBEDDED
             return numbers.setdefault((ours, theirs), len(numbers) + 1)
 
-        starts4, classes4 = _cut(self.starts4, self.classes4, other.starts4, other.classes4, number)
+        starts4, classes4 = _split_intervals(
+            self.starts4, self.classes4, other.starts4, other.classes4, number
+        )
         starts6 = self._whole_starts6()
         other6 = other._whole_starts6()
-        starts6, classes6 = _cut(starts6, self.classes6, other6, other.classes6, number)
+        starts6, classes6 = _split_intervals(starts6, self.classes6, other6, other.classes6, number)
         unlocated = number(self.unlocated, other.unlocated)
         views = [
             None,
             *(view_of(self.views[ours], other.views[theirs]) for ours, theirs in numbers),
         ]
-        return _table(starts4, classes4, starts6, classes6, views, unlocated)
+        return _make_table(starts4, classes4, starts6, classes6, views, unlocated)
 
     def _whole_starts6(self) -> list[int]:
         """Return the starts of the IPv6 intervals as whole addresses."""
@@ -163,8 +167,10 @@ def build(networks: Iterable[Network], views_of: Callable[[Any], Hashable]) -> C
             starts[family].append(first)
             classes[family].append(number)
             last = family, number
-    starts6, classes6 = _carve(starts[6], classes[6])
-    by_location = _table(starts[4], classes[4], starts6, classes6, [None, *numbers], numbers[None])
+    starts6, classes6 = _mark_embedded_ranges(starts[6], classes[6])
+    by_location = _make_table(
+        starts[4], classes[4], starts6, classes6, [None, *numbers], numbers[None]
+    )
     return by_location.regroup(views_of)
 
 
@@ -177,7 +183,7 @@ def class_type(views: Sized) -> str:
     return "I"
 
 
-def _table(
+def _make_table(
     starts4: list[int],
     classes4: list[int],
     starts6: list[int],
@@ -187,34 +193,34 @@ def _table(
 ) -> ClassTable:
     code = class_type(views)
     return ClassTable(
-        array("I", starts4),
-        array(code, classes4),
-        array("Q", (start >> 64 for start in starts6)),
-        {index: start & _LOW_64 for index, start in enumerate(starts6) if start & _LOW_64},
-        array(code, classes6),
-        tuple(views),
-        unlocated,
-        (0, len(starts4)),
+        starts4=array("I", starts4),
+        classes4=array(code, classes4),
+        starts6=array("Q", (start >> 64 for start in starts6)),
+        lows6={index: start & _LOW_64 for index, start in enumerate(starts6) if start & _LOW_64},
+        classes6=array(code, classes6),
+        views=tuple(views),
+        unlocated=unlocated,
+        firsts4=(0, len(starts4)),
     )
 
 
-def _merged(
+def _renumber_and_merge(
     starts: Iterable[int], classes: Iterable[int], new_class: Sequence[int]
 ) -> tuple[list[int], list[int]]:
     """Renumber the classes of the intervals, and merge neighbours of the same class."""
-    kept_starts = []
-    kept_classes = []
+    merged_starts = []
+    merged_classes = []
     last = -1
     for start, old in zip(starts, classes, strict=True):
         new = new_class[old]
         if new != last:
-            kept_starts.append(start)
-            kept_classes.append(new)
+            merged_starts.append(start)
+            merged_classes.append(new)
             last = new
-    return kept_starts, kept_classes
+    return merged_starts, merged_classes
 
 
-def _cut(
+def _split_intervals(
     starts: Sequence[int],
     classes: Sequence[int],
     other_starts: Sequence[int],
@@ -235,7 +241,7 @@ def _cut(
     return cut_starts, cut_classes
 
 
-def _carve(starts: list[int], classes: list[int]) -> tuple[list[int], list[int]]:
+def _mark_embedded_ranges(starts: list[int], classes: list[int]) -> tuple[list[int], list[int]]:
     """Give each IPv6 range that embeds IPv4 addresses an interval of its own."""
     for first, length in RANGES:
         end = first + (1 << 128 - length)

@@ -33,14 +33,14 @@ class Limit(Policy):
     def apply(
         self, candidates: tuple[Candidate, ...], view: Hashable, client: Client
     ) -> PolicyResult:
-        kept = self.regions
+        limit = self.regions
         notes = tuple(
             Note(
                 "limit",
                 candidate.region.name,
-                rank < kept,
-                f"{'kept' if rank < kept else 'cut'} by limit {kept}",
+                rank < limit,
+                f"{'kept' if rank < limit else 'cut'} by limit {limit}",
             )
             for rank, candidate in enumerate(candidates)
         )
-        return PolicyResult(candidates[:kept], notes, address_limit=self.addresses)
+        return PolicyResult(candidates[:limit], notes, address_limit=self.addresses)

@@ -71,16 +71,12 @@ class Weighted(Policy):
             )
             return PolicyResult(ranked, notes, hashed=True)
         rotation = smooth_order(weights)
-        rankings = tuple(
-            tuple(
-                candidates[index]
-                for index in dict.fromkeys(
-                    (*rotation[start:], *rotation[:start], *range(len(candidates)))
-                )
-            )
-            for start in range(len(rotation))
-        )
-        return PolicyResult(rankings[0], notes, alternatives=rankings)
+        rankings = []
+        for start in range(len(rotation)):
+            # Rank the candidates by their next turn from `start` on. Those without a turn are last.
+            order = dict.fromkeys((*rotation[start:], *rotation[:start], *range(len(candidates))))
+            rankings.append(tuple(candidates[index] for index in order))
+        return PolicyResult(rankings[0], notes, alternatives=tuple(rankings))
 
 
 def smooth_order(weights: Sequence[int]) -> list[int]:

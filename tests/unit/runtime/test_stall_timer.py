@@ -13,7 +13,7 @@ def test_a_process_that_waits_for_no_cpu_uses_all_the_time():
         [sys.executable, "-uc", "input('ready\\n')"], stdin=-1, stdout=-1
     ) as process:
         process.stdout.readline()
-        while patience._cpu(process.pid)[1]:
+        while patience._read_cpu_state(process.pid)[1]:
             pass
         one = StallTimer(0.0)
         assert one.look(process.pid, 7, 0.25) == 0.0
@@ -43,7 +43,7 @@ def test_a_busy_process_gets_more_time_than_a_blocked_one(monkeypatch):
         one = StallTimer(0.0)
         for number in range(1, 22):
             monkeypatch.setattr(
-                patience, "_cpu", lambda _, cpu_s=number * 0.25: (cpu_s, is_running)
+                patience, "_read_cpu_state", lambda _, cpu_s=number * 0.25: (cpu_s, is_running)
             )
             spent = one.look(1, 7, number * 0.25, cpu_weight=0.2)
         return spent

@@ -34,9 +34,8 @@ from gslb.model import Service, World, Zone
 
 MESSAGE_BYTES = 4096  # about 100 records: a millisecond or less
 RECORD_BYTES_MAX = 64_000  # a longer one fits into no message, so queries don't get it either
-_ORIGIN_POINTER = (0xC000 | HEADER_BYTES).to_bytes(
-    2, "big"
-)  # a pointer to the name in the question
+# A compression pointer to the name in the question, which is the zone's origin.
+_ORIGIN_POINTER = (0xC000 | HEADER_BYTES).to_bytes(2, "big")
 
 
 class _Block(NamedTuple):

@@ -44,7 +44,7 @@ def probe_targets(folder):
     services = ServiceMonitor(context, plans, regions, lambda: None)
     services.configure(files.plan)
     groups = [
-        group for monitor in (regions, services) for group in monitor.probes.runner._shared.values()
+        group for monitor in (regions, services) for group in monitor.probes.runner._groups.values()
     ]
     return {key: group.target for group in groups for key in group.members}
 

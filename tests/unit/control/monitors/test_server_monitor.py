@@ -101,7 +101,7 @@ def test_pools_that_ask_the_same_have_equal_targets_so_that_one_check_serves_bot
     ]
     monitor = ServerMonitor(Publisher(), AgentMonitor(), {})
     monitor.configure(plan_of(*pools))
-    (shared,) = monitor.probes.runner._shared.values()
+    (shared,) = monitor.probes.runner._groups.values()
     assert shared.members.keys() == {"a/x", "b/x"}
 
 

@@ -53,7 +53,7 @@ def monitor(tmp_path):
 def targets(monitor):
     return {
         key: one
-        for shared in monitor.probes.runner._shared.values()
+        for shared in monitor.probes.runner._groups.values()
         for key, one in shared.members.items()
     }
 

@@ -101,7 +101,7 @@ def test_compressed_records_are_what_dnspython_reads(names):
     wire = (
         b"\0\1\x84\0\0\1" + len(names).to_bytes(2, "big") + bytes(4) + question + b"\0\1\0\1" + tail
     )
-    assert len(wire) == composer.at
+    assert len(wire) == composer.position
     read = dns.message.from_wire(wire, one_rr_per_rrset=True)
     assert [(rrset.name, rrset.ttl, rrset[0].target) for rrset in read.answer] == [
         (

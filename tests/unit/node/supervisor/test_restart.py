@@ -32,7 +32,7 @@ def started(monkeypatch):
 def test_a_dry_run_is_killed_if_it_hangs_but_not_on_an_overloaded_machine(
     started, monkeypatch, wants_cpu, refused
 ):
-    monkeypatch.setattr(patience, "_cpu", lambda _: (0.5, wants_cpu))
+    monkeypatch.setattr(patience, "_read_cpu_state", lambda _: (0.5, wants_cpu))
     assert not any(started.ready(look / 4) for look in range(LOOKS))
     assert started.refused == 0
     assert not any(started.ready(look / 4) for look in range(LOOKS, 2 * LOOKS))
