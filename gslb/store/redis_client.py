@@ -29,8 +29,8 @@ _CLUSTER = "redis+cluster://"
 _DEFAULT_PORTS = {_SENTINEL: 26_379, _CLUSTER: 6_379}
 _URL = re.compile(r"([\w+]+://)(?:[^@/?#]*@)?([^@?#]*)(?:\?.*)?", re.DOTALL)
 _TLS_OPTIONS: Final = ("ssl_ca_certs", "ssl_certfile", "ssl_keyfile")
-# Maps a part of an error message from Redis to an explanation for the operator. These errors don't
-# mean that Redis is unreachable, only that it refuses to write.
+# Maps a part of an error message from Redis to an explanation for the operator. A Redis that
+# refuses a login or a write is still reachable.
 _REFUSALS = {
     "used memory > 'maxmemory'": "is full: raise its `maxmemory`",
     "read only replica": (

@@ -319,7 +319,8 @@ def pieces(
     """
     # The usual negative answer has a fast path, because of floods of queries for random names.
     if response.authority and not response.answer and response.authority[0].type == SOA:
-        return [(AUTHORITY_SECTION, 1, _encode_negative(response.authority[0], question_name))]
+        # AUTHORITY_SECTION is written as a literal here, which saves a lookup.
+        return [(1, 1, _encode_negative(response.authority[0], question_name))]
     composer = Composer(question_name)
     answer = response.answer
     if response.steered is not None and addresses is not None:
