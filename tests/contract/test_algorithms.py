@@ -82,8 +82,8 @@ def test_no_servers_is_none(name):
 @given(WEIGHTS, st.integers(0, 30))
 def test_deterministic(name, weights, concurrent):
     algorithm = chosen(name)
-    one, two = (drive(algorithm.build(servers(weights)), 50, concurrent) for _ in range(2))
-    assert one == two
+    first, second = (drive(algorithm.build(servers(weights)), 50, concurrent) for _ in range(2))
+    assert first == second
 
 
 @FEW
@@ -173,7 +173,7 @@ def test_only_usable_servers_and_nobody_starves_through_changes(name, weights, d
             if name in DRAWING and seen == usable:
                 break
         assert seen <= usable
-        if len({weights[int(each[1:])] for each in usable}) <= 1:
+        if len({weights[int(server_id[1:])] for server_id in usable}) <= 1:
             assert seen == usable
 
 
@@ -182,12 +182,12 @@ def test_only_usable_servers_and_nobody_starves_through_changes(name, weights, d
 def test_started_and_ended_in_any_order_break_nothing(name, weights, moves):
     all_servers = servers(weights)
     picker = chosen(name).build(all_servers)
-    for which, start in moves:
-        server = all_servers[which % len(all_servers)]
+    for index, start in moves:
+        server = all_servers[index % len(all_servers)]
         (picker.started if start else picker.ended)(server)
-        if which == 8:
+        if index == 8:
             picker.update(all_servers[1:] or all_servers)
-        assert picker.pick(which, 0.0, ()) is not None
+        assert picker.pick(index, 0.0, ()) is not None
 
 
 def test_the_memory_of_a_server_survives_its_absence(name):
@@ -208,10 +208,10 @@ def test_the_memory_of_a_server_survives_its_absence(name):
 def test_documented_with_its_options(name):
     section = PAGE.read_text().split(f"## `{name}`\n")[1].split("\n#")[0]
     rows = re.findall(r"^\| `(\w+)` \| (\S+) \| .+ \|$", section, re.MULTILINE)
-    found = {option: default.strip("`") for option, default in rows}
+    documented = {option: default.strip("`") for option, default in rows}
     algorithm = ALGORITHMS.get(name)
     hints = get_type_hints(algorithm, include_extras=True)
-    assert found == {
+    assert documented == {
         field.name: as_written(field.default, hints[field.name]) for field in fields(algorithm)
     }
 

@@ -98,14 +98,16 @@ def request(field, address=b"192.0.2.1"):
 
 def caches():
     """Every `lru_cache` of the modules that serve, by name."""
-    found = {}
+    caches = {}
     for module in pkgutil.walk_packages(gslb.__path__, "gslb."):
-        if module.name.endswith("__main__") or any(module.name.startswith(one) for one in SMALL):
+        if module.name.endswith("__main__") or any(
+            module.name.startswith(prefix) for prefix in SMALL
+        ):
             continue
         for name, value in vars(importlib.import_module(module.name)).items():
             if isinstance(value, functools._lru_cache_wrapper) and value.__module__ == module.name:
-                found[f"{module.name}.{name}"] = value
-    return found
+                caches[f"{module.name}.{name}"] = value
+    return caches
 
 
 def test_each_cache_has_a_worst_case_here():
@@ -128,8 +130,8 @@ def held_bytes(fill, count):
 def test_the_longest_values_fit(name):
     cache = caches()[name]
     cache.cache_clear()
-    most = cache.cache_parameters()["maxsize"]
-    assert held_bytes(BY_CLIENTS[name], SAMPLE) / SAMPLE * most < CACHE_BYTES_MAX
+    max_size = cache.cache_parameters()["maxsize"]
+    assert held_bytes(BY_CLIENTS[name], SAMPLE) / SAMPLE * max_size < CACHE_BYTES_MAX
     assert cache.cache_info().currsize == SAMPLE
     cache.cache_clear()
 
@@ -144,6 +146,6 @@ def test_tables_of_sessions_and_limits_hold_no_long_keys():
         lambda n: local.admit(key.of(request(b"X-User: " + long(n, 2_000) + b"\r\n"), b""), 1.0),
         lambda n: shared.admit(key.of(request(b"X-User: " + long(n, 2_000) + b"\r\n"), b""), 1.0),
     )
-    for fill, most in zip(fills, (ENTRIES_MAX, KEYS_MAX, KEYS_MAX), strict=True):
-        assert held_bytes(fill, SAMPLE) / SAMPLE * most < CACHE_BYTES_MAX
+    for fill, max_size in zip(fills, (ENTRIES_MAX, KEYS_MAX, KEYS_MAX), strict=True):
+        assert held_bytes(fill, SAMPLE) / SAMPLE * max_size < CACHE_BYTES_MAX
     assert (table.size, len(local), len(shared)) == (SAMPLE, SAMPLE, SAMPLE)

@@ -30,19 +30,19 @@ def made(name):
 
 def test_defaults_are_enough_and_equal_options_are_equal(name):
     """Equal options make equal checks: that is how probes are shared between pools."""
-    one, two = made(name), made(name)
-    assert one == two
-    assert hash(one) == hash(two)
-    assert one.name == name
+    first, second = made(name), made(name)
+    assert first == second
+    assert hash(first) == hash(second)
+    assert first.name == name
 
 
 def test_what_is_asked_is_of_a_known_kind(name):
     check = made(name)
-    asked = check.request()
-    assert asked is None or isinstance(asked, ProbeRequest | Exchange | Handshake | Command)
-    if isinstance(asked, ProbeRequest):
-        assert asked.path.startswith("/")
-    if isinstance(asked, Exchange):
+    request = check.request()
+    assert request is None or isinstance(request, ProbeRequest | Exchange | Handshake | Command)
+    if isinstance(request, ProbeRequest):
+        assert request.path.startswith("/")
+    if isinstance(request, Exchange):
         assert check.is_complete(b"") in {True, False}
 
 
@@ -65,8 +65,8 @@ def test_documented_with_its_options(name):
     """`none` in the documents is the empty text, or list."""
     section = PAGE.read_text().split(f"### `{name}`\n")[1].split("\n#")[0]
     rows = re.findall(r"^\| `(\w+)` \| (\S+) \| .+ \|$", section, re.MULTILINE)
-    found = {option: default.strip("`") for option, default in rows}
+    documented = {option: default.strip("`") for option, default in rows}
     defaults = {field.name: field.default for field in fields(CHECKS.get(name))}
-    assert found == {
+    assert documented == {
         option: "none" if value in ("", ()) else str(value) for option, value in defaults.items()
     }

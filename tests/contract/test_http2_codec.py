@@ -37,7 +37,7 @@ class Pair:
 
 
 def of(events, kind) -> list:
-    return [one for one in events if type(one) is kind]
+    return [event for event in events if type(event) is kind]
 
 
 def test_a_request_and_its_response_with_trailers():
@@ -57,7 +57,7 @@ def test_a_request_and_its_response_with_trailers():
         [(b"c", b"d")],
     )
     assert [
-        (one.stream_id, one.error_code) for one in of(pair.ours.events(), codec.StreamClosed)
+        (event.stream_id, event.error_code) for event in of(pair.ours.events(), codec.StreamClosed)
     ] == [(1, 0)]
 
 
@@ -142,7 +142,7 @@ def test_streams_after_the_last_one_of_a_goaway_are_refused():
     pair.peer.close_connection(last_stream_id=1)
     events = pair.forth()
     assert of(events, codec.GoAwayReceived)
-    assert [(one.stream_id, one.error_code) for one in of(events, codec.StreamClosed)] == [
+    assert [(event.stream_id, event.error_code) for event in of(events, codec.StreamClosed)] == [
         (3, frames.REFUSED_STREAM)
     ]
     assert pair.ours.send_request(REQUEST, end=True) == 0
@@ -179,7 +179,7 @@ def test_a_breach_of_the_protocol_is_answered_however_the_bytes_come(breach, siz
     pair.peer.send_headers(1, REQUEST)  # so that h2 reports the answer
     for at in range(0, len(data), size):
         pair.ours.receive(data[at : at + size])
-    assert [one.error_code for one in of(pair.back(), kind)] == [error]
+    assert [event.error_code for event in of(pair.back(), kind)] == [error]
     assert pair.ours.is_over == (kind is ConnectionTerminated)
 
 

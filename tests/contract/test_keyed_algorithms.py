@@ -24,20 +24,20 @@ def pool_of(name: str, count: int, weights=lambda i: 1, **options) -> Pool:
 
 
 def where(state: PoolState) -> dict[bytes, str]:
-    found = {}
+    server_ids = {}
     for key in KEYS:
         server = state.pick(key, 0.0)
         assert server is not None
-        found[key] = server.id
-    return found
+        server_ids[key] = server.id
+    return server_ids
 
 
 def test_a_key_has_one_server_whatever_was_asked_before(name):
     pool = pool_of(name, 7)
-    one, two = PoolState(pool), PoolState(pool)
+    first, second = PoolState(pool), PoolState(pool)
     for _ in range(100):
-        two.pick(None, 0.0)
-    assert where(one) == where(one) == where(two)
+        second.pick(None, 0.0)
+    assert where(first) == where(first) == where(second)
 
 
 @pytest.mark.parametrize(
@@ -47,7 +47,7 @@ def test_a_server_that_goes_down_moves_its_own_keys_and_gets_them_back(name, cou
     pool = pool_of(name, count, lambda i: 1 + i % 3)
     state = PoolState(pool)
     before = where(state)
-    state.update(pool, {f"web/{one}": State.DOWN for one in down})
+    state.update(pool, {f"web/{server_id}": State.DOWN for server_id in down})
     after = where(state)
     assert {key for key in KEYS if before[key] != after[key]} == {
         key for key in KEYS if before[key] in down
@@ -56,8 +56,8 @@ def test_a_server_that_goes_down_moves_its_own_keys_and_gets_them_back(name, cou
     assert where(state) == before
 
 
-@pytest.mark.parametrize(("count", "most"), [(10, 0.16), (100, 0.05)])
-def test_a_server_more_moves_little(name, count, most):
+@pytest.mark.parametrize(("count", "max_share"), [(10, 0.16), (100, 0.05)])
+def test_a_server_more_moves_little(name, count, max_share):
     if name == "ip_hash":
         pytest.skip("nginx's arithmetic moves nearly all: the docs say so")
     state = PoolState(pool_of(name, count))
@@ -65,7 +65,7 @@ def test_a_server_more_moves_little(name, count, most):
     state.update(pool_of(name, count + 1), {})
     after = where(state)
     moved = [key for key in KEYS if before[key] != after[key]]
-    assert 0 < len(moved) <= most * len(KEYS)
+    assert 0 < len(moved) <= max_share * len(KEYS)
     if name == "consistent_hash" or (name == "rendezvous" and count < 64):
         assert {after[key] for key in moved} == {f"s{count}"}
 
@@ -93,9 +93,11 @@ def test_a_tried_or_full_server_passes_the_key_on_to_the_same_one(name):
     second = state.pick(KEYS[0], 0.0, (first.id,))
     assert second.id != first.id
     assert state.pick(KEYS[0], 0.0, (first.id,)) == second
-    limited = replace(pool, servers=tuple(replace(one, max_connections=1) for one in pool.servers))
+    limited = replace(
+        pool, servers=tuple(replace(server, max_connections=1) for server in pool.servers)
+    )
     state.update(limited, {})
-    state.started(next(one for one in limited.servers if one.id == first.id))
+    state.started(next(server for server in limited.servers if server.id == first.id))
     assert state.pick(KEYS[0], 0.0).id == second.id
 
 

@@ -94,7 +94,7 @@ def situations(
     )
     # a coarse grid has regions in one place, ties, poles and the antimeridian
     grid = seeded.choice((1, 30))
-    everyone = tuple(
+    all_regions = tuple(
         Region(
             name,
             Location(
@@ -107,21 +107,21 @@ def situations(
         )
         for name in NAMES[:count]
     )
-    chosen = seeded.sample(everyone, seeded.randint(1, count))
+    chosen = seeded.sample(all_regions, seeded.randint(1, count))
     return (
         policy,
-        everyone,
+        all_regions,
         tuple(Candidate(region, seeded.choice(tuple(State))) for region in chosen),
     )
 
 
-def facts(sifted: PolicyResult) -> tuple[Any, ...]:
+def facts(result: PolicyResult) -> tuple[Any, ...]:
     """All of a result but the words of its trace."""
     return (
-        [candidate.region.name for candidate in sifted.candidates],
-        [[candidate.region.name for candidate in order] for order in sifted.alternatives],
-        [(note.stage, note.region, note.kept) for note in sifted.notes],
-        (sifted.hashed, sifted.valid_until, sifted.address_limit),
+        [candidate.region.name for candidate in result.candidates],
+        [[candidate.region.name for candidate in order] for order in result.alternatives],
+        [(note.stage, note.region, note.kept) for note in result.notes],
+        (result.hashed, result.valid_until, result.address_limit),
     )
 
 
@@ -153,53 +153,53 @@ def test_keeps_some_notes_each_and_goes_by_the_view_and_the_unit_alone(
     unit: int,
     other_unit: int,
 ) -> None:
-    policy, everyone, candidates = data.draw(situations(cls))
-    view = policy.classify(network, everyone)
-    sifted = policy.apply(candidates, view, Client(unit, network.location))
-    assert sifted.candidates
-    for order in (sifted.candidates, *sifted.alternatives):
+    policy, all_regions, candidates = data.draw(situations(cls))
+    view = policy.classify(network, all_regions)
+    result = policy.apply(candidates, view, Client(unit, network.location))
+    assert result.candidates
+    for order in (result.candidates, *result.alternatives):
         assert set(order) <= set(candidates) and len(set(order)) == len(order) > 0
     kept = {
         candidate.region.name
-        for order in (sifted.candidates, *sifted.alternatives)
+        for order in (result.candidates, *result.alternatives)
         for candidate in order
     }
-    said = {note.region: note.kept for note in sifted.notes}
-    assert said == {
+    kept_by_region = {note.region: note.kept for note in result.notes}
+    assert kept_by_region == {
         candidate.region.name: candidate.region.name in kept for candidate in candidates
     }
-    assert all(note.stage == policy.name and note.reason for note in sifted.notes)
-    assert len(sifted.alternatives) <= ALTERNATIVES_MAX
-    assert not sifted.alternatives or sifted.alternatives[0] == sifted.candidates
+    assert all(note.stage == policy.name and note.reason for note in result.notes)
+    assert len(result.alternatives) <= ALTERNATIVES_MAX
+    assert not result.alternatives or result.alternatives[0] == result.candidates
     moved = policy.apply(candidates, view, Client(unit, elsewhere.location))
-    assert facts(moved) == facts(sifted), "the place enters through the view alone"
+    assert facts(moved) == facts(result), "the place enters through the view alone"
     other = policy.apply(candidates, view, Client(other_unit, network.location))
-    assert other.hashed == sifted.hashed
-    assert other.hashed or other == sifted, "the unit matters only where `hashed` says so"
+    assert other.hashed == result.hashed
+    assert other.hashed or other == result, "the unit matters only where `hashed` says so"
 
 
 @given(st.data(), networks, units)
 def test_is_deterministic_and_travels(
     cls: type[Any], data: st.DataObject, network: ClientNetwork, unit: int
 ) -> None:
-    policy, everyone, candidates = data.draw(situations(cls))
-    there, view = pickle.loads(pickle.dumps((policy, policy.classify(network, everyone))))
+    policy, all_regions, candidates = data.draw(situations(cls))
+    unpickled, view = pickle.loads(pickle.dumps((policy, policy.classify(network, all_regions))))
     assert (
-        there == policy
-        and repr(there) == repr(policy)
-        and view == policy.classify(network, everyone)
+        unpickled == policy
+        and repr(unpickled) == repr(policy)
+        and view == policy.classify(network, all_regions)
     )
     first = policy.apply(candidates, view, Client(unit, network.location))
     assert (
         first
         == policy.apply(candidates, view, Client(unit, network.location))
-        == there.apply(
-            candidates, there.classify(network, everyone), Client(unit, network.location)
+        == unpickled.apply(
+            candidates, unpickled.classify(network, all_regions), Client(unit, network.location)
         )
     )
     hash(view)
     assert decode_view(encode_view(view)) == view
-    assert len(pickle.dumps(view)) <= 200 + 40 * len(everyone)
+    assert len(pickle.dumps(view)) <= 200 + 40 * len(all_regions)
     other = data.draw(policies(cls))
     assert policy == other or repr(policy) != repr(other), (
         "chains with equal reprs share prefix tables (chain_key)"

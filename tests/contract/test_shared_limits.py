@@ -32,11 +32,13 @@ def server():
         yield running
 
 
-def grant(server, region: str, *asks: tuple[RateLimit, QuotaRequest]) -> list[tuple[int, float]]:
+def grant(
+    server, region: str, *requests: tuple[RateLimit, QuotaRequest]
+) -> list[tuple[int, float]]:
     async def ask() -> list[tuple[int, float]]:
         leases = RedisQuotas(server.url, "test", region)
         try:
-            return await leases.grant(asks)
+            return await leases.grant(requests)
         finally:
             await leases.close()
 
@@ -54,37 +56,39 @@ def grant(server, region: str, *asks: tuple[RateLimit, QuotaRequest]) -> list[tu
 def test_it_gives_what_the_python_would(server, limit, moves):
     """All asks in one batch: one moment of Redis's clock."""
     key = b"k%d" % next(_keys)
-    asks = [
+    requests = [
         QuotaRequest(limit.name, key, want, min(minimum, want), charge)
         for want, minimum, charge in moves
     ]
     began = time.time()
-    found = grant(server, "r", *((limit, ask) for ask in asks))
+    grants = grant(server, "r", *((limit, request) for request in requests))
     ended = time.time()
     assume(began // 600 == ended // 600)  # else Redis may have been in another window
     # small: exact where Redis rounds
     meter, now = meter_of(limit), 1_000.0 if limit is BUCKET else ended
     state = meter.empty_state
-    for ask, (given_now, delay) in zip(asks, found, strict=True):
-        state, expected, wait = meter.grant(state, ask.want, ask.minimum, ask.charge, now)
+    for request, (given_now, delay) in zip(requests, grants, strict=True):
+        state, expected, wait = meter.grant(
+            state, request.want, request.minimum, request.charge, now
+        )
         assert given_now == expected
         # a window's part moves with the clock, and its wait with the part
         assert delay == pytest.approx(
             wait, abs=0.001 if limit is BUCKET else 3.0 + ended - began
-        ), (ask, given_now)
+        ), (request, given_now)
 
 
 @pytest.mark.needs("redis-server")
 def test_regions_limits_and_keys_are_apart(server):
-    ask = QuotaRequest("api", b"a", 30, 0, 0)
+    request = QuotaRequest("api", b"a", 30, 0, 0)
     slow, changed = (
         RateLimit("api", "client_ip", 1, 3600.0, burst, scope="shared") for burst in (30, 20)
     )
-    assert grant(server, "one", (slow, ask)) == [(30, 0.0)]
-    assert grant(server, "one", (slow, ask))[0][0] == 0
-    assert grant(server, "two", (slow, ask)) == [(30, 0.0)]
-    assert grant(server, "one", (slow, ask._replace(key=b"b"))) == [(30, 0.0)]
-    assert grant(server, "one", (changed, ask)) == [(20, 0.0)]
+    assert grant(server, "one", (slow, request)) == [(30, 0.0)]
+    assert grant(server, "one", (slow, request))[0][0] == 0
+    assert grant(server, "two", (slow, request)) == [(30, 0.0)]
+    assert grant(server, "one", (slow, request._replace(key=b"b"))) == [(30, 0.0)]
+    assert grant(server, "one", (changed, request)) == [(20, 0.0)]
 
 
 @pytest.mark.needs("redis-server")
@@ -104,8 +108,8 @@ def test_a_bucket_fills_by_redis_s_clock_and_expires(server):
 @pytest.mark.needs("redis-server")
 @pytest.mark.parametrize("limit", [BUCKET, WINDOW], ids=lambda limit: limit.algorithm)
 def test_what_another_program_left_there_is_replaced(server, limit):
-    region, one = f"odd-{limit.algorithm}", QuotaRequest("api", b"x", 30, 0, 0)
-    grant(server, region, (limit, one))
+    region, request = f"odd-{limit.algorithm}", QuotaRequest("api", b"x", 30, 0, 0)
+    grant(server, region, (limit, request))
     client = Redis.from_url(server.url)
     [key] = client.keys(f"gslb:test:limit:{region}:*")
     for odd in (
@@ -126,7 +130,7 @@ def test_what_another_program_left_there_is_replaced(server, limit):
             client.lpush(key, "x")
         else:
             client.set(key, odd)
-        assert grant(server, region, (limit, one)) == [(30, 0.0)], odd
+        assert grant(server, region, (limit, request)) == [(30, 0.0)], odd
 
 
 @pytest.mark.needs("redis-server")
@@ -144,10 +148,14 @@ async def test_two_nodes_admit_no_more_than_the_bound(server):
                 for _ in range(20):
                     admitted += spender.admit(b"", time.monotonic()) == 0.0
                 assert admitted <= 50 + 200 * (time.monotonic() - began) + 4 * 10
-                asks = spender.take_requests()
-                found = await leases.grant([(limit, ask) for ask in asks]) if asks else []
-                for ask, (given_now, delay) in zip(asks, found, strict=True):
-                    spender.granted(ask.key, given_now, delay, time.monotonic())
+                requests = spender.take_requests()
+                grants = (
+                    await leases.grant([(limit, request) for request in requests])
+                    if requests
+                    else []
+                )
+                for request, (given_now, delay) in zip(requests, grants, strict=True):
+                    spender.granted(request.key, given_now, delay, time.monotonic())
             await asyncio.sleep(0.002)
         await leases.close()
 

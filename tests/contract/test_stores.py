@@ -41,7 +41,7 @@ def server():
     params=[
         "memory",
         "fakeredis",
-        *(pytest.param(way, marks=NEEDS_REDIS) for way in ("redis", "unix")),
+        *(pytest.param(transport, marks=NEEDS_REDIS) for transport in ("redis", "unix")),
     ]
 )
 def make(request):
@@ -64,9 +64,9 @@ def make(request):
 
 @pytest.fixture
 async def store(make):
-    made = make()
-    yield made
-    await made.close()
+    store = make()
+    yield store
+    await store.close()
 
 
 def report(kind="view", node="edge-1", incarnation=1, sequence=1, payload=None):
@@ -105,11 +105,11 @@ class Promises(RuleBasedStateMachine):
             sequence,
             {**PAYLOADS[kind], "extra": extra, "é\n": [None, 1.5, True]},
         )
-        held = self.runner.run(self.store.publish(new, 60))
+        stored = self.runner.run(self.store.publish(new, 60))
         old = self.model.get((kind, node))
         if old is None or old.order <= new.order:
             self.model[kind, node] = new
-        assert held == self.model[kind, node].order
+        assert stored == self.model[kind, node].order
 
     @precondition(lambda self: self.model)
     @rule(data=st.data())
@@ -126,8 +126,8 @@ class Promises(RuleBasedStateMachine):
     @invariant()
     def read(self):
         for kind in KINDS:
-            wanted = tuple(self.model[key] for key in sorted(self.model) if key[0] == kind)
-            assert self.runner.run(reports_in(self.store, kind)) == wanted
+            expected = tuple(self.model[key] for key in sorted(self.model) if key[0] == kind)
+            assert self.runner.run(reports_in(self.store, kind)) == expected
         assert not self.store.ignored
 
     def teardown(self):
@@ -153,12 +153,12 @@ async def test_a_report_ends_by_itself_and_only_its_own_life_counts(store):
     await store.publish(report(node="short"), 0.15)
     await store.publish(report(node="long"), 60)
     await store.publish(report("region", node="short"), 0.15)
-    assert {one.node for one in await reports_in(store, "view")} <= {"short", "long"}
+    assert {report.node for report in await reports_in(store, "view")} <= {"short", "long"}
     deadline = time.monotonic() + 60
     while len(await reports_in(store, "view")) > 1 or await reports_in(store, "region"):
         assert time.monotonic() < deadline
         await asyncio.sleep(0.02)
-    assert [one.node for one in await reports_in(store, "view")] == ["long"]
+    assert [report.node for report in await reports_in(store, "view")] == ["long"]
     assert await store.publish(report(node="short", incarnation=0, sequence=0), 60) == (0, 0)
 
 
@@ -166,7 +166,7 @@ async def test_publishing_again_prolongs_the_life(store):
     await store.publish(report(sequence=1), 0.2)
     await store.publish(report(sequence=2), 60)
     await asyncio.sleep(0.3)
-    assert [one.sequence for one in await reports_in(store, "view")] == [2]
+    assert [report.sequence for report in await reports_in(store, "view")] == [2]
 
 
 @pytest.mark.parametrize(
@@ -188,7 +188,7 @@ async def test_publishing_again_prolongs_the_life(store):
         Report("gossip", "n", 1, 1, {}),
         Report("view", "n", 1, 1, {"regions": {}}, schema=2),
     ],
-    ids=lambda one: repr(one)[:60],
+    ids=lambda value: repr(value)[:60],
 )
 async def test_what_nobody_could_read_is_refused(store, bad):
     with pytest.raises(StateError):
@@ -203,15 +203,15 @@ async def test_what_nobody_could_read_is_refused(store, bad):
 async def test_the_number_of_nodes_is_bounded(store):
     for number in range(NODES_MAX + 3):
         await store.publish(report(node=f"n{number}"), 60 + number)
-    found = {one.node for one in await reports_in(store, "view")}
-    assert len(found) == NODES_MAX
-    assert f"n{NODES_MAX + 2}" in found
+    nodes = {report.node for report in await reports_in(store, "view")}
+    assert len(nodes) == NODES_MAX
+    assert f"n{NODES_MAX + 2}" in nodes
 
 
 async def test_a_reader_cannot_change_what_is_kept(store):
     await store.publish(report(), 60)
-    (one,) = await reports_in(store, "view")
-    one.payload["regions"]["eu"] = "down"
+    (stored,) = await reports_in(store, "view")
+    stored.payload["regions"]["eu"] = "down"
     assert (await reports_in(store, "view"))[0].payload == PAYLOADS["view"]
 
 

@@ -17,10 +17,10 @@ from gslb.errors import (
 
 
 def test_every_error_is_a_gslb_error():
-    found = [
-        one for _, one in inspect.getmembers(errors, inspect.isclass) if issubclass(one, Exception)
+    classes = [
+        cls for _, cls in inspect.getmembers(errors, inspect.isclass) if issubclass(cls, Exception)
     ]
-    assert all(issubclass(one, GslbError) for one in found)
+    assert all(issubclass(cls, GslbError) for cls in classes)
 
 
 @pytest.mark.parametrize(

@@ -16,7 +16,7 @@ from gslb.admin.operators import (
 from gslb.model import Operator
 
 ADA, BOB = Identity("ada", "operate"), Identity("bob", "read")
-KNOWN = {
+OPERATORS = {
     "ada": Operator(fingerprint("a-token"), "operate"),
     "bob": Operator(fingerprint("b-token")),
 }
@@ -24,17 +24,25 @@ PAGE = {"Sec-Fetch-Site": "same-origin"}
 
 
 def refused(
-    method, path, who=None, headers=(), *, here=False, cookie=False, metrics=False, socket=False
+    method,
+    path,
+    operator=None,
+    headers=(),
+    *,
+    is_local=False,
+    cookie=False,
+    metrics=False,
+    socket=False,
 ):
     """Why it is refused, "" if it isn't; "sign in: " comes first if that would help."""
     fields = CIMultiDict({"Host": "edge-1.example.com:9470", **dict(headers)})
-    request = AccessRequest(method, path, fields, is_local=here, cookie=cookie)
-    found = denial(request, who, metrics=metrics, socket=socket, permission="use sudo")
-    return "" if found is None else "sign in: " * found.sign_in + found.text
+    request = AccessRequest(method, path, fields, is_local=is_local, cookie=cookie)
+    reason = denial(request, operator, metrics=metrics, socket=socket, permission="use sudo")
+    return "" if reason is None else "sign in: " * reason.sign_in + reason.text
 
 
 @pytest.mark.parametrize(
-    ("token", "who"),
+    ("token", "operator"),
     [
         ("a-token", ADA),
         ("b-token", BOB),
@@ -46,9 +54,9 @@ def refused(
         ("\udcff", None),
     ],
 )
-def test_a_token_has_one_owner(token, who):
-    assert identify(token, KNOWN, "sesame") == who
-    assert identify("", KNOWN, "") is None
+def test_a_token_has_one_owner(token, operator):
+    assert identify(token, OPERATORS, "sesame") == operator
+    assert identify("", OPERATORS, "") is None
 
 
 # From elsewhere
@@ -82,7 +90,7 @@ def test_whatever_else_needs_a_token(path):
 
 def test_a_change_needs_the_scope_for_it():
     for method in ("POST", "PUT", "DELETE", "PATCH", "OPTIONS", "get"):
-        assert "set `scope: operate`" in refused(method, "/reload", BOB, here=True)
+        assert "set `scope: operate`" in refused(method, "/reload", BOB, is_local=True)
         assert refused(method, "/reload", ADA) == refused(method, "/reload", SHARED) == ""
 
 
@@ -90,7 +98,7 @@ def test_a_change_needs_the_scope_for_it():
 
 
 @pytest.mark.parametrize(
-    ("headers", "fine"),
+    ("headers", "is_allowed"),
     [
         (PAGE, True),
         ({"Origin": "https://edge-1.example.com:9470"}, True),
@@ -105,24 +113,28 @@ def test_a_change_needs_the_scope_for_it():
         ({"Origin": "https://", "Host": ""}, False),
     ],
 )
-def test_with_the_cookie_only_the_page_itself_changes_anything(headers, fine):
+def test_with_the_cookie_only_the_page_itself_changes_anything(headers, is_allowed):
     assert refused("POST", "/reload", ADA, headers, cookie=True) == (
-        "" if fine else operators.OTHER_SITE
+        "" if is_allowed else operators.OTHER_SITE
     )
     assert refused("GET", "/status", ADA, headers, cookie=True) == ""
     assert refused("POST", "/reload", ADA, headers) == ""  # no browser adds this header by itself
 
 
 def test_everybody_may_sign_in_but_not_through_another_site():
-    for who in (None, BOB):
+    for operator in (None, BOB):
         for method in ("POST", "DELETE"):
-            assert refused(method, "/session", who) == refused(method, "/session", who, PAGE) == ""
             assert (
-                refused(method, "/session", who, {"Origin": "https://evil.example"})
+                refused(method, "/session", operator)
+                == refused(method, "/session", operator, PAGE)
+                == ""
+            )
+            assert (
+                refused(method, "/session", operator, {"Origin": "https://evil.example"})
                 == operators.OTHER_SITE
             )
             assert (
-                refused(method, "/session", who, {"Sec-Fetch-Site": "same-site"})
+                refused(method, "/session", operator, {"Sec-Fetch-Site": "same-site"})
                 == operators.OTHER_SITE
             )
 
@@ -132,46 +144,50 @@ def test_everybody_may_sign_in_but_not_through_another_site():
 
 def test_this_host_reads_without_a_token_and_its_socket_changes():
     local = {"Host": "127.0.0.1:9470"}
-    assert refused("GET", "/status", headers=local, here=True) == ""
-    assert refused("POST", "/reload", headers=local, here=True) == "sign in: use sudo"
-    assert refused("POST", "/reload", headers=local, here=True, socket=True) == ""
+    assert refused("GET", "/status", headers=local, is_local=True) == ""
+    assert refused("POST", "/reload", headers=local, is_local=True) == "sign in: use sudo"
+    assert refused("POST", "/reload", headers=local, is_local=True, socket=True) == ""
 
 
 def test_a_name_that_leads_here_and_a_proxy_are_not_this_host():
-    assert "use an IP address" in refused("GET", "/status", here=True)
-    assert refused("GET", "/status", ADA, here=True) == ""
+    assert "use an IP address" in refused("GET", "/status", is_local=True)
+    assert refused("GET", "/status", ADA, is_local=True) == ""
     forwarded = {"Host": "127.0.0.1", "X-Forwarded-For": "192.0.2.1"}
-    assert "only this host" in refused("GET", "/status", headers=forwarded, here=True)
-    assert "admin address" in refused("GET", "/healthz", headers={"Via": "1.1 gslb"}, here=True)
-    assert "admin address" in refused("POST", "/session", headers={"Via": "1.1 gslb"}, here=True)
+    assert "only this host" in refused("GET", "/status", headers=forwarded, is_local=True)
+    assert "admin address" in refused("GET", "/healthz", headers={"Via": "1.1 gslb"}, is_local=True)
+    assert "admin address" in refused(
+        "POST", "/session", headers={"Via": "1.1 gslb"}, is_local=True
+    )
 
 
 # Wrong tokens
 
 
-def guess(wrong, address, times, now=0.0):
+def guess(wrong_tokens, address, times, now=0.0):
     for _ in range(times):
-        wrong.add(address, now)
+        wrong_tokens.add(address, now)
 
 
 def test_a_short_token_can_not_be_guessed_and_a_long_one_always_counts():
-    wrong, long = WrongTokens(), "x" * operators.GUESSABLE_MAX
-    guess(wrong, "192.0.2.1", operators.WRONG_MAX - 1)
-    assert wrong.may_try("sesame", "192.0.2.1", 1.0)
-    guess(wrong, "192.0.2.1", 1)
-    assert not wrong.may_try("sesame", "192.0.2.1", 1.0)
-    assert wrong.may_try(long, "192.0.2.1", 1.0) and wrong.may_try("sesame", "192.0.2.2", 1.0)
-    assert wrong.may_try("sesame", "192.0.2.1", operators.WRONG_S)
+    wrong_tokens, long = WrongTokens(), "x" * operators.GUESSABLE_MAX
+    guess(wrong_tokens, "192.0.2.1", operators.WRONG_MAX - 1)
+    assert wrong_tokens.may_try("sesame", "192.0.2.1", 1.0)
+    guess(wrong_tokens, "192.0.2.1", 1)
+    assert not wrong_tokens.may_try("sesame", "192.0.2.1", 1.0)
+    assert wrong_tokens.may_try(long, "192.0.2.1", 1.0) and wrong_tokens.may_try(
+        "sesame", "192.0.2.2", 1.0
+    )
+    assert wrong_tokens.may_try("sesame", "192.0.2.1", operators.WRONG_S)
 
 
 def test_a_client_with_many_addresses_is_one_and_the_table_is_bounded(monkeypatch):
     monkeypatch.setattr(operators, "CLIENTS_MAX", 3)
-    wrong = WrongTokens()
+    wrong_tokens = WrongTokens()
     for number in range(operators.WRONG_MAX):
-        wrong.add(f"2001:db8::{number:x}", 0.0)
-    assert not wrong.may_try("sesame", "2001:db8::ffff", 1.0)
+        wrong_tokens.add(f"2001:db8::{number:x}", 0.0)
+    assert not wrong_tokens.may_try("sesame", "2001:db8::ffff", 1.0)
     for number in range(operators.WRONG_MAX + 3):
-        wrong.add(f"192.0.2.{number}", 0.0)
+        wrong_tokens.add(f"192.0.2.{number}", 0.0)
     # there is no room: all others share one count
-    assert not wrong.may_try("sesame", "192.0.2.200", 1.0)
-    assert len(wrong._counts) <= 4
+    assert not wrong_tokens.may_try("sesame", "192.0.2.200", 1.0)
+    assert len(wrong_tokens._counts) <= 4

@@ -9,12 +9,12 @@ from gslb.errors import ChangeRefused
 
 
 def test_texts_become_what_the_fields_are():
-    found = read_query(EventsQuery, URL("?from=2h&limit=30&grouped=yes").query)
-    assert (found.begin, found.end, found.limit, found.grouped) == ("2h", "", 30, "yes")
+    query = read_query(EventsQuery, URL("?from=2h&limit=30&grouped=yes").query)
+    assert (query.begin, query.end, query.limit, query.grouped) == ("2h", "", 30, "yes")
 
 
 @pytest.mark.parametrize(
-    ("model", "query", "says"),
+    ("model", "query", "message"),
     [
         (
             ReloadQuery,
@@ -28,7 +28,7 @@ def test_texts_become_what_the_fields_are():
         (EventsQuery, "limit=9999", "limit= should be less than or equal to 5000"),
     ],
 )
-def test_what_would_be_misunderstood_is_refused(model, query, says):
+def test_what_would_be_misunderstood_is_refused(model, query, message):
     with pytest.raises(ChangeRefused) as refused:
         read_query(model, URL(f"?{query}").query)
-    assert (refused.value.status, str(refused.value)) == (400, says)
+    assert (refused.value.status, str(refused.value)) == (400, message)

@@ -12,8 +12,8 @@ SERVERS = tuple(Server(name, "127.0.0.1", 9001 + i) for i, name in enumerate("ab
 POOL = Pool("web", SERVERS, RoundRobin())
 
 
-def ids(found) -> str:
-    return "".join(server.id for server in found.servers)
+def ids(eligibility) -> str:
+    return "".join(server.id for server in eligibility.servers)
 
 
 @pytest.mark.parametrize("phase", list(BreakerPhase))
@@ -35,8 +35,13 @@ def test_health_comes_first(state, used):
 def test_a_new_server_waits_while_another_can_be_used():
     """It doesn't count for the panic threshold either: scaling up from one server to four is no emergency."""
     pool, new = replace(POOL, panic_threshold=0.5), dict.fromkeys("bcd", State.UNKNOWN)
-    found = eligible(pool, new, {})
-    assert (ids(found), found.available, found.total, found.panic) == ("a", 1, 1, False)
+    eligibility = eligible(pool, new, {})
+    assert (ids(eligibility), eligibility.available, eligibility.total, eligibility.panic) == (
+        "a",
+        1,
+        1,
+        False,
+    )
     assert ids(eligible(pool, new | {"a": State.DOWN}, {})) == "bcd"
     assert ids(eligible(pool, new, {"a": BreakerState(BreakerPhase.OPEN, 1)})) == "bcd"
     assert ids(eligible(pool, new, {}, {"a"})) == "bcd"
@@ -52,16 +57,23 @@ def test_new_servers_of_the_own_zone_do_not_count_as_missing():
 
 
 def test_what_a_worker_took_out_itself_is_out():
-    found = eligible(POOL, {"b": State.DOWN}, {"c": BreakerState(BreakerPhase.OPEN, 1)}, {"d"})
-    assert (ids(found), found.available, found.total, found.panic) == ("a", 1, 4, False)
+    eligibility = eligible(
+        POOL, {"b": State.DOWN}, {"c": BreakerState(BreakerPhase.OPEN, 1)}, {"d"}
+    )
+    assert (ids(eligibility), eligibility.available, eligibility.total, eligibility.panic) == (
+        "a",
+        1,
+        4,
+        False,
+    )
 
 
 def test_panic_takes_all_in_but_who_drains():
     pool = replace(POOL, panic_threshold=0.5)
-    found = eligible(
+    eligibility = eligible(
         pool, {"a": State.DOWN, "b": State.DRAINING}, {"c": BreakerState(BreakerPhase.EJECTED, 1)}
     )
-    assert (ids(found), found.panic) == ("acd", True)
+    assert (ids(eligibility), eligibility.panic) == ("acd", True)
 
 
 def test_panic_may_mean_that_nobody_is_asked():
@@ -71,8 +83,8 @@ def test_panic_may_mean_that_nobody_is_asked():
 
 def test_at_the_threshold_there_is_no_panic():
     pool = replace(POOL, panic_threshold=0.5)
-    found = eligible(pool, dict.fromkeys("ab", State.DOWN), {})
-    assert (ids(found), found.panic) == ("cd", False)
+    eligibility = eligible(pool, dict.fromkeys("ab", State.DOWN), {})
+    assert (ids(eligibility), eligibility.panic) == ("cd", False)
 
 
 @given(
@@ -82,15 +94,15 @@ def test_at_the_threshold_there_is_no_panic():
 )
 def test_without_panic_exactly_those_in_use_are_eligible(states, phases, threshold):
     breakers = {server: BreakerState(phase, 1) for server, phase in phases.items()}
-    found = eligible(replace(POOL, panic_threshold=threshold), states, breakers)
+    eligibility = eligible(replace(POOL, panic_threshold=threshold), states, breakers)
     in_use = [server for server in SERVERS if is_in_use(server, states, breakers)]
     passed = [server for server in in_use if states.get(server.id) is not State.UNKNOWN]
     new = [server for server in SERVERS if states.get(server.id) is State.UNKNOWN] if passed else []
     in_use = passed or in_use
-    assert found.available == len(in_use)
-    assert found.panic == (len(in_use) < threshold * (4 - len(new)))
-    if not found.panic:
-        assert list(found.servers) == in_use
+    assert eligibility.available == len(in_use)
+    assert eligibility.panic == (len(in_use) < threshold * (4 - len(new)))
+    if not eligibility.panic:
+        assert list(eligibility.servers) == in_use
 
 
 def test_a_pool_without_servers_never_panics():
@@ -105,10 +117,10 @@ def test_of_a_status_only_this_pools_part():
 
 
 def test_the_least_priority_with_an_available_server_is_used_alone():
-    one, two, backup, last = (
+    first, second, backup, last = (
         replace(s, priority=p) for s, p in zip(SERVERS, (0, 0, 1, 2), strict=True)
     )
-    pool = replace(POOL, servers=(one, two, backup, last))
+    pool = replace(POOL, servers=(first, second, backup, last))
     assert ids(eligible(pool, {}, {})) == "ab"
     assert ids(eligible(pool, {"a": State.DOWN}, {})) == "b"
     assert ids(eligible(pool, dict.fromkeys("ab", State.DOWN), {})) == "c"

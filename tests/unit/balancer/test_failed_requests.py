@@ -44,8 +44,8 @@ def test_failures_are_counted_by_server_path_kind_and_client():
         table.add("web", "web-1", kind, "www.example.com", message("/a"), b"10.0.0.1")
     table.add("web", "", "no_healthy_server", "www.example.com", b"", b"10.0.0.1")
     counts = dict(table.take())
-    one = FailedRequest("web", "web-1", "500", "www.example.com", "/a", "192.0.2.1")
-    assert counts[one] == 2 and len(counts) == 3
+    failed = FailedRequest("web", "web-1", "500", "www.example.com", "/a", "192.0.2.1")
+    assert counts[failed] == 2 and len(counts) == 3
     assert [request.is_seen for request in counts] == [True, False, True]
     assert table.take() == ()
 

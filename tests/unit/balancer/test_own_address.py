@@ -10,7 +10,7 @@ OWN = [("127.0.0.1", 9471), ("0.0.0.0", 80), ("::", 81), ("10.0.0.5", 82)]
 
 
 @pytest.mark.parametrize(
-    ("host", "port", "own"),
+    ("host", "port", "expected"),
     [
         ("127.0.0.1", 9471, True),
         ("::ffff:127.0.0.1", 9471, True),
@@ -34,8 +34,8 @@ OWN = [("127.0.0.1", 9471), ("0.0.0.0", 80), ("::", 81), ("10.0.0.5", 82)]
         ("localhost.example.com", 9471, False),
     ],
 )
-def test_an_own_address_by_any_spelling(host, port, own):
-    assert is_own_address(host, port, OWN) is own
+def test_an_own_address_by_any_spelling(host, port, expected):
+    assert is_own_address(host, port, OWN) is expected
 
 
 @pytest.mark.parametrize(
@@ -66,6 +66,6 @@ def test_servers_at_own_addresses_are_left_out():
         "web": Pool("web", (good, bad), RoundRobin()),
         "api": Pool("api", (good,), RoundRobin()),
     }
-    found, left_out = without_own(pools, OWN)
-    assert (found["web"].servers, left_out) == ((good,), ["web/b"])
-    assert found["api"] is pools["api"]
+    remaining, left_out = without_own(pools, OWN)
+    assert (remaining["web"].servers, left_out) == ((good,), ["web/b"])
+    assert remaining["api"] is pools["api"]

@@ -45,36 +45,36 @@ def test_weight_zero_takes_no_new_requests():
 
 
 def test_full_servers_are_passed_over_and_come_back():
-    one = replace(A, max_connections=1)
-    pool = PoolState(make(one, B))
-    pool.started(one)
+    limited = replace(A, max_connections=1)
+    pool = PoolState(make(limited, B))
+    pool.started(limited)
     assert [pool.pick(None, 0.0).id for _ in range(3)] == ["b"] * 3
     assert pool.usable == 2
-    pool.ended(one)
+    pool.ended(limited)
     assert {pool.pick(None, 0.0).id for _ in range(2)} == {"a", "b"}
 
 
 def test_a_server_that_alone_can_serve_a_request_is_there_only_while_it_takes_some():
-    one = replace(A, max_connections=1)
-    pool = PoolState(make(one, B))
-    assert pool.only("a") == one
+    limited = replace(A, max_connections=1)
+    pool = PoolState(make(limited, B))
+    assert pool.only("a") == limited
     assert pool.only("x") is None
-    pool.started(one)
+    pool.started(limited)
     assert pool.only("a") is None, "full"
-    pool.ended(one)
+    pool.ended(limited)
     pool.suspect("a", 0.0)
     assert pool.only("a") is None, "unreachable"
     pool.trust("a")
     pool.trip("a", 5.0)
     assert pool.only("a") is None, "taken out"
     pool.sweep(5.0)
-    assert pool.only("a") == one
+    assert pool.only("a") == limited
 
 
 def test_all_full_is_none():
-    one = replace(A, max_connections=1)
-    pool = PoolState(make(one))
-    pool.started(one)
+    limited = replace(A, max_connections=1)
+    pool = PoolState(make(limited))
+    pool.started(limited)
     assert pool.pick(None, 0.0) is None
 
 
@@ -94,14 +94,14 @@ def test_a_tried_heavy_server_does_not_hide_the_light_one():
 
 
 def test_running_requests_survive_plans_and_states():
-    one = replace(A, max_connections=1)
-    pool = PoolState(make(one, B))
-    pool.started(one)
+    limited = replace(A, max_connections=1)
+    pool = PoolState(make(limited, B))
+    pool.started(limited)
     pool.update(pool.pool, {"web/a": State.DOWN})
     assert pool.active("a") == 1
-    pool.update(make(one, B, C), {})
+    pool.update(make(limited, B, C), {})
     assert "a" not in {pool.pick(None, 0.0).id for _ in range(6)}
-    pool.ended(one)
+    pool.ended(limited)
     assert "a" in {pool.pick(None, 0.0).id for _ in range(6)}
     assert pool.active("a") == 0
 
@@ -137,10 +137,10 @@ def test_never_over_the_limit_and_never_none_while_there_is_room(moves, limit):
     servers = tuple(Server(f"s{i}", "127.0.0.1", 1, 1, limit) for i in range(4))
     pool = PoolState(make(*servers, algorithm=LeastConnections()))
     active = [0] * 4
-    for which, start in moves:
+    for index, start in moves:
         if not start:
-            pool.ended(servers[which])
-            active[which] = max(0, active[which] - 1)
+            pool.ended(servers[index])
+            active[index] = max(0, active[index] - 1)
             continue
         server = pool.pick(None, 0.0)
         assert (server is None) == (limit > 0 and all(count >= limit for count in active))

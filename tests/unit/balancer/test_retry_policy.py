@@ -25,12 +25,12 @@ def exchange(**options) -> RetryState:
 
 @given(st.integers(1, 6), st.integers(1, 12))
 def test_never_the_same_server_twice_while_another_is_left(servers, attempts):
-    one, state, budget = exchange(attempts=attempts), pool(servers), RetryBudget(1.0)
-    while one.may_retry("connect", False, budget, 0, 0.0):
-        assert one.next_server(state, None, 0.0) is not None
-    assert len(one.tried) == min(attempts, ATTEMPTS_MAX)
-    assert len(set(one.tried)) == min(servers, len(one.tried))
-    assert servers == 1 or all(one != two for one, two in pairwise(one.tried))
+    retry, state, budget = exchange(attempts=attempts), pool(servers), RetryBudget(1.0)
+    while retry.may_retry("connect", False, budget, 0, 0.0):
+        assert retry.next_server(state, None, 0.0) is not None
+    assert len(retry.tried) == min(attempts, ATTEMPTS_MAX)
+    assert len(set(retry.tried)) == min(servers, len(retry.tried))
+    assert servers == 1 or all(first != second for first, second in pairwise(retry.tried))
 
 
 def test_a_pool_of_one_gets_its_second_try():
@@ -42,10 +42,10 @@ def test_nothing_usable_is_none():
 
 
 def test_after_a_failed_connect_every_other_server_is_tried_once():
-    one, state = exchange(), pool(4)
-    others = iter(lambda: one.other_server(state, None, 0.0), None)
+    retry, state = exchange(), pool(4)
+    others = iter(lambda: retry.other_server(state, None, 0.0), None)
     assert sorted(server.id for server in others) == ["s1", "s2", "s3"]
-    assert one.attempts == 1  # so a request that is lost afterwards may still be sent again
+    assert retry.attempts == 1  # so a request that is lost afterwards may still be sent again
 
 
 @pytest.mark.parametrize("options", [{"attempts": 1}, {"on": frozenset({"reset"})}])
@@ -82,11 +82,11 @@ def test_after_what_another_try_may_be_made(kind, on, repeatable, again):
 
 
 def test_no_try_starts_after_the_deadline():
-    one = exchange(attempts=5)
-    assert one.may_retry("connect", False, RetryBudget(1.0), 0, 9.9)
-    assert one.next_server(pool(2), None, 9.9) is not None
-    assert not one.may_retry("connect", False, RetryBudget(1.0), 0, 10.0)
-    assert one.next_server(pool(2), None, 10.0) is None
+    retry = exchange(attempts=5)
+    assert retry.may_retry("connect", False, RetryBudget(1.0), 0, 9.9)
+    assert retry.next_server(pool(2), None, 9.9) is not None
+    assert not retry.may_retry("connect", False, RetryBudget(1.0), 0, 10.0)
+    assert retry.next_server(pool(2), None, 10.0) is None
 
 
 @given(
@@ -96,32 +96,34 @@ def test_no_try_starts_after_the_deadline():
 )
 def test_retries_under_way_never_exceed_the_budget_and_none_is_lost(share, active, moves):
     budget, under_way = RetryBudget(share), []
-    for start, which in moves:
+    for start, index in moves:
         if start:
-            one = exchange(attempts=3, on=ALL)
-            if one.may_retry("connect", True, budget, active, 0.0):
+            retry = exchange(attempts=3, on=ALL)
+            if retry.may_retry("connect", True, budget, active, 0.0):
                 # a second retry needs no second place
-                assert one.may_retry("reset", True, budget, active, 0.0)
-                under_way.append(one)
+                assert retry.may_retry("reset", True, budget, active, 0.0)
+                under_way.append(retry)
         elif under_way:
-            one = under_way.pop(which % len(under_way))
-            one.finish()
-            one.finish()  # once is enough
+            retry = under_way.pop(index % len(under_way))
+            retry.finish()
+            retry.finish()  # once is enough
         assert budget.taken == len(under_way) <= max(BUDGET_MIN, int(share * active))
 
 
 def test_the_pause_doubles_up_to_its_most_and_chance_takes_a_part_of_it():
-    one = exchange(attempts=9, backoff=Backoff(0.1, 0.5))
+    retry = exchange(attempts=9, backoff=Backoff(0.1, 0.5))
     pauses = []
     for _ in range(5):
-        pauses.append(tuple(one.delay_s("status", chance) for chance in (1.0, 0.5, 0.0)))
-        one.next_server(pool(9), None, 0.0)
-    assert [most for most, _, _ in pauses] == pytest.approx([0.1, 0.2, 0.4, 0.5, 0.5])
-    assert all((half, least) == pytest.approx((most / 2, 0)) for most, half, least in pauses)
+        pauses.append(tuple(retry.delay_s("status", chance) for chance in (1.0, 0.5, 0.0)))
+        retry.next_server(pool(9), None, 0.0)
+    assert [longest for longest, _, _ in pauses] == pytest.approx([0.1, 0.2, 0.4, 0.5, 0.5])
+    assert all(
+        (half, shortest) == pytest.approx((longest / 2, 0)) for longest, half, shortest in pauses
+    )
 
 
 def test_there_is_no_pause_after_the_first_lost_connection():
-    one = exchange(attempts=9, backoff=Backoff(0.1, 0.5))
-    assert one.delay_s("reset", 1.0) == 0.0
-    one.next_server(pool(9), None, 0.0)
-    assert one.delay_s("reset", 1.0) == 0.2
+    retry = exchange(attempts=9, backoff=Backoff(0.1, 0.5))
+    assert retry.delay_s("reset", 1.0) == 0.0
+    retry.next_server(pool(9), None, 0.0)
+    assert retry.delay_s("reset", 1.0) == 0.2

@@ -42,7 +42,7 @@ def test_up_with_its_capacity():
 
 
 @pytest.mark.parametrize(
-    ("routes", "gone", "state"),
+    ("routes", "down_pool", "state"),
     [
         ([API, WEB], "api", "up"),  # a path is lost, not the region
         ([API, WEB], "web", "no_servers"),
@@ -52,8 +52,8 @@ def test_up_with_its_capacity():
         ([], "api", "no_servers"),
     ],
 )
-def test_no_servers(routes, gone, state):
-    status = Status(servers={f"{gone}/{gone}-1": State.DOWN})
+def test_no_servers(routes, down_pool, state):
+    status = Status(servers={f"{down_pool}/{down_pool}-1": State.DOWN})
     assert word(routes, [pool("api", 1), pool("web", 1)], status)["state"] == state
 
 
@@ -63,14 +63,14 @@ def test_with_region_failover_the_loss_of_one_service_is_not_the_loss_of_the_reg
     balancer = Balancer(
         "eu", routes, {name: pool(name, 1) for name in ("api", "web")}, region_failover=failover
     )
-    one, both = {"api/api-1": State.DOWN}, {"api/api-1": State.DOWN, "web/web-1": State.DOWN}
-    assert json.loads(self_report(balancer, Status(servers=one), 1))["state"] == "up"
+    api_down, both = {"api/api-1": State.DOWN}, {"api/api-1": State.DOWN, "web/web-1": State.DOWN}
+    assert json.loads(self_report(balancer, Status(servers=api_down), 1))["state"] == "up"
     assert json.loads(self_report(balancer, Status(servers=both), 1))["state"] == "no_servers"
 
 
 def test_draining_comes_first_and_a_weight_of_0_is_no_server():
-    gone = Status(servers={"web/web-1": State.DOWN})
-    assert word([WEB], [pool("web", 1)], gone, draining=True)["state"] == "draining"
+    web_down = Status(servers={"web/web-1": State.DOWN})
+    assert word([WEB], [pool("web", 1)], web_down, draining=True)["state"] == "draining"
     assert word([WEB], [pool("web", 1)], Status(draining=True))["state"] == "draining"
     assert word([WEB], [pool("web", 0)], Status())["state"] == "no_servers"
     assert word([WEB], [pool("web")], Status())["healthy_capacity"] == 0.0
@@ -83,7 +83,7 @@ def test_a_region_that_can_answer_only_503_has_no_servers(panic, state, capacity
     """Two of four servers are up, and requests get none: fewer than `panic_threshold`."""
     web = replace(pool("web", 1, 1, 1, 1), panic_threshold=0.6, panic=panic)
     down = {"web/web-1": State.DOWN, "web/web-2": State.DOWN}
-    found = word([WEB], [web], Status(servers=down))
-    assert (found["state"], found["healthy_capacity"]) == (state, capacity)
+    report = word([WEB], [web], Status(servers=down))
+    assert (report["state"], report["healthy_capacity"]) == (state, capacity)
     pool_state = PoolState(replace(web, algorithm=RoundRobin()), down)
     assert bool(pool_state.usable) is (state == "up"), "the same rule"

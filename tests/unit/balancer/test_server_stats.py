@@ -29,11 +29,11 @@ def test_the_counters_of_a_server_are_summed_over_the_workers():
         cells[first + LOST] += 1
     write_load(rows[1], first, 3, (None, None))
     write_load(rows[2], first, 1, (0.25, 0.0))
-    found = stats_of(rows, first)
-    assert found == ServerStats(
+    stats = stats_of(rows, first)
+    assert stats == ServerStats(
         active=4, answers=8, errors=2, lost=2, seconds=4.0, cpu=0.25, memory=0.0
     )
-    assert (found.total, found.failed, found.average_s(NOTHING)) == (10, 4, 0.5)
+    assert (stats.total, stats.failed, stats.average_s(NOTHING)) == (10, 4, 0.5)
     assert stats_of(rows, ServerCells("web", SLOTS)["b"]) is NOTHING
     assert NOTHING.average_s(NOTHING) is None
 
@@ -43,8 +43,8 @@ def test_response_times_are_summed_over_the_workers():
     for cells in rows:
         cells[20 + TIMES_FIRST] += 1
         cells[-1] += 2
-    found = response_times(rows, 20)
-    assert (found[0], found[-1], sum(found), len(found)) == (2, 4, 6, len(SERVER_TIMES) + 1)
+    times = response_times(rows, 20)
+    assert (times[0], times[-1], sum(times), len(times)) == (2, 4, 6, len(SERVER_TIMES) + 1)
 
 
 def test_an_unknown_server_counts_into_no_other():
@@ -66,12 +66,17 @@ def test_a_new_worker_clears_the_load_that_a_dead_one_left_but_no_count():
 def test_the_servers_of_a_pool_are_read_together_wherever_their_cells_are():
     rows = [[100 * row + cell for cell in range(60)] for row in range(2)]
     firsts = {"a": 10, "b": 20, "c": 45}
-    found = pool_counters(rows, firsts)
-    for place, first in enumerate(firsts.values()):
-        one = stats_of(rows, first)
-        counted = found.answers[place], found.errors[place], found.lost[place], found.took_us[place]
-        assert counted == (one.answers, one.errors, one.lost, round(1e6 * one.seconds))
-        assert found.client_errors[place] == sum(row[first + 4] for row in rows)
+    counters = pool_counters(rows, firsts)
+    for index, first in enumerate(firsts.values()):
+        stats = stats_of(rows, first)
+        counted = (
+            counters.answers[index],
+            counters.errors[index],
+            counters.lost[index],
+            counters.took_us[index],
+        )
+        assert counted == (stats.answers, stats.errors, stats.lost, round(1e6 * stats.seconds))
+        assert counters.client_errors[index] == sum(row[first + 4] for row in rows)
 
 
 def test_counters_are_aligned_with_the_servers_of_a_newer_plan():

@@ -49,12 +49,12 @@ def test_step_returns_whether_weights_changed():
 
 
 @given(st.floats(0.1, 10.0), st.floats(0.01, 0.99), st.floats(0, 26.9))
-def test_the_share_is_envoys(aggression, least, seconds):
+def test_the_share_is_envoys(aggression, min_share, seconds):
     ramps = SlowStarts()
-    ramps.start("a", SlowStart(30.0, aggression, least), 0.0)
+    ramps.start("a", SlowStart(30.0, aggression, min_share), 0.0)
     ramps.step(seconds)
     done = int(seconds / 3.0 + 1e-9) / STEPS
-    expected = max(least, done ** (1 / aggression))
+    expected = max(min_share, done ** (1 / aggression))
     a, b = ramps.divide((A, B))[1]
     assert b.weight == 2 * WEIGHT_SCALE
     assert a.weight == max(1, round(4 * WEIGHT_SCALE * expected))
@@ -83,14 +83,14 @@ def test_steps_that_are_shorter_than_the_wait_still_give_requests():
     many = tuple(Server(f"s{n}", "127.0.0.1", n, 1) for n in range(100))
     ramps = SlowStarts()
     ramps.start("s0", SlowStart(1000.0), 0.0)
-    got = 0
+    picked_count = 0
     # a request a second, and another server changes every 10 s: 1 of 200 on average
     for now in range(1000):
         if now % 10 == 0:
             ramps.step(float(now))
             ramps.divide(many)
-        got += ramps.next() is not None
-    assert got == pytest.approx(4.6, abs=1)
+        picked_count += ramps.next() is not None
+    assert picked_count == pytest.approx(4.6, abs=1)
 
 
 def test_a_server_that_waited_for_its_first_check_starts_slowly_then():

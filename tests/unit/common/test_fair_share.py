@@ -19,7 +19,7 @@ def test_the_client_that_holds_the_most_loses_its_oldest_first():
         for client, times in held.items()
         for since in times
     ]
-    order = [one.work for one in eviction_order(candidates)]
+    order = [candidate.work for candidate in eviction_order(candidates)]
     assert order == [(b"many", 5.0), (b"many", 6.0), (b"few", 1.0), (b"many", 7.0)]
 
 

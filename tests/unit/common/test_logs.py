@@ -26,7 +26,7 @@ def record(
     exc_info=None,
     **extra,
 ):
-    made = logging.makeLogRecord(
+    log_record = logging.makeLogRecord(
         {
             "name": name,
             "levelno": level,
@@ -37,16 +37,16 @@ def record(
             **extra,
         }
     )
-    made.created = AT
-    return made
+    log_record.created = AT
+    return log_record
 
 
-def text(*words, **more):
-    return TextFormatter().format(record(*words, **more))
+def text(*args, **more):
+    return TextFormatter().format(record(*args, **more))
 
 
-def parsed(*words, **more):
-    line = JsonFormatter("edge-1").format(record(*words, **more))
+def parsed(*args, **more):
+    line = JsonFormatter("edge-1").format(record(*args, **more))
     assert "\n" not in line
     return json.loads(line)
 
@@ -66,10 +66,10 @@ def test_json_has_every_fact_as_a_member():
         "node": "extra",
         "nan": float("nan"),
     }
-    found = parsed("region %s is down", "eu-west", **facts)
-    assert datetime.fromisoformat(found.pop("ts")).timestamp() == AT
-    assert found.pop("pid") > 0
-    assert found == {
+    entry = parsed("region %s is down", "eu-west", **facts)
+    assert datetime.fromisoformat(entry.pop("ts")).timestamp() == AT
+    assert entry.pop("pid") > 0
+    assert entry == {
         "level": "info",
         "logger": "gslb.control",
         "node": "edge-1",

@@ -31,9 +31,9 @@ def table(node="a", capacity=8):
     return LwwMap(node, capacity, read)
 
 
-def say(words, key, what, now=NOW):
-    words.entries[key] = Entry(key, what, words.tick(now))
-    return [asdict(words.entries[key])]
+def say(lww_map, key, value, now=NOW):
+    lww_map.entries[key] = Entry(key, value, lww_map.tick(now))
+    return [asdict(lww_map.entries[key])]
 
 
 def test_a_word_said_after_another_was_heard_is_newer_though_its_clock_is_behind():
@@ -49,51 +49,53 @@ def test_a_word_said_after_another_was_heard_is_newer_though_its_clock_is_behind
     ),
     st.randoms(),
 )
-def test_all_come_to_the_same_in_any_order(sayings, random):
+def test_all_come_to_the_same_in_any_order(writes, random):
     nodes = {name: table(name) for name in "abc"}
     rows = [
         row
-        for name, key, later in sayings
+        for name, key, later in writes
         for row in say(nodes[name], key, f"{name}{later}", NOW + later)
     ]
-    for words in nodes.values():
+    for lww_map in nodes.values():
         mixed = [*rows, *rows]
         random.shuffle(mixed)
         for row in mixed:
-            words.merge([row], NOW)
-    held = [words.entries for words in nodes.values()]
-    assert held[0] == held[1] == held[2]
-    assert held[0].keys() == {row["key"] for row in rows}
+            lww_map.merge([row], NOW)
+    entries = [lww_map.entries for lww_map in nodes.values()]
+    assert entries[0] == entries[1] == entries[2]
+    assert entries[0].keys() == {row["key"] for row in rows}
 
 
 def test_what_is_no_news_is_said_to_be_none():
-    words = table()
+    lww_map = table()
     rows = say(table("b"), "x", "there")
-    assert (words.merge(rows, NOW), words.merge(rows, NOW)) == (True, False)
+    assert (lww_map.merge(rows, NOW), lww_map.merge(rows, NOW)) == (True, False)
 
 
 def test_invalid_entries_are_refused_and_counted():
-    words = table()
-    assert not words.merge(["x", None, {}, {"key": "x", "what": "y", "stamp": [1, True, "b"]}], NOW)
-    assert words.refused == 4
+    lww_map = table()
+    assert not lww_map.merge(
+        ["x", None, {}, {"key": "x", "what": "y", "stamp": [1, True, "b"]}], NOW
+    )
+    assert lww_map.refused == 4
 
 
 def test_an_entry_from_a_clock_that_is_years_ahead_counts_and_the_next_one_replaces_it():
-    words, fast = table(), table("b")
-    assert words.merge(say(fast, "x", "early", NOW + 10**12), NOW)
-    assert fast.merge(say(words, "x", "late", NOW), NOW + 10**12)
-    assert words.rows() == fast.rows()
+    lww_map, fast = table(), table("b")
+    assert lww_map.merge(say(fast, "x", "early", NOW + 10**12), NOW)
+    assert fast.merge(say(lww_map, "x", "late", NOW), NOW + 10**12)
+    assert lww_map.rows() == fast.rows()
 
 
 def test_nobody_can_write_an_entry_that_stays_the_newest_for_ever():
     """One from a host that somebody took over, with the greatest stamps there are."""
-    words, far = table(), NOW + AHEAD_MAX_MS
+    lww_map, far = table(), NOW + AHEAD_MAX_MS
     for stamp in ((2**53 - 1, 0, "z"), (far + 1, 0, "z"), (far, 2**53, "z")):
-        assert not words.merge([{"key": "x", "what": "evil", "stamp": stamp}], NOW)
-    assert words.merge([{"key": "x", "what": "evil", "stamp": (far, 2**53 - 1, "z")}], NOW)
+        assert not lww_map.merge([{"key": "x", "what": "evil", "stamp": stamp}], NOW)
+    assert lww_map.merge([{"key": "x", "what": "evil", "stamp": (far, 2**53 - 1, "z")}], NOW)
     other = table("b")
-    assert other.merge(words.rows(), NOW)
-    assert other.merge(say(words, "x", "good", NOW), NOW + 1)
+    assert other.merge(lww_map.rows(), NOW)
+    assert other.merge(say(lww_map, "x", "good", NOW), NOW + 1)
     assert other.entries["x"].what == "good"
 
 
@@ -103,29 +105,29 @@ def test_the_newest_entries_are_kept_the_same_ones_on_every_node():
         say(other, key, "there", NOW + number)
     rows = [*other.rows(), *say(third, "old", "x", NOW - 1), *say(third, "new", "x", NOW + 9)]
     for order in (rows, rows[::-1]):
-        words = table(capacity=2)
+        lww_map = table(capacity=2)
         for row in order:
-            words.merge([row], NOW)
-        assert words.entries.keys() == {"z", "new"}
-        assert not words.merge(rows, NOW), "what was dropped is no news the next time"
-        assert not words.put(Entry("x", "there", (NOW, 9, "a")), NOW)
-        assert words.put(Entry("z", "there", (NOW, 9, "a")), NOW)
+            lww_map.merge([row], NOW)
+        assert lww_map.entries.keys() == {"z", "new"}
+        assert not lww_map.merge(rows, NOW), "what was dropped is no news the next time"
+        assert not lww_map.put(Entry("x", "there", (NOW, 9, "a")), NOW)
+        assert lww_map.put(Entry("z", "there", (NOW, 9, "a")), NOW)
 
 
 def test_tombstones_take_no_room_and_are_bounded_too():
-    words = table(capacity=2)
+    lww_map = table(capacity=2)
     for number in range(50):
-        words.merge(say(table("b"), f"k{number}", "gone", NOW + number), NOW)
-    assert words.entries.keys() == {
+        lww_map.merge(say(table("b"), f"k{number}", "gone", NOW + number), NOW)
+    assert lww_map.entries.keys() == {
         f"k{number}" for number in range(50 - 2 * TOMBSTONES_PER_ENTRY, 50)
     }
-    assert words.put(Entry("x", "there", (NOW, 9, "a")), NOW)
+    assert lww_map.put(Entry("x", "there", (NOW, 9, "a")), NOW)
 
 
 def test_the_newest_are_told_first_within_the_bytes_there_are():
-    words = table()
+    lww_map = table()
     for number, key in enumerate("xyz"):
-        say(words, key, "w" * 50, NOW + number)
-    assert [row["key"] for row in words.rows()] == ["z", "y", "x"]
-    assert [row["key"] for row in words.rows(250)] == ["z", "y"]
-    assert words.rows(10) == []
+        say(lww_map, key, "w" * 50, NOW + number)
+    assert [row["key"] for row in lww_map.rows()] == ["z", "y", "x"]
+    assert [row["key"] for row in lww_map.rows(250)] == ["z", "y"]
+    assert lww_map.rows(10) == []

@@ -52,15 +52,15 @@ def test_globs_as_a_slow_matcher_reads_them(glob, path):
         if pattern.startswith("**"):
             return any(fits(pattern[2:], rest[at:]) for at in range(len(rest) + 1))
         if pattern[0] == "*":
-            ends = rest.find("/") if "/" in rest else len(rest)
-            return any(fits(pattern[1:], rest[at:]) for at in range(ends + 1))
+            end = rest.find("/") if "/" in rest else len(rest)
+            return any(fits(pattern[1:], rest[at:]) for at in range(end + 1))
         return rest[:1] == pattern[0] and fits(pattern[1:], rest[1:])
 
     assert bool(compile_pattern(glob_pattern(glob)).fullmatch(path.encode())) is fits(glob, path)
 
 
 @pytest.mark.parametrize(
-    ("text", "says"),
+    ("text", "message"),
     [
         ("(a", "missing )"),
         (r"(a)\1", "invalid escape"),
@@ -71,10 +71,10 @@ def test_globs_as_a_slow_matcher_reads_them(glob, path):
         ("(((a{1,50}){1,50}){1,50})", "RE2 rejects"),
     ],
 )
-def test_what_is_no_pattern(text, says):
-    with pytest.raises(ValueError, match=re.escape(says)):
+def test_what_is_no_pattern(text, message):
+    with pytest.raises(ValueError, match=re.escape(message)):
         compile_pattern(text)
-    with pytest.raises(ValueError, match=re.escape(says)):
+    with pytest.raises(ValueError, match=re.escape(message)):
         PatternSet([text])
 
 

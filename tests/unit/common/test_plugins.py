@@ -44,9 +44,9 @@ def test_every_file_of_the_package_is_found_by_its_name(package):
 
 
 def test_nothing_is_imported_before_it_is_asked_for(package):
-    one = registry(package)
+    plugins = registry(package)
     assert f"{package}.ant" not in sys.modules
-    one.known()
+    plugins.known()
     assert f"{package}.ant" in sys.modules
 
 
@@ -63,10 +63,10 @@ def test_what_is_known_is_a_copy(package):
 
 
 def test_two_classes_of_one_name_are_a_mistake():
-    one = Registry("plug", "none")
-    one.register("ant")(type("First", (), {}))
+    plugins = Registry("plug", "none")
+    plugins.register("ant")(type("First", (), {}))
     with pytest.raises(ValueError, match="two classes register the plug 'ant'"):
-        one.register("ant")(type("Second", (), {}))
+        plugins.register("ant")(type("Second", (), {}))
 
 
 @pytest.mark.parametrize("name", ["least_request", "LEAST_REQUEST", "least-request", "p2c"])
@@ -83,9 +83,9 @@ def test_the_nearest_name_may_be_an_alias():
 
 
 def test_an_alias_gives_the_same_class_and_is_not_listed(package):
-    one = registry(package)
-    bee = one.register("bee", "wasp")(type("Bee", (), {}))
-    assert (one.get("bee"), one.get("wasp"), bee.name) == (bee, bee, "bee")
-    assert list(one.known()) == ["ant", "bee", "zebra"]
+    plugins = registry(package)
+    bee = plugins.register("bee", "wasp")(type("Bee", (), {}))
+    assert (plugins.get("bee"), plugins.get("wasp"), bee.name) == (bee, bee, "bee")
+    assert list(plugins.known()) == ["ant", "bee", "zebra"]
     with pytest.raises(ValueError, match="two classes register the plug 'wasp'"):
-        one.register("wasp")(type("Second", (), {}))
+        plugins.register("wasp")(type("Second", (), {}))

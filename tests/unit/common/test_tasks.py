@@ -21,11 +21,13 @@ from gslb.common.tasks import (
 
 
 @pytest.fixture(autouse=True)
-def known(monkeypatch):
+def task_failures(monkeypatch):
     node = BackgroundTasks()
     token = current_tasks.set(node)
     monkeypatch.setattr(tasks, "PAUSE_MIN_S", 0.001)
-    yield lambda: {one.task: (one.count, one.error) for one in node.failures.recent()}
+    yield lambda: {
+        failure.task: (failure.count, failure.error) for failure in node.failures.recent()
+    }
     current_tasks.reset(token)
 
 
@@ -36,7 +38,7 @@ async def until(condition):
 
 
 async def test_a_task_that_fails_is_logged_and_started_again_with_growing_pauses(
-    known, caplog, monkeypatch
+    task_failures, caplog, monkeypatch
 ):
     starts, pauses, sleep = [], [], asyncio.sleep
 
@@ -51,14 +53,14 @@ async def test_a_task_that_fails_is_logged_and_started_again_with_growing_pauses
     task.cancel()
     assert pauses[:3] == [0.002, 0.004, 0.008]
     assert max(pauses) == pauses[-1] == tasks.PAUSE_MAX_S
-    assert known()["probes"] == (len(starts), "RecursionError: too deep")
+    assert task_failures()["probes"] == (len(starts), "RecursionError: too deep")
     assert [line.getMessage() for line in caplog.records] == ["probes failed"], (
         "once, not each time"
     )
     assert "Traceback" in caplog.text
 
 
-async def test_a_cancelled_task_ends_but_one_whose_helper_is_cancelled_goes_on(known):
+async def test_a_cancelled_task_ends_but_one_whose_helper_is_cancelled_goes_on(task_failures):
     helpers = []
 
     async def work():
@@ -69,14 +71,14 @@ async def test_a_cancelled_task_ends_but_one_whose_helper_is_cancelled_goes_on(k
     await until(lambda: helpers)
     helpers[0].cancel()
     await until(lambda: len(helpers) == 2)
-    assert known()["work"][0] == 1
+    assert task_failures()["work"][0] == 1
     task.cancel()
     with pytest.raises(asyncio.CancelledError):
         await task
     assert len(helpers) == 2
 
 
-async def test_a_short_job_and_a_thread_that_fail_are_known_too(known):
+async def test_a_short_job_and_a_thread_that_fail_are_known_too(task_failures):
     runs, done = [], threading.Event()
 
     async def job():
@@ -91,16 +93,16 @@ async def test_a_short_job_and_a_thread_that_fail_are_known_too(known):
     await asyncio.wait({run_once("job", job())})
     keep_thread("log", work).join(10)
     assert done.is_set()
-    assert known() == {"job": (1, "KeyError: 'x'"), "log": (2, "ValueError: a line")}
+    assert task_failures() == {"job": (1, "KeyError: 'x'"), "log": (2, "ValueError: a line")}
 
 
-async def test_what_fails_in_a_callback_is_known_but_not_a_client_that_is_gone(known):
+async def test_what_fails_in_a_callback_is_known_but_not_a_client_that_is_gone(task_failures):
     loop = asyncio.get_running_loop()
     watch(loop)
     loop.call_soon(_no_number)
     loop.call_exception_handler({"message": "x", "exception": ConnectionResetError()})
-    await until(known)
-    assert known() == {
+    await until(task_failures)
+    assert task_failures() == {
         "the event loop": (1, "ValueError: invalid literal for int() with base 10: 'x'")
     }
 
@@ -109,15 +111,15 @@ def _no_number():
     int("x")
 
 
-def test_the_names_are_bounded_and_forgotten_after_an_hour(known, monkeypatch):
+def test_the_names_are_bounded_and_forgotten_after_an_hour(task_failures, monkeypatch):
     for number in range(FAILED_MAX + 5):
         with Contained(str(number)):
             raise OSError(number)
-    assert len(known()) == FAILED_MAX + 1
-    assert known()[OTHERS][0] == 5
+    assert len(task_failures()) == FAILED_MAX + 1
+    assert task_failures()[OTHERS][0] == 5
     later = time.time() + tasks.RECENT_S + 1
     monkeypatch.setattr(time, "time", lambda: later)
-    assert known() == {}
+    assert task_failures() == {}
 
 
 def test_an_end_of_the_process_is_not_contained():

@@ -24,10 +24,10 @@ def region(name):
 
 
 def edge_plan(services):
-    made = {
+    service_plans = {
         name: Service(name, tuple(map(region, regions)), ()) for name, regions in services.items()
     }
-    return Plan("test", 1, {}, made, {})
+    return Plan("test", 1, {}, service_plans, {})
 
 
 def region_plan(*pools):
@@ -86,10 +86,10 @@ def test_histograms_fit_the_scratch_cells():
 
 
 def used(slots):
-    taken = []
+    used_slots = []
     for key, slot in slots.items():
-        taken += range(slot, slot + METRICS[key.split("\t")[0]].width)
-    return taken
+        used_slots += range(slot, slot + METRICS[key.split("\t")[0]].width)
+    return used_slots
 
 
 names = st.lists(st.text('abc.-\t"', min_size=1, max_size=4), max_size=6, unique=True)
@@ -106,23 +106,23 @@ names = st.lists(st.text('abc.-\t"', min_size=1, max_size=4), max_size=6, unique
     st.integers(0, 5),
 )
 def test_slots_never_move_nor_overlap_even_after_a_restart(plans, restart_at):
-    table, known = SeriesTable(), {}
+    table, slots_by_key = SeriesTable(), {}
     for number, plan in enumerate(plans):
         if number == restart_at:
             table = pickle.loads(pickle.dumps(table))
         slots = table.assign(plan)
-        assert known.items() <= slots.items()
-        taken = used(slots)
-        assert len(taken) == len(set(taken))
-        assert min(taken) >= telemetry.SCRATCH_CELLS
+        assert slots_by_key.items() <= slots.items()
+        used_slots = used(slots)
+        assert len(used_slots) == len(set(used_slots))
+        assert min(used_slots) >= telemetry.SCRATCH_CELLS
         assert slots == table.assign(plan)
-        known = dict(slots)
+        slots_by_key = dict(slots)
 
 
 def test_slots_are_the_same_for_the_same_plans():
-    one, other = SeriesTable(), SeriesTable()
+    first, second = SeriesTable(), SeriesTable()
     for plan in region_plan("b", "a"), region_plan("c"):
-        assert one.assign(plan) == other.assign(plan)
+        assert first.assign(plan) == second.assign(plan)
 
 
 def test_a_full_table_counts_as_other(monkeypatch):
@@ -204,10 +204,10 @@ def test_a_label_value_that_nobody_planned_counts_as_other():
     counters = Counters(cells(), table.assign(plan))
     counters.add(counters.index("gslb_frontdoor_requests_total", code=302))
     counters.add(counters.index("gslb_frontdoor_requests_total", code=418), 2)
-    found = scraped(counters.cells, series=table)
-    assert found["gslb_frontdoor_requests_total", (("code", "302"),)] == 1
-    assert found["gslb_frontdoor_requests_total", (("code", "other"),)] == 2
-    assert ("gslb_dns_answers_total", (("rcode", "other"),)) not in found
+    samples = scraped(counters.cells, series=table)
+    assert samples["gslb_frontdoor_requests_total", (("code", "302"),)] == 1
+    assert samples["gslb_frontdoor_requests_total", (("code", "other"),)] == 2
+    assert ("gslb_dns_answers_total", (("rcode", "other"),)) not in samples
 
 
 def test_without_a_plan_everything_lands_in_the_scratch_cells():
@@ -229,14 +229,14 @@ def test_a_scrape_sums_the_workers_and_adds_what_control_knows():
     gauges = Gauges()
     gauges.set("gslb_region_up", 1, region="eu")
     gauges.set("gslb_config_reloads_total", 4, result="ok")
-    found = scraped(*(worker.cells for worker in workers), series=table, gauges=gauges)
-    assert found["gslb_dns_queries_total", (("transport", "udp"),)] == 6
-    assert found["gslb_dns_queries_total", (("transport", "tcp"),)] == 0
+    samples = scraped(*(worker.cells for worker in workers), series=table, gauges=gauges)
+    assert samples["gslb_dns_queries_total", (("transport", "udp"),)] == 6
+    assert samples["gslb_dns_queries_total", (("transport", "tcp"),)] == 0
     key = ("region", "us"), ("service", "www.example.com")
-    assert found["gslb_dns_answers_by_region_total", key] == 15
-    assert found["gslb_region_up", (("region", "eu"),)] == 1
-    assert found["gslb_config_reloads_total", (("result", "ok"),)] == 4
-    assert not any(name.startswith("gslb_http_") for name, _ in found)
+    assert samples["gslb_dns_answers_by_region_total", key] == 15
+    assert samples["gslb_region_up", (("region", "eu"),)] == 1
+    assert samples["gslb_config_reloads_total", (("result", "ok"),)] == 4
+    assert not any(name.startswith("gslb_http_") for name, _ in samples)
     gauges.clear()
     assert ("gslb_region_up", (("region", "eu"),)) not in scraped(series=table, gauges=gauges)
 
@@ -248,17 +248,17 @@ def test_a_histogram_is_what_prometheus_expects(observed):
     index = counters.index("gslb_http_request_seconds", pool="web")
     for seconds in observed:
         counters.observe(index, seconds)
-    found = scraped(counters.cells, series=table)
-    for bound in SECONDS:
-        le = ("le", str(bound)), ("pool", "web")
-        assert found["gslb_http_request_seconds_bucket", le] == sum(
-            seconds <= bound for seconds in observed
+    samples = scraped(counters.cells, series=table)
+    for upper_bound in SECONDS:
+        le = ("le", str(upper_bound)), ("pool", "web")
+        assert samples["gslb_http_request_seconds_bucket", le] == sum(
+            seconds <= upper_bound for seconds in observed
         )
-    assert found["gslb_http_request_seconds_bucket", (("le", "+Inf"), ("pool", "web"))] == len(
+    assert samples["gslb_http_request_seconds_bucket", (("le", "+Inf"), ("pool", "web"))] == len(
         observed
     )
-    assert found["gslb_http_request_seconds_count", (("pool", "web"),)] == len(observed)
-    assert found["gslb_http_request_seconds_sum", (("pool", "web"),)] == pytest.approx(
+    assert samples["gslb_http_request_seconds_count", (("pool", "web"),)] == len(observed)
+    assert samples["gslb_http_request_seconds_sum", (("pool", "web"),)] == pytest.approx(
         sum(observed), abs=1e-4
     )
 

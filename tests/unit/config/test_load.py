@@ -133,10 +133,10 @@ def test_what_a_person_must_write_is_little(tmp_path):
 @pytest.mark.parametrize(
     "path", ["x" * 300, "x" * 5000, ".", "gslb.yaml/x", '"a\\0b"', '""', '"\\ud800"']
 )
-@pytest.mark.parametrize("said", ["geo: {database: PATH}", "secrets: {cookie: {file: PATH}}"])
-def test_paths_that_no_system_takes_are_told(tmp_path, path, said):
-    found = problems(tmp_path, {"gslb.yaml": CLUSTER + said.replace("PATH", path) + "\n"})
-    assert {problem.line for problem in found} == {CLUSTER.count("\n") + 1}
+@pytest.mark.parametrize("setting", ["geo: {database: PATH}", "secrets: {cookie: {file: PATH}}"])
+def test_paths_that_no_system_takes_are_told(tmp_path, path, setting):
+    errors = problems(tmp_path, {"gslb.yaml": CLUSTER + setting.replace("PATH", path) + "\n"})
+    assert {problem.line for problem in errors} == {CLUSTER.count("\n") + 1}
 
 
 def test_norway_is_no_truth_and_names_know_no_case(tmp_path):
@@ -210,7 +210,7 @@ def test_a_secret_that_is_being_replaced_is_a_list(tmp_path):
 
 
 @pytest.mark.parametrize(
-    "said",
+    "setting",
     [
         "secrets: hunter2",
         "secrets: {cookie: hunter2}",
@@ -223,29 +223,29 @@ def test_a_secret_that_is_being_replaced_is_a_list(tmp_path):
         "secrets: [hunter2]",
     ],
 )
-def test_mistakes_around_secrets_do_not_tell_them(tmp_path, said):
+def test_mistakes_around_secrets_do_not_tell_them(tmp_path, setting):
     (tmp_path / "secret").write_text("hunter2")
-    found = problems(tmp_path, {"gslb.yaml": f"{CLUSTER}{said}\n"}, SECRET="hunter2", EMPTY=" ")
-    assert found
-    assert not any("hunter2" in str(problem) for problem in found)
+    errors = problems(tmp_path, {"gslb.yaml": f"{CLUSTER}{setting}\n"}, SECRET="hunter2", EMPTY=" ")
+    assert errors
+    assert not any("hunter2" in str(problem) for problem in errors)
 
 
 def test_redis_passwords_are_not_told(tmp_path):
-    for said in (
+    for setting in (
         "redis://:hunter2@h:port",
         "[http://:hunter2@h]",
         "[[redis://:hunter2@h]]",
         "{a: hunter2}",
     ):
-        found = problems(
-            tmp_path, {"gslb.yaml": changed("gslb.yaml", "redis: []", f"redis: {said}")}
+        errors = problems(
+            tmp_path, {"gslb.yaml": changed("gslb.yaml", "redis: []", f"redis: {setting}")}
         )
-        assert found
-        assert not any("hunter2" in str(problem) for problem in found)
+        assert errors
+        assert not any("hunter2" in str(problem) for problem in errors)
 
 
 @pytest.mark.parametrize(
-    ("url", "told"),
+    ("url", "has_hint"),
     [
         ("redis://:hunter/2@h:6379", True),
         ("redis://u:4/2@h", True),
@@ -255,13 +255,13 @@ def test_redis_passwords_are_not_told(tmp_path):
         ("redis://h:port", False),
     ],
 )
-def test_a_redis_password_has_to_be_percent_encoded(tmp_path, url, told):
+def test_a_redis_password_has_to_be_percent_encoded(tmp_path, url, has_hint):
     [problem] = problems(
         tmp_path, {"gslb.yaml": changed("gslb.yaml", "redis: []", f'redis: ["{url}"]')}
     )
     assert "hunter" not in str(problem)
     assert problem.message == "this is not the URL of a Redis"
-    assert ("as %2F for /" in problem.remedy) is told
+    assert ("as %2F for /" in problem.remedy) is has_hint
 
 
 @pytest.mark.parametrize(
@@ -274,29 +274,29 @@ def test_a_redis_password_that_is_percent_encoded(tmp_path, url):
 
 
 @pytest.mark.parametrize(
-    ("content", "words"),
+    ("content", "message"),
     [(b"\xff\xfe", "not UTF-8"), (b"x" * 5000, "longer than"), (b" \n", "empty")],
 )
-def test_a_secret_that_is_none_is_refused(tmp_path, content, words):
+def test_a_secret_that_is_none_is_refused(tmp_path, content, message):
     (tmp_path / "cookie").write_bytes(content)
     [problem] = problems(tmp_path, {"gslb.yaml": CLUSTER + "secrets: {cookie: {file: cookie}}\n"})
-    assert words in problem.message
+    assert message in problem.message
 
 
 # Master files
 
 
-@pytest.mark.parametrize("said", ["file: zone.txt", "records: {file: zone.txt}"])
-def test_a_master_file_brings_records(tmp_path, said):
+@pytest.mark.parametrize("setting", ["file: zone.txt", "records: {file: zone.txt}"])
+def test_a_master_file_brings_records(tmp_path, setting):
     (tmp_path / "zone.txt").write_text('$TTL 2h\nftp IN A 192.0.2.7\n    TXT "a b"\n')
     text = (
         CLUSTER[: CLUSTER.index("    records:")]
-        + f"    {said}\n"
+        + f"    {setting}\n"
         + CLUSTER[CLUSTER.index("services:") :]
     )
     config = loaded(tmp_path, {"gslb.yaml": text})
-    found = ZoneImage(config.zone_images["example.com"].data).get(encode_name("ftp.example.com."))
-    assert {kind: rrset.ttl_s for kind, rrset in found.items()} == {A: 7200, TXT: 7200}
+    node = ZoneImage(config.zone_images["example.com"].data).get(encode_name("ftp.example.com."))
+    assert {kind: rrset.ttl_s for kind, rrset in node.items()} == {A: 7200, TXT: 7200}
 
 
 def test_inline_and_master_file_are_one_zone(tmp_path):
@@ -309,7 +309,7 @@ def test_inline_and_master_file_are_one_zone(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("content", "line", "words"),
+    ("content", "line", "message"),
     [
         (b"ftp IN A 192.0.2.7\nbad IN A 192.0.2.777\n", 2, "192.0.2.777"),
         (b"\n\nftp IN A ( 192.0.2.7\n", 3, "unmatched"),
@@ -321,14 +321,14 @@ def test_inline_and_master_file_are_one_zone(tmp_path):
         (b"a A 1\n" * 200, 100, "200 errors in total"),
     ],
 )
-def test_a_mistake_in_a_master_file_names_that_file_and_line(tmp_path, content, line, words):
+def test_a_mistake_in_a_master_file_names_that_file_and_line(tmp_path, content, line, message):
     (tmp_path / "zone.txt").write_bytes(content)
-    found = problems(
+    errors = problems(
         tmp_path, {"gslb.yaml": changed("gslb.yaml", "    ttl: 1h\n", "    file: zone.txt\n")}
     )
-    problem = found[-1]
+    problem = errors[-1]
     assert (problem.file, problem.line) == (str(tmp_path / "zone.txt"), line)
-    assert words in problem.message
+    assert message in problem.message
 
 
 SOA_LINE = "@ 7200 SOA hidden.example.net. ops.example.net. 2024010107 1h 2h 3h 90\n"
@@ -366,12 +366,12 @@ def test_a_change_of_an_included_file_changes_the_zone(tmp_path):
     (tmp_path / "parts").mkdir()
     files = {**FILES, "gslb.yaml": changed("gslb.yaml", "    ttl: 1h\n", "    file: zone.txt\n")}
     cache = ZoneCache(tmp_path / "state")
-    found = []
+    images = []
     for address in ("192.0.2.1", "192.0.2.2"):
         (tmp_path / "parts" / "more").write_text(f"ftp A {address}\n")
         write(tmp_path, files)
-        found.append(load(tmp_path, environment={}, zones=cache).zone_images["example.com"].digest)
-    assert found[0] != found[1]
+        images.append(load(tmp_path, environment={}, zones=cache).zone_images["example.com"].digest)
+    assert images[0] != images[1]
 
 
 @pytest.mark.parametrize(
@@ -408,8 +408,8 @@ def test_every_mistake_is_told_in_file_order(tmp_path):
     east = EAST.replace("port: 80}", "port: 80}, {host: h}").replace(
         "region: east", "region: east\nx: 1"
     )
-    found = problems(tmp_path, {"gslb.yaml": shared, "west.yaml": west, "east.yaml": east})
-    assert [(problem.file.rpartition("/")[2], problem.path) for problem in found] == [
+    errors = problems(tmp_path, {"gslb.yaml": shared, "west.yaml": west, "east.yaml": east})
+    assert [(problem.file.rpartition("/")[2], problem.path) for problem in errors] == [
         ("gslb.yaml", "cluster"),
         ("gslb.yaml", "zones.example.com.ttl"),
         ("gslb.yaml", "services.www.example.com.steering[0]"),
@@ -423,24 +423,24 @@ def test_every_mistake_is_told_in_file_order(tmp_path):
 
 def test_a_flood_of_mistakes_is_cut(tmp_path):
     servers = ", ".join("{host: h, port: 0}" for _ in range(1000))
-    found = problems(
+    errors = problems(
         tmp_path, {"east.yaml": EAST.replace("{host: backend.example.net, port: 80}", servers)}
     )
-    assert len(found) == 101
-    assert "more than 100 errors" in found[0].message
+    assert len(errors) == 101
+    assert "more than 100 errors" in errors[0].message
 
 
 def test_a_region_that_can_not_be_read_is_no_unknown_region(tmp_path):
     for broken in ("region: [", "", "- 1", b"\xff", "region: 7", "regin: east"):
-        found = problems(tmp_path, {"east.yaml": broken})
-        assert {problem.file for problem in found} == {str(tmp_path / "east.yaml")}, found
+        errors = problems(tmp_path, {"east.yaml": broken})
+        assert {problem.file for problem in errors} == {str(tmp_path / "east.yaml")}, errors
 
 
 # The folder
 
 
 @pytest.mark.parametrize(
-    ("files", "file", "line", "words"),
+    ("files", "file", "line", "message"),
     [
         ({}, "", 0, "the directory is empty"),
         ({"west.yaml": WEST}, "", 0, "there is no gslb.yaml here"),
@@ -454,12 +454,12 @@ def test_a_region_that_can_not_be_read_is_no_unknown_region(tmp_path):
         ({"gslb.yaml": "cluster: x\n", "west.yml": WEST}, "west.yml", 0, "would not be read"),
     ],
 )
-def test_a_broken_folder_is_one_clear_problem(tmp_path, files, file, line, words):
+def test_a_broken_folder_is_one_clear_problem(tmp_path, files, file, line, message):
     with pytest.raises(ConfigError) as caught:
         load(write(tmp_path, files), environment={})
     [problem] = caught.value.problems
     assert (problem.file, problem.line) == (str(tmp_path / file), line)
-    assert words in problem.message
+    assert message in problem.message
     assert problem.remedy
 
 
@@ -524,25 +524,25 @@ def places(tree, path=()):
         yield from places(value, (*path, key))
 
 
-PLACES = [(name, path) for name, tree in TREES.items() for path in places(tree) if path]
+KEY_PATHS = [(name, path) for name, tree in TREES.items() for path in places(tree) if path]
 
 
 @settings(suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
-@given(changes=st.lists(st.tuples(st.sampled_from(PLACES), ANYTHING), min_size=1, max_size=3))
+@given(changes=st.lists(st.tuples(st.sampled_from(KEY_PATHS), ANYTHING), min_size=1, max_size=3))
 def test_any_value_anywhere_is_accepted_or_told(tmp_path, changes):
     trees = copy.deepcopy(TREES)
     for (name, path), value in changes:
-        here = trees[name]
+        node = trees[name]
         for part in path[:-1]:
-            here = here[part] if isinstance(here, dict | list) and _holds(here, part) else None
-        if isinstance(here, dict | list) and _holds(here, path[-1]):
-            here[path[-1]] = value
+            node = node[part] if isinstance(node, dict | list) and _holds(node, part) else None
+        if isinstance(node, dict | list) and _holds(node, path[-1]):
+            node[path[-1]] = value
     for problem in problems(tmp_path, {name: json.dumps(tree) for name, tree in trees.items()}):
         assert problem.message
         assert problem.file
 
 
-WORDS = [
+YAML_TOKENS = [
     "*",
     "&a ",
     "!!x ",
@@ -561,21 +561,21 @@ WORDS = [
 EDITS = st.tuples(
     st.integers(0, 2000),
     st.integers(0, 9),
-    st.text(st.characters(codec="utf-8"), max_size=6) | st.sampled_from(WORDS),
+    st.text(st.characters(codec="utf-8"), max_size=6) | st.sampled_from(YAML_TOKENS),
 )
 
 
-def _holds(here, part):
-    return part in here if isinstance(here, dict) else isinstance(part, int) and part < len(here)
+def _holds(node, part):
+    return part in node if isinstance(node, dict) else isinstance(part, int) and part < len(node)
 
 
 @settings(suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
 @given(file=st.sampled_from(sorted(FILES)), edits=st.lists(EDITS, min_size=1, max_size=4))
 def test_edited_text_is_accepted_or_told(tmp_path, file, edits):
     text = FILES[file]
-    for place, length, words in edits:
-        start = place % (len(text) + 1)
-        text = text[:start] + words + text[start + length :]
+    for position, length, token in edits:
+        start = position % (len(text) + 1)
+        text = text[:start] + token + text[start + length :]
     for problem in problems(tmp_path, {file: text}):
         lines = len((tmp_path / problem.file).read_text().splitlines())
         assert problem.message
@@ -592,7 +592,9 @@ def test_any_bytes_are_told(tmp_path, data):
 
 
 def test_loading_asks_for_no_network_code():
-    words = "import sys, gslb.config.load, gslb.config.compile.plan; print(*sys.modules)"
-    done = subprocess.run([sys.executable, "-c", words], capture_output=True, text=True, check=True)
+    script = "import sys, gslb.config.load, gslb.config.compile.plan; print(*sys.modules)"
+    done = subprocess.run(
+        [sys.executable, "-c", script], capture_output=True, text=True, check=True
+    )
     assert "gslb.config.load" in done.stdout.split()
     assert {"aiohttp", "redis", "asyncio", "uvloop"} & set(done.stdout.split()) == set()

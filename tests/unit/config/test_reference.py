@@ -25,8 +25,8 @@ def test_every_key_is_on_the_page():
         for key, field in fields_of(model).items():
             assert f"| `{key}` |" in text
             assert field.description
-    for words in ("*required*", "duration, 10ms to 1d", "| `30s` |", "`text` or `json`"):
-        assert words in text
+    for phrase in ("*required*", "duration, 10ms to 1d", "| `30s` |", "`text` or `json`"):
+        assert phrase in text
 
 
 def test_the_statuses_that_a_check_accepts_differ_by_its_place():

@@ -54,9 +54,9 @@ POOLS = {"web": (200.0, 0.04, 0.001, 3), "api": (12.0, 0.08, 0.005, 2)}
 # shares of the requests, and how many times as long
 SHAPE = ((0.6, 0.5), (0.3, 1.2), (0.08, 3.0), (0.02, 8.0))
 PATHS = ("/search", "/search", "/cart", "/login", "/products")
-PLACES = {name: Region(name, Location(0, 0), (), (), f"http://{name}") for name in REGIONS}
+REGION_PLANS = {name: Region(name, Location(0, 0), (), (), f"http://{name}") for name in REGIONS}
 SERVICES = {
-    f"{pool}.example.com": Service(f"{pool}.example.com", tuple(PLACES.values()), ())
+    f"{pool}.example.com": Service(f"{pool}.example.com", tuple(REGION_PLANS.values()), ())
     for pool in POOLS
 }
 CONFIG = SimpleNamespace(alerts=AlertsSection(), regions=REGIONS)
@@ -145,14 +145,16 @@ def rate(region, pool, at):
 @cache
 def sums(region, at, span_s):
     """What the history has of a minute or an hour."""
-    found, (since, next_s), first = {}, deploy(at), 0
+    by_service, (since, next_s), first = {}, deploy(at), 0
     for pool, (_, usual_s, failing, count) in POOLS.items():
         now, total = rate(region, pool, at), sum(rate(name, pool, at) for name in REGIONS)
         is_cold = first * next_s <= since < (first + count - 1) * next_s + COLD_S
         cold, first = 4 if span_s == MINUTE and is_cold else 1, first + count
         p95_s = 3 * usual_s * cold * slowness(region, at) * (0.8 + at // MINUTE * 37 % 41 / 100)
-        found[f"{pool}.example.com"] = ServiceTraffic(now, failing, p95_s, now / total, total / 10)
-    return RegionTraffic(frozenset({region, "edge-1"}), found)
+        by_service[f"{pool}.example.com"] = ServiceTraffic(
+            now, failing, p95_s, now / total, total / 10
+        )
+    return RegionTraffic(frozenset({region, "edge-1"}), by_service)
 
 
 def slowness(region, at):
@@ -164,8 +166,8 @@ def random_count(chance, mean):
     """By Poisson's distribution."""
     if mean > 20:
         return max(0, round(chance.gauss(mean, math.sqrt(mean))))
-    count, left, least = 0, chance.random(), math.exp(-mean)
-    while left > least:
+    count, left, threshold = 0, chance.random(), math.exp(-mean)
+    while left > threshold:
         count, left = count + 1, left * chance.random()
     return count
 
@@ -213,7 +215,7 @@ class RegionNode:
         pools = {
             pool: Pool(
                 pool,
-                tuple(Server(f"{pool}-{one}", "192.0.2.1", 80) for one in range(count)),
+                tuple(Server(f"{pool}-{number}", "192.0.2.1", 80) for number in range(count)),
                 RoundRobin(),
             )
             for pool, (*_, count) in POOLS.items()
@@ -223,7 +225,7 @@ class RegionNode:
             pools["web"] = Pool("web", (*web[1:], Server("web-new", "192.0.2.1", 80)), RoundRobin())
         routes = tuple(Route(pool, (f"{pool}.example.com",)) for pool in pools)
         self.plans.plan = Plan(
-            "shop", 1, PLACES, SERVICES, {}, balancer=Balancer(self.name, routes, pools)
+            "shop", 1, REGION_PLANS, SERVICES, {}, balancer=Balancer(self.name, routes, pools)
         )
         self.traffic.configure(self.plans.plan)
 
@@ -242,7 +244,7 @@ class RegionNode:
             self.configure(replaced)
         for pool, (_, *usual, _) in POOLS.items():
             usual_s, failing = fault.get(pool, usual)
-            working, wanted = {}, STEP * rate(self.name, pool, at)
+            working, expected = {}, STEP * rate(self.name, pool, at)
             for server in self.plans.plan.balancer.pools[pool].servers:
                 ago_s, away_s = self.gone_since(server.id, number, at)
                 if 0 <= ago_s < away_s:
@@ -254,7 +256,7 @@ class RegionNode:
                         self.fail(
                             pool,
                             server.id,
-                            random_count(chance, wanted / STEP / 3),
+                            random_count(chance, expected / STEP / 3),
                             "connect_failed",
                         )
                 else:
@@ -263,7 +265,7 @@ class RegionNode:
                     )
                 number += 1
             for server, cold in working.items():
-                requests = random_count(chance, wanted / len(working))
+                requests = random_count(chance, expected / len(working))
                 took_s = usual_s * cold * slowness(self.name, at) * chance.uniform(0.8, 1.2)
                 self.answer(pool, server, requests, took_s)
                 self.fail(
@@ -278,13 +280,13 @@ class RegionNode:
         self.compare(at)
 
     def answer(self, pool, server, count, took_s, shape=SHAPE):
-        one, all_of_pool = self.counts[server], self.pools[pool]
-        one[0] += count
+        of_server, all_of_pool = self.counts[server], self.pools[pool]
+        of_server[0] += count
         # old links and log-ins
-        one[4] += max(0, round(self.chance.gauss(0.05 * count, (0.05 * count) ** 0.5)))
+        of_server[4] += max(0, round(self.chance.gauss(0.05 * count, (0.05 * count) ** 0.5)))
         all_of_pool[0] += count
         for share, times in shape:
-            one[3] += int(share * count * times * took_s * 1_000_000)
+            of_server[3] += int(share * count * times * took_s * 1_000_000)
             all_of_pool[2][bisect_left(TIMES, times * took_s)] += share * count
 
     def fail(self, pool, server, count, kind, client=""):
@@ -292,9 +294,9 @@ class RegionNode:
         self.counts[server][1 if kind == "500" else 2] += count
         self.pools[pool][1] += count if kind == "500" else 0
         for _ in range(count):
-            one = client or f"198.51.{self.chance.randrange(100)}.1"
+            address = client or f"198.51.{self.chance.randrange(100)}.1"
             path = "/cart" if client else self.chance.choice(PATHS)
-            request = FailedRequest(pool, server, kind, f"{pool}.example.com", path, one)
+            request = FailedRequest(pool, server, kind, f"{pool}.example.com", path, address)
             self.traffic._failures.append((self.shop.now, request, 1))
 
     def compare(self, at):
@@ -312,20 +314,20 @@ class RegionNode:
         }
         self.samples.append(TrafficSample(self.shop.now, pools))
         servers = {}
-        for pool, one in self.plans.plan.balancer.pools.items():
-            ids = tuple(server.id for server in one.servers)
+        for pool, pool_plan in self.plans.plan.balancer.pools.items():
+            ids = tuple(server.id for server in pool_plan.servers)
             servers[pool] = PoolCounters(
                 ids, *zip(*(self.counts[server] for server in ids), strict=True)
             )
         self.traffic.compare(self.samples[0], self.samples[-1], servers, self.shop.now)
         if at % MINUTE == 0:
             minutes = [
-                [sums(self.name, end - one * MINUTE, MINUTE) for one in range(10)]
+                [sums(self.name, end - minute * MINUTE, MINUTE) for minute in range(10)]
                 for end in (at, at - HOUR)
             ]
             before = [
-                sums(self.name, at // HOUR * HOUR - 7 * DAY + one * HOUR, HOUR)
-                for one in (-1, 0, 1)
+                sums(self.name, at // HOUR * HOUR - 7 * DAY + hour * HOUR, HOUR)
+                for hour in (-1, 0, 1)
             ]
             moved = SERVICES if DRAIN <= at < DRAIN + 2 * HOUR + 10 * MINUTE else ()
             self.unusual = find_unusual(*minutes, before, moved)
@@ -346,7 +348,9 @@ class Shop:
         self.health.configure([*REGIONS], ProbeOptions())
         self.lost, self.orders, self.out = UnreachableNodes(15.0), Overrides("edge-1"), {}
         self.publisher = SimpleNamespace(status=Status())
-        plans = SimpleNamespace(config=CONFIG, plan=SimpleNamespace(regions=PLACES, services={}))
+        plans = SimpleNamespace(
+            config=CONFIG, plan=SimpleNamespace(regions=REGION_PLANS, services={})
+        )
         context = SimpleNamespace(
             role="edge",
             node="edge-1",
@@ -397,9 +401,9 @@ class Shop:
                 self.problems.receive("region", [report], self.now)
         events = self.alerts.update(self.problems.update(self.now), RULES, self.now, self.now)
         return [
-            (one.level, one.rule, one.subject, one.text, at)
-            for one in events
-            if one.status == "firing"
+            (event.level, event.rule, event.subject, event.text, at)
+            for event in events
+            if event.status == "firing"
         ]
 
     def observe(self, dead, observer, region, *, restarts):
@@ -408,13 +412,13 @@ class Shop:
 
         def view(name):
             lost = {dead, region if name == observer else ""}
-            return {one: "down" if one in lost else "up" for one in REGIONS if one != name}
+            return {other: "down" if other in lost else "up" for other in REGIONS if other != name}
 
-        for name, said in view("edge-1").items():
-            changing = said == "down" or health.observations[name].tracker.state is State.DOWN
+        for name, state in view("edge-1").items():
+            changing = state == "down" or health.observations[name].tracker.state is State.DOWN
             for second in range(9 if changing else 0, -1, -1):
-                body = b'{"state": "up"}' if said == "up" else None
-                health.record_probe(name, said == "up", "no connection", body, now - second)
+                body = b'{"state": "up"}' if state == "up" else None
+                health.record_probe(name, state == "up", "no connection", body, now - second)
         for edge in ("edge-2", "edge-3"):
             if edge == "edge-2" and restarts:  # it says that it stops
                 self.lost.compare("view", {"edge-1", "edge-3"}, now - STEP)
@@ -434,26 +438,26 @@ class Shop:
 def test_a_calm_week_pages_nobody(monkeypatch):
     shop = Shop(monkeypatch)
     fired = [event for at in week() for event in shop.live(at)]
-    assert [one[:3] for one in fired] == [("ticket", "servers_down", "us-east/web")], (
+    assert [alert[:3] for alert in fired] == [("ticket", "servers_down", "us-east/web")], (
         "it was dead for eight minutes"
     )
 
 
 @pytest.mark.parametrize("hour", [3, 12])
 @pytest.mark.parametrize(
-    ("rule", "place", "fault", "noticed_s"),
+    ("rule", "subject", "fault", "noticed_s"),
     [
         ("region_down", "eu-west", {"dead": "eu-west"}, STEP),
         ("error_rate", "eu-west/web", {"fault": {"web": (0.04, 0.1)}}, MINUTE),
         ("latency", "eu-west/web", {"fault": {"web": (5.0, 0.001)}}, MINUTE),
     ],
 )
-def test_a_real_fault_pages_once_and_in_time(monkeypatch, hour, rule, place, fault, noticed_s):
+def test_a_real_fault_pages_once_and_in_time(monkeypatch, hour, rule, subject, fault, noticed_s):
     shop, begin = Shop(monkeypatch), DAY + hour * HOUR + 20 * MINUTE
     assert [event for at in range(begin - MINUTE, begin, STEP) for event in shop.live(at)] == []
     fired = [
         event for at in range(begin, begin + 3 * MINUTE, STEP) for event in shop.live(at, **fault)
     ]
-    [(*page, _, at)] = [one for one in fired if one[0] == "page"]
-    assert page == ["page", rule, place]
+    [(*page, _, at)] = [alert for alert in fired if alert[0] == "page"]
+    assert page == ["page", rule, subject]
     assert at - begin <= RULES[rule].for_s + noticed_s

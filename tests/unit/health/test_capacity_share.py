@@ -33,44 +33,44 @@ def test_a_region_that_is_whole_has_all_its_clients():
     [(1.0, 1.0), (0.72, 1.0), (0.667, 1.0), (0.5, 0.75), (0.333, 0.5), (0.1, 0.25), (0.0, 0.25)],
 )
 def test_what_is_not_healthy_is_not_used_at_once(healthy, share):
-    one = ShareController()
-    assert one.update(CapacitySample(healthy, 0.5, 100, 0), 1.0) == share
-    assert ("healthy" in one.reason) == (share < 1.0)
+    controller = ShareController()
+    assert controller.update(CapacitySample(healthy, 0.5, 100, 0), 1.0) == share
+    assert ("healthy" in controller.reason) == (share < 1.0)
 
 
 def test_capacity_that_comes_back_is_used_step_by_step():
-    one = ShareController()
-    one.update(CapacitySample(0.1, 0.0, 0, 0), 0.0)
-    shares = run(one, WHOLE, 4 * SERVER_RECOVERY_S, 1.0)
+    controller = ShareController()
+    controller.update(CapacitySample(0.1, 0.0, 0, 0), 0.0)
+    shares = run(controller, WHOLE, 4 * SERVER_RECOVERY_S, 1.0)
     assert sorted(set(shares)) == [0.25, 0.5, 0.75, 1.0]
     assert shares == sorted(shares)
     assert shares.index(1.0) >= 3 * SERVER_RECOVERY_S - 2
 
 
 def test_too_much_load_lowers_it_while_it_lasts():
-    one = ShareController()
-    shares = run(one, CapacitySample(1.0, 1.2, 100, 0), 30)
+    controller = ShareController()
+    shares = run(controller, CapacitySample(1.0, 1.2, 100, 0), 30)
     assert shares[0] == 0.75, "the first step at once"
     assert shares[int(STEP_S)] == 0.5
     assert shares[-1] == SHARE_MIN
-    assert "120% of its capacity" in one.reason
-    assert set(run(one, CapacitySample(1.0, 0.9, 100, 0), 60, 30)) == {SHARE_MIN}, (
+    assert "120% of its capacity" in controller.reason
+    assert set(run(controller, CapacitySample(1.0, 0.9, 100, 0), 60, 30)) == {SHARE_MIN}, (
         "between the bounds nothing moves"
     )
-    assert run(one, WHOLE, 120, 90)[-1] == 1.0
+    assert run(controller, WHOLE, 120, 90)[-1] == 1.0
 
 
 def test_real_failures_lower_it_and_a_quarter_always_stays():
-    one = ShareController()
-    assert run(one, CapacitySample(1.0, 0.0, 100, 100), 300)[-1] == SHARE_MIN
-    assert "fail" in one.reason
+    controller = ShareController()
+    assert run(controller, CapacitySample(1.0, 0.0, 100, 100), 300)[-1] == SHARE_MIN
+    assert "fail" in controller.reason
 
 
 def test_failures_in_turns_are_seen():
     """Slow drip: every other second everything fails."""
-    one = ShareController()
+    controller = ShareController()
     shares = [
-        one.update(CapacitySample(1.0, 0.0, 100, 100 * (second % 2)), float(second))
+        controller.update(CapacitySample(1.0, 0.0, 100, 100 * (second % 2)), float(second))
         for second in range(60)
     ]
     assert shares[-1] == SHARE_MIN
@@ -81,9 +81,9 @@ def test_a_few_requests_say_nothing():
 
 
 def test_it_comes_back_without_any_requests():
-    one = ShareController()
-    run(one, CapacitySample(1.0, 0.0, 100, 100), 60)
-    assert run(one, CapacitySample(1.0, 0.0, 0, 0), 150, 60)[-1] == 1.0
+    controller = ShareController()
+    run(controller, CapacitySample(1.0, 0.0, 100, 100), 60)
+    assert run(controller, CapacitySample(1.0, 0.0, 0, 0), 150, 60)[-1] == 1.0
 
 
 @given(
@@ -98,37 +98,41 @@ def test_it_comes_back_without_any_requests():
         max_size=60,
     )
 )
-def test_whatever_comes_it_is_a_quarter_or_more_in_quarters_and_has_its_reason(looks):
-    one = ShareController()
-    for second, seen in enumerate(looks):
-        share = one.update(replace(seen, failed=min(seen.failed, seen.requests)), float(second))
+def test_whatever_comes_it_is_a_quarter_or_more_in_quarters_and_has_its_reason(observations):
+    controller = ShareController()
+    for second, seen in enumerate(observations):
+        share = controller.update(
+            replace(seen, failed=min(seen.failed, seen.requests)), float(second)
+        )
         assert share in {0.25, 0.5, 0.75, 1.0}
-        assert bool(one.reason) == (share < 1.0)
+        assert bool(controller.reason) == (share < 1.0)
 
 
 OVERLOADED, FAILING = CapacitySample(1.0, 1.5, 100, 0), CapacitySample(1.0, 0.5, 100, 100)
 
 
 @given(st.lists(st.sampled_from([WHOLE, OVERLOADED, FAILING]), min_size=60, max_size=60))
-def test_nothing_swings(looks):
+def test_nothing_swings(observations):
     """In a minute at most one step down each STEP_S and one up each RECOVERY_S, of either kind."""
-    one = ShareController()
-    shares = [one.update(seen, float(second)) for second, seen in enumerate(looks)]
+    controller = ShareController()
+    shares = [controller.update(seen, float(second)) for second, seen in enumerate(observations)]
     ups = sum(later > before for before, later in itertools.pairwise(shares))
     assert ups <= 60 / RECOVERY_S * 2
 
 
 def test_servers_that_come_back_after_none_was_left_are_not_held_to_what_failed_before():
-    one = ShareController()
-    run(one, CapacitySample(1.0, 0.0, 100, 100), 3)
-    run(one, CapacitySample(0.0, 0.0, 100, 100), 10, 3)
-    assert run(one, WHOLE, 4 * SERVER_RECOVERY_S, 13)[-1] == 1.0
+    controller = ShareController()
+    run(controller, CapacitySample(1.0, 0.0, 100, 100), 3)
+    run(controller, CapacitySample(0.0, 0.0, 100, 100), 10, 3)
+    assert run(controller, WHOLE, 4 * SERVER_RECOVERY_S, 13)[-1] == 1.0
 
 
 @pytest.mark.parametrize("requests", [24, 40, 100])
 def test_the_share_settles_although_fewer_clients_send_fewer_requests(requests):
-    one, shares = ShareController(), []
+    controller, shares = ShareController(), []
     for second in range(300):
-        some = int(requests * one.share)
-        shares.append(one.update(CapacitySample(1.0, 0.0, some, some), float(second)))
+        admitted = int(requests * controller.share)
+        shares.append(
+            controller.update(CapacitySample(1.0, 0.0, admitted, admitted), float(second))
+        )
     assert set(shares[60:]) == {SHARE_MIN}

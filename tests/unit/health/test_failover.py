@@ -30,11 +30,13 @@ def table() -> dict[frozenset[str], tuple[str, ...]]:
         "the edge's network": "network",
         "all regions": "all",
     }
-    found = {}
+    documented = {}
     for row in rows:
         before, *answers = (cell.strip() for cell in row.strip("|").split("|"))
-        found[frozenset(events[one] for one in before.split(" and ")) - {""}] = tuple(answers)
-    return found
+        documented[frozenset(events[event] for event in before.split(" and ")) - {""}] = tuple(
+            answers
+        )
+    return documented
 
 
 TABLE = table()
@@ -44,13 +46,13 @@ def leaves(setup: Setup, before: tuple[str, ...]) -> bool:
     """Whether a region that is lost after these events leaves the answers of edge-1, by the table."""
     lost = {event for event in before if event != "network" or setup.blind == "edge-1"}
     lost |= set() if setup.store else {"store"}
-    alone = setup.edges == 1 and min(setup.nodes, setup.regions) < 3
-    return TABLE[frozenset({"all"} if "all" in lost else lost)][alone] == "the other regions"
+    is_isolated = setup.edges == 1 and min(setup.nodes, setup.regions) < 3
+    return TABLE[frozenset({"all"} if "all" in lost else lost)][is_isolated] == "the other regions"
 
 
 def simulate(setup: Setup, order: tuple[str, ...], seed: int) -> tuple[list[str], float | None]:
     """What was answered wrongly, and for how long the lost region was still answered."""
-    simulation, wrong, took_s = Simulation(setup, seed), [], None
+    simulation, violations, took_s = Simulation(setup, seed), [], None
     right = frozenset(simulation.regions)
     simulation.run(5.0)
     for number, event in enumerate(order):
@@ -64,8 +66,8 @@ def simulate(setup: Setup, order: tuple[str, ...], seed: int) -> tuple[list[str]
             took_s = simulation.answers[-1][0] - began
         if simulation.answers[-1][1] != right or len(simulation.answers) != 1 + moves:
             seen = [(round(at - began, 2), sorted(answer)) for at, answer in simulation.answers]
-            wrong.append(f"{setup}, {order[: number + 1]}: {seen} instead of {sorted(right)}")
-    return wrong, took_s
+            violations.append(f"{setup}, {order[: number + 1]}: {seen} instead of {sorted(right)}")
+    return violations, took_s
 
 
 def limit_s(setup: Setup, order: tuple[str, ...]) -> float:
@@ -79,11 +81,13 @@ def limit_s(setup: Setup, order: tuple[str, ...]) -> float:
 )
 def test_answers_are_those_of_the_table_in_every_order_of_losses(edges, nodes):
     """The other properties vary from order to order; the command in the docstring tries all of them."""
-    some = [one for one in setups() if one.edges == edges and one.nodes in nodes and one.store]
+    selected = [
+        setup for setup in setups() if setup.edges == edges and setup.nodes in nodes and setup.store
+    ]
     for seed, order in enumerate(itertools.permutations(EVENTS)):
-        setup = random.Random(seed).choice(some)
-        wrong, took_s = simulate(setup, order, seed)
-        assert not wrong
+        setup = random.Random(seed).choice(selected)
+        violations, took_s = simulate(setup, order, seed)
+        assert not violations
         assert took_s is None or took_s < limit_s(setup, order), (setup, order)
 
 
@@ -101,7 +105,7 @@ def test_if_all_is_lost_the_last_known_regions_are_answered_and_after_the_hold_a
 
 
 def setups() -> list[Setup]:
-    every = itertools.product(
+    combinations = itertools.product(
         (2, 3, 5),
         (False, True),
         (1, 2, 3),
@@ -111,7 +115,9 @@ def setups() -> list[Setup]:
         (True, False),
     )
     return [
-        one for one in itertools.starmap(Setup, every) if one.edges > 1 or one.blind == "edge-1"
+        setup
+        for setup in itertools.starmap(Setup, combinations)
+        if setup.edges > 1 or setup.blind == "edge-1"
     ]
 
 
@@ -119,13 +125,13 @@ if __name__ == "__main__":
     runs, mistakes, times = 0, 0, defaultdict(list)
     for seed, setup in enumerate(setups()):
         for order in itertools.permutations(EVENTS):
-            wrong, took_s = simulate(setup, order, seed)
-            runs, mistakes = runs + 1, mistakes + bool(wrong)
-            print(*wrong, sep="\n", end="\n" if wrong else "", flush=True)
+            violations, took_s = simulate(setup, order, seed)
+            runs, mistakes = runs + 1, mistakes + bool(violations)
+            print(*violations, sep="\n", end="\n" if violations else "", flush=True)
             if took_s is not None:
                 times[limit_s(setup, order)].append(took_s)
     print(f"{runs} runs, {mistakes} with a wrong answer")
-    for limit, took in sorted(times.items()):
+    for limit, durations in sorted(times.items()):
         print(
-            f"limit {limit:g} s: median {sorted(took)[len(took) // 2]:.2f} s, at most {max(took):.2f} s"
+            f"limit {limit:g} s: median {sorted(durations)[len(durations) // 2]:.2f} s, at most {max(durations):.2f} s"
         )

@@ -10,10 +10,10 @@ from gslb.model import State
 
 
 def after(*lines):
-    said = AgentReply()
+    reply = AgentReply()
     for line in lines:
-        said = update_reply(said, line)
-    return said
+        reply = update_reply(reply, line)
+    return reply
 
 
 @pytest.mark.parametrize(
@@ -36,31 +36,31 @@ def after(*lines):
     ],
 )
 def test_words(lines, share, state):
-    said = after(*lines)
-    assert (said.share, said.state) == (share, state)
+    reply = after(*lines)
+    assert (reply.share, reply.state) == (share, state)
 
 
 def test_what_is_not_obeyed_or_not_understood_is_told():
-    said = after(b"maxconn:30 wibble 80%\n")
-    assert "maxconn:30 is ignored" in said.text
-    assert "'wibble' is not recognized" in said.text
-    assert said.share == 0.8
+    reply = after(b"maxconn:30 wibble 80%\n")
+    assert "maxconn:30 is ignored" in reply.text
+    assert "'wibble' is not recognized" in reply.text
+    assert reply.share == 0.8
     assert "no disk" in after(b"fail#no disk\x1b[31m\n").text
     assert "\x1b" not in after(b"fail#no disk\x1b[31m\n").text
 
 
 @given(st.lists(st.binary(max_size=600), max_size=5))
 def test_whatever_an_agent_says_it_stays_within_its_bounds(lines):
-    said = after(*lines)
-    assert 0 <= said.share <= PERCENT_MAX / 100
-    assert said.state in {None, State.DOWN, State.DRAINING}
-    assert len(said.text) < 1000
+    reply = after(*lines)
+    assert 0 <= reply.share <= PERCENT_MAX / 100
+    assert reply.state in {None, State.DOWN, State.DRAINING}
+    assert len(reply.text) < 1000
 
 
 def test_how_it_is_asked():
-    ask = AgentQuery(b"state\n")
-    assert ask.request().send == b"state\n"
-    assert ask.is_complete(b"75%\n")
-    assert not ask.is_complete(b"75%")
-    assert ask.evaluate(ProbeReply(body=b"75%")).ok
-    assert not ask.evaluate(ProbeReply(body=b"")).ok
+    query = AgentQuery(b"state\n")
+    assert query.request().send == b"state\n"
+    assert query.is_complete(b"75%\n")
+    assert not query.is_complete(b"75%")
+    assert query.evaluate(ProbeReply(body=b"75%")).ok
+    assert not query.evaluate(ProbeReply(body=b"")).ok

@@ -27,11 +27,11 @@ def found(health, now, mode=WhenAllDown.LAST_GOOD, services=(), **regions):
 @pytest.fixture
 def health():
     """All regions were up until 100.0."""
-    made = RegionHealth("edge-1", ProbeOptions())
-    made.configure(NAMES, ProbeOptions())
+    health = RegionHealth("edge-1", ProbeOptions())
+    health.configure(NAMES, ProbeOptions())
     for now in (0.0, 100.0):
-        made.uptimes.observe(dict.fromkeys(NAMES, True), (), now)
-    return made
+        health.uptimes.observe(dict.fromkeys(NAMES, True), (), now)
+    return health
 
 
 def test_regions_that_still_answer_are_better_than_those_that_were_up_last(health):

@@ -66,8 +66,8 @@ def test_a_region_is_not_down_until_another_has_answered_since_its_first_failure
 def test_a_large_region_waits_until_all_others_have_answered():
     """They may have failed with it, and not have been probed since."""
     guard = up_before()
-    some = probes(10.9, eu=BEGAN) | {"sa": LastProbes(9.9)}
-    assert down_of(guard.hold(found("eu"), BIG, some, 10.9)) == set()
+    partly_failing = probes(10.9, eu=BEGAN) | {"sa": LastProbes(9.9)}
+    assert down_of(guard.hold(found("eu"), BIG, partly_failing, 10.9)) == set()
     assert down_of(guard.hold(found("eu"), BIG, probes(11.0, eu=BEGAN), 11.0)) == {"eu"}
 
 
@@ -114,19 +114,21 @@ def test_what_observers_agree_on_is_down_at_once_if_this_one_sees_a_region_up():
         found(*together), CAPACITIES, probes(11.0, **together), 11.0, agreed=together
     )
     assert down_of(agreed) == together.keys()
-    guard, every = up_before(), dict.fromkeys(NAMES, BEGAN)
+    guard, all_failing = up_before(), dict.fromkeys(NAMES, BEGAN)
     for now in (11.0, 14.0):
         assert (
-            down_of(guard.hold(found(*NAMES), CAPACITIES, probes(now, **every), now, agreed=NAMES))
+            down_of(
+                guard.hold(found(*NAMES), CAPACITIES, probes(now, **all_failing), now, agreed=NAMES)
+            )
             == set()
         )
     assert "no other region has answered" in guard.held["eu"]
 
 
 def test_a_region_that_reports_that_it_has_no_servers_is_down_at_once():
-    every = dict.fromkeys(NAMES, BEGAN)
+    all_failing = dict.fromkeys(NAMES, BEGAN)
     statuses = up_before().hold(
-        found(*NAMES), CAPACITIES, probes(11.0, **every), 11.0, reported=NAMES
+        found(*NAMES), CAPACITIES, probes(11.0, **all_failing), 11.0, reported=NAMES
     )
     assert down_of(statuses) == set(NAMES)
 
@@ -156,8 +158,8 @@ def test_capacities_count_only_if_every_region_has_one():
 
 
 def test_what_was_down_before_is_not_new():
-    every = dict.fromkeys(NAMES, BEGAN)
-    statuses = MassFailureGuard().hold(found(*NAMES), CAPACITIES, probes(11.0, **every), 11.0)
+    all_failing = dict.fromkeys(NAMES, BEGAN)
+    statuses = MassFailureGuard().hold(found(*NAMES), CAPACITIES, probes(11.0, **all_failing), 11.0)
     assert down_of(statuses) == set(NAMES), "a start knows no better"
 
 

@@ -20,8 +20,8 @@ def answer(zone="example.com", *, node=b"edge-1", tcp=False, **header):
 def test_it_tells_which_node_answers(tcp):
     check = NameServerCheck("example.com", tcp)
     assert (check.request().udp, check.request().send[0:2] == b"\0\0") == (not tcp, not tcp)
-    found = check.evaluate(answer(tcp=tcp))
-    assert (found.ok, found.excerpt) == (True, b"edge-1")
+    result = check.evaluate(answer(tcp=tcp))
+    assert (result.ok, result.excerpt) == (True, b"edge-1")
     assert check.evaluate(answer(node=b"", tcp=tcp)).excerpt == b""
 
 
@@ -35,8 +35,8 @@ def test_it_tells_which_node_answers(tcp):
     ],
 )
 def test_other_answers_are_failures(reply, reason):
-    found = NameServerCheck("example.com").evaluate(reply)
-    assert (found.ok, found.reason) == (False, reason)
+    result = NameServerCheck("example.com").evaluate(reply)
+    assert (result.ok, result.reason) == (False, reason)
 
 
 def test_a_node_s_name_is_text_without_surprises():

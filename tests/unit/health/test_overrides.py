@@ -24,11 +24,11 @@ from gslb.model import State
 NOW = 1_800_000_000_000
 
 
-def said(target="eu", action="drain", now=NOW, node="a", **words):
+def with_override(target="eu", action="drain", now=NOW, node="a", **options):
     """A node that was told this."""
-    known = Overrides(node)
-    known.set(target, action, reason="x", author="me", now_ms=now, **words)
-    return known
+    overrides = Overrides(node)
+    overrides.set(target, action, reason="x", author="me", now_ms=now, **options)
+    return overrides
 
 
 # Targets
@@ -48,14 +48,18 @@ def test_what_is_no_target(text):
 
 
 def test_a_star_is_not_a_slash():
-    known = said("eu*")
-    assert known.of_region("eu-west", NOW)
-    assert OverrideIndex(known.states(NOW)).of_server("eu-west", "web", "a") is None
-    assert OverrideIndex(known.states(NOW)).latest("www@eu-west") is None
-    assert OverrideIndex(said("*/web/*").states(NOW)).of_server("eu", "web", "a")
-    assert OverrideIndex(said("eu/web/[::1]:80").states(NOW)).of_server("eu", "web", "[::1]:80")
-    assert OverrideIndex(said("eu/web/a.c").states(NOW)).of_server("eu", "web", "abc") is None
-    assert OverrideIndex(said("www.*@*").states(NOW)).latest("www.example.com@eu")
+    overrides = with_override("eu*")
+    assert overrides.of_region("eu-west", NOW)
+    assert OverrideIndex(overrides.states(NOW)).of_server("eu-west", "web", "a") is None
+    assert OverrideIndex(overrides.states(NOW)).latest("www@eu-west") is None
+    assert OverrideIndex(with_override("*/web/*").states(NOW)).of_server("eu", "web", "a")
+    assert OverrideIndex(with_override("eu/web/[::1]:80").states(NOW)).of_server(
+        "eu", "web", "[::1]:80"
+    )
+    assert (
+        OverrideIndex(with_override("eu/web/a.c").states(NOW)).of_server("eu", "web", "abc") is None
+    )
+    assert OverrideIndex(with_override("www.*@*").states(NOW)).latest("www.example.com@eu")
 
 
 # Patterns that would take for ever
@@ -66,53 +70,53 @@ MANY_STARS = "*a" * 20 + "*b"
 
 @pytest.mark.timeout(60)
 def test_the_most_wildcards_that_are_taken_are_matched_without_going_back():
-    known = said("*a" * (WILDCARDS_MAX - 1) + "*b")
-    assert known.of_region("a" * 250, NOW) is None
-    assert known.of_region("a" * 250 + "b", NOW)
+    overrides = with_override("*a" * (WILDCARDS_MAX - 1) + "*b")
+    assert overrides.of_region("a" * 250, NOW) is None
+    assert overrides.of_region("a" * 250 + "b", NOW)
 
 
 @pytest.mark.parametrize(
     "target", [MANY_STARS, f"eu/{MANY_STARS}", f"eu/web/{MANY_STARS}", f"www@{MANY_STARS}"]
 )
 def test_a_person_who_writes_too_many_wildcards_is_told(target):
-    known = Overrides("a")
+    overrides = Overrides("a")
     with pytest.raises(ValueError, match=f"more than {WILDCARDS_MAX} wildcards"):
-        known.set(target, "drain", reason="", author="", now_ms=NOW)
-    assert known.rows() == []
+        overrides.set(target, "drain", reason="", author="", now_ms=NOW)
+    assert overrides.rows() == []
 
 
 @pytest.mark.timeout(60)
 def test_too_many_wildcards_of_another_node_are_refused_and_the_rest_is_taken():
-    (row,) = said("eu").rows()
-    known = Overrides("b")
-    assert known.merge([{**row, "target": MANY_STARS}, row], NOW)
-    assert known.of_region("a" * 60, NOW) is None
-    assert known.of_region("eu", NOW)
-    assert known.refused == 1
+    (row,) = with_override("eu").rows()
+    overrides = Overrides("b")
+    assert overrides.merge([{**row, "target": MANY_STARS}, row], NOW)
+    assert overrides.of_region("a" * 60, NOW) is None
+    assert overrides.of_region("eu", NOW)
+    assert overrides.refused == 1
 
 
 def test_a_server_s_own_word_goes_before_its_pool_s():
-    known = said("eu/web")
+    overrides = with_override("eu/web")
     # said later, though its clock says earlier
-    known.set("eu/web/a", "up", reason="", author="", now_ms=NOW - 50)
-    assert OverrideIndex(known.states(NOW)).of_server("eu", "web", "a").action == "up"
-    assert OverrideIndex(known.states(NOW)).of_server("eu", "web", "b").action == "drain"
+    overrides.set("eu/web/a", "up", reason="", author="", now_ms=NOW - 50)
+    assert OverrideIndex(overrides.states(NOW)).of_server("eu", "web", "a").action == "up"
+    assert OverrideIndex(overrides.states(NOW)).of_server("eu", "web", "b").action == "drain"
 
 
 def test_the_newest_of_several_that_match_counts():
-    known = said("eu-*")
-    known.set("eu-west", "up", reason="", author="", now_ms=NOW)
-    assert known.of_region("eu-west", NOW).action == "up"
-    known.set("*", "down", reason="", author="", now_ms=NOW)
-    assert known.of_region("eu-west", NOW).action == "down"
-    known.set("*", "auto", reason="", author="", now_ms=NOW)
-    assert known.of_region("eu-west", NOW).action == "up"
+    overrides = with_override("eu-*")
+    overrides.set("eu-west", "up", reason="", author="", now_ms=NOW)
+    assert overrides.of_region("eu-west", NOW).action == "up"
+    overrides.set("*", "down", reason="", author="", now_ms=NOW)
+    assert overrides.of_region("eu-west", NOW).action == "down"
+    overrides.set("*", "auto", reason="", author="", now_ms=NOW)
+    assert overrides.of_region("eu-west", NOW).action == "up"
 
 
 def test_an_end_is_an_end():
-    known = said(expires_ms=NOW + 1000)
-    assert known.of_region("eu", NOW + 999)
-    assert known.of_region("eu", NOW + 1000) is None
+    overrides = with_override(expires_ms=NOW + 1000)
+    assert overrides.of_region("eu", NOW + 999)
+    assert overrides.of_region("eu", NOW + 1000) is None
     assert STATES["drain"] is State.DRAINING
 
 
@@ -132,76 +136,81 @@ def test_an_end_is_an_end():
     ),
     st.randoms(use_true_random=False),
 )
-def test_all_nodes_come_to_the_same_in_any_order(words, chance: random.Random):
+def test_all_nodes_come_to_the_same_in_any_order(writes, chance: random.Random):
     nodes = [Overrides(name) for name in "abc"]
-    for who, target, action, skew, heard in words:
-        nodes[who].set(target, action, reason="", author="", now_ms=NOW + skew)
-        if heard:
-            nodes[(who + 1) % 3].merge(nodes[who].rows(), NOW)
+    for author, target, action, skew, is_received in writes:
+        nodes[author].set(target, action, reason="", author="", now_ms=NOW + skew)
+        if is_received:
+            nodes[(author + 1) % 3].merge(nodes[author].rows(), NOW)
     for _ in range(2):
-        order = [(one, other) for one in nodes for other in nodes if one is not other]
-        chance.shuffle(order)
-        for one, other in order:
-            one.merge(other.rows(), NOW)
+        pairs = [
+            (receiver, other) for receiver in nodes for other in nodes if receiver is not other
+        ]
+        chance.shuffle(pairs)
+        for receiver, other in pairs:
+            receiver.merge(other.rows(), NOW)
     texts = [sorted(map(repr, node.rows())) for node in nodes]
     assert texts[0] == texts[1] == texts[2]
 
 
 @given(st.integers(-280_000, 280_000), st.integers(-280_000, 280_000))
 def test_who_has_heard_a_word_speaks_after_it_whatever_the_clocks_say(first, second):
-    one, two = Overrides("a"), Overrides("b")
-    one.set("eu", "drain", reason="", author="", now_ms=NOW + first)
-    assert two.merge(one.rows(), NOW)
-    two.set("eu", "auto", reason="", author="", now_ms=NOW + second)
-    assert one.merge(two.rows(), NOW)
-    assert one.of_region("eu", NOW) is None
+    first_node, second_node = Overrides("a"), Overrides("b")
+    first_node.set("eu", "drain", reason="", author="", now_ms=NOW + first)
+    assert second_node.merge(first_node.rows(), NOW)
+    second_node.set("eu", "auto", reason="", author="", now_ms=NOW + second)
+    assert first_node.merge(second_node.rows(), NOW)
+    assert first_node.of_region("eu", NOW) is None
 
 
 @pytest.mark.parametrize("ahead_ms", [3_600_000, -3_600_000, -NOW + 60_000])
 def test_each_node_counts_the_time_that_is_left_on_its_own_clock(ahead_ms):
-    one, two = said(expires_ms=NOW + 600_000, sessions_until_ms=NOW + 300_000), Overrides("b")
+    first, second = (
+        with_override(expires_ms=NOW + 600_000, sessions_until_ms=NOW + 300_000),
+        Overrides("b"),
+    )
     their_now = NOW + ahead_ms
-    two.merge(one.rows(), their_now, NOW)
-    assert two.of_region("eu", their_now + 599_999)
-    assert two.of_region("eu", their_now + 600_000) is None
-    assert two.of_region("eu", their_now).sessions_end_in_s(their_now) == 300
+    second.merge(first.rows(), their_now, NOW)
+    assert second.of_region("eu", their_now + 599_999)
+    assert second.of_region("eu", their_now + 600_000) is None
+    assert second.of_region("eu", their_now).sessions_end_in_s(their_now) == 300
     three = Overrides("c")
-    three.merge(two.rows(), NOW, their_now)  # as the first one has it
-    assert three.of_region("eu", NOW) == one.of_region("eu", NOW)
+    three.merge(second.rows(), NOW, their_now)  # as the first one has it
+    assert three.of_region("eu", NOW) == first.of_region("eu", NOW)
 
 
 def test_after_a_restart_the_first_other_node_says_how_much_time_is_left():
     """The host was off for a minute, and its clock shows that it was an hour."""
-    one, two = said(expires_ms=NOW + 600_000), Overrides("b")
-    two.restore(one.rows(), NOW + 60_000, NOW + 3_600_000)
-    assert two.of_region("eu", NOW + 60_000) is None
-    assert two.merge(one.rows(), NOW + 60_000, NOW + 60_000)
-    assert two.of_region("eu", NOW + 599_999)
-    assert not two.merge(one.rows(), NOW + 60_000, NOW + 3_600_000)  # only the first one
+    first, second = with_override(expires_ms=NOW + 600_000), Overrides("b")
+    second.restore(first.rows(), NOW + 60_000, NOW + 3_600_000)
+    assert second.of_region("eu", NOW + 60_000) is None
+    assert second.merge(first.rows(), NOW + 60_000, NOW + 60_000)
+    assert second.of_region("eu", NOW + 599_999)
+    assert not second.merge(first.rows(), NOW + 60_000, NOW + 3_600_000)  # only the first one
 
 
 def test_what_a_node_with_a_late_clock_takes_back_is_remembered():
     """Else a node that has not heard of it would bring it back."""
-    late = said(action="auto", now=NOW - 30 * 86_400_000, node="b")
-    here = Overrides("a")
-    here.merge(late.rows(), NOW, NOW - 30 * 86_400_000)
-    assert not here.purge(NOW)
-    assert here.purge(NOW + TOMBSTONE_MS + 1)
+    late = with_override(action="auto", now=NOW - 30 * 86_400_000, node="b")
+    local = Overrides("a")
+    local.merge(late.rows(), NOW, NOW - 30 * 86_400_000)
+    assert not local.purge(NOW)
+    assert local.purge(NOW + TOMBSTONE_MS + 1)
 
 
 def test_hearing_the_same_again_is_no_news():
-    one, two = said(), Overrides("b")
-    assert two.merge(one.rows(), NOW)
-    assert not two.merge(one.rows(), NOW)
-    assert two.of_region("eu", NOW).author == "me"
+    first, second = with_override(), Overrides("b")
+    assert second.merge(first.rows(), NOW)
+    assert not second.merge(first.rows(), NOW)
+    assert second.of_region("eu", NOW).author == "me"
 
 
 def test_what_was_taken_back_is_not_brought_back_by_who_has_not_heard():
-    one, two = said(), Overrides("b")
-    two.merge(one.rows(), NOW)
-    one.set("eu", "auto", reason="", author="", now_ms=NOW)
-    one.merge(two.rows(), NOW)
-    assert one.of_region("eu", NOW) is None
+    first, second = with_override(), Overrides("b")
+    second.merge(first.rows(), NOW)
+    first.set("eu", "auto", reason="", author="", now_ms=NOW)
+    first.merge(second.rows(), NOW)
+    assert first.of_region("eu", NOW) is None
 
 
 @pytest.mark.parametrize(
@@ -225,24 +234,26 @@ def test_what_was_taken_back_is_not_brought_back_by_who_has_not_heard():
     ],
 )
 def test_what_is_no_override_is_refused_and_counted(change):
-    (row,) = said().rows()
-    known = Overrides("b")
-    assert not known.merge([{**row, **change}, "x", None, 3, []], NOW)
-    assert known.refused == 5
-    assert known.rows() == []
+    (row,) = with_override().rows()
+    overrides = Overrides("b")
+    assert not overrides.merge([{**row, **change}, "x", None, 3, []], NOW)
+    assert overrides.refused == 5
+    assert overrides.rows() == []
 
 
 def test_there_is_a_bound_and_tombstones_are_forgotten_in_time():
-    known = Overrides("a")
+    overrides = Overrides("a")
     for number in range(OVERRIDES_MAX):
-        known.set(f"r{number}", "drain", reason="", author="", now_ms=NOW)
+        overrides.set(f"r{number}", "drain", reason="", author="", now_ms=NOW)
     with pytest.raises(ValueError, match="remove one first"):
-        known.set("one-more", "drain", reason="", author="", now_ms=NOW)
-    known.set("r0", "auto", reason="", author="", now_ms=NOW)
-    known.set("one-more", "drain", reason="", author="", now_ms=NOW)  # a removed one takes no room
-    assert not known.purge(NOW + TOMBSTONE_MS - 1)
-    assert known.purge(NOW + TOMBSTONE_MS + 10)
-    assert len(known.rows()) == OVERRIDES_MAX
+        overrides.set("one-more", "drain", reason="", author="", now_ms=NOW)
+    overrides.set("r0", "auto", reason="", author="", now_ms=NOW)
+    overrides.set(
+        "one-more", "drain", reason="", author="", now_ms=NOW
+    )  # a removed one takes no room
+    assert not overrides.purge(NOW + TOMBSTONE_MS - 1)
+    assert overrides.purge(NOW + TOMBSTONE_MS + 10)
+    assert len(overrides.rows()) == OVERRIDES_MAX
 
 
 # Rules
@@ -251,7 +262,7 @@ CAPACITIES = {"eu": 100, "us": 100, "ap": 50}
 
 
 @pytest.mark.parametrize(
-    ("rule", "out", "minds"),
+    ("rule", "out", "expected"),
     [
         (SafetyRule(keep_up=1, of=("eu", "us")), {"eu": "drain"}, ""),
         (
@@ -269,13 +280,13 @@ CAPACITIES = {"eu": 100, "us": 100, "ap": 50}
         (SafetyRule(), {"eu": "drain", "us": "down", "ap": "down"}, ""),
     ],
 )
-def test_rules(rule, out, minds):
-    said = violated_rule([rule], CAPACITIES, out)
-    assert (minds in said) if minds else said == ""
+def test_rules(rule, out, expected):
+    violation = violated_rule([rule], CAPACITIES, out)
+    assert (expected in violation) if expected else violation == ""
 
 
 def test_a_word_can_be_replaced():
-    row = said().active(NOW)[0]
+    row = with_override().active(NOW)[0]
     assert replace(row, action="auto").is_active(NOW) is False
 
 
@@ -283,28 +294,28 @@ def test_a_word_can_be_replaced():
 
 
 def test_a_weight_holds_beside_a_state_and_each_is_taken_back_by_itself():
-    one = Overrides("a")
-    said = {"reason": "", "author": "ada"}
-    one.set("eu", "drain", now_ms=1, **said)
-    one.set("eu", "weight:25", now_ms=2, **said)
-    assert [word.weight for word in one.weights(3)] == [0.25]
-    assert one.of_region("eu", 3).action == "drain"
-    one.set("eu", "weight:auto", now_ms=4, **said)
-    assert one.weights(5) == []
-    assert one.of_region("eu", 5).action == "drain"
-    one.set("eu", "weight:50", now_ms=6, **said)
-    one.set("eu", "auto", now_ms=7, **said)
-    assert one.of_region("eu", 8) is None
-    assert [word.weight for word in one.weights(8)] == [0.5]
+    overrides = Overrides("a")
+    details = {"reason": "", "author": "ada"}
+    overrides.set("eu", "drain", now_ms=1, **details)
+    overrides.set("eu", "weight:25", now_ms=2, **details)
+    assert [override.weight for override in overrides.weights(3)] == [0.25]
+    assert overrides.of_region("eu", 3).action == "drain"
+    overrides.set("eu", "weight:auto", now_ms=4, **details)
+    assert overrides.weights(5) == []
+    assert overrides.of_region("eu", 5).action == "drain"
+    overrides.set("eu", "weight:50", now_ms=6, **details)
+    overrides.set("eu", "auto", now_ms=7, **details)
+    assert overrides.of_region("eu", 8) is None
+    assert [override.weight for override in overrides.weights(8)] == [0.5]
 
 
 def test_weights_are_told_on_and_the_newest_counts():
-    one, two = Overrides("a"), Overrides("b")
-    one.set("eu/web/*", "weight:50", reason="", author="ada", now_ms=1)
-    assert two.merge(one.rows(), 2)
-    two.set("eu/web/*", "weight:0", reason="", author="bob", now_ms=1)
-    assert one.merge(two.rows(), 3)
-    assert latest_match(one.weights(4), "eu/web/web-1").weight == 0.0
+    first, second = Overrides("a"), Overrides("b")
+    first.set("eu/web/*", "weight:50", reason="", author="ada", now_ms=1)
+    assert second.merge(first.rows(), 2)
+    second.set("eu/web/*", "weight:0", reason="", author="bob", now_ms=1)
+    assert first.merge(second.rows(), 3)
+    assert latest_match(first.weights(4), "eu/web/web-1").weight == 0.0
 
 
 @pytest.mark.parametrize(
@@ -312,7 +323,7 @@ def test_weights_are_told_on_and_the_newest_counts():
     ["weight:", "weight:-1", "weight:1001", "weight:x", "weight:1e3", "weight:50%", "weight"],
 )
 def test_what_is_no_weight_is_refused(action):
-    one = Overrides("a")
+    overrides = Overrides("a")
     row = {
         "target": "eu",
         "action": action,
@@ -322,15 +333,15 @@ def test_what_is_no_weight_is_refused(action):
         "expires_ms": 0,
         "broke_glass": False,
     }
-    assert not one.merge([row], 2)
-    assert one.refused == 1
+    assert not overrides.merge([row], 2)
+    assert overrides.refused == 1
 
 
 # Sessions of a region that drains
 
 
 def test_sessions_leave_in_the_last_quarter_and_all_nodes_know_when():
-    (row,) = said(sessions_until_ms=NOW + 80_000).rows()
+    (row,) = with_override(sessions_until_ms=NOW + 80_000).rows()
     other = Overrides("b")
     other.merge([row], NOW)
     drain = other.of_region("eu", NOW)
@@ -343,10 +354,10 @@ def test_sessions_leave_in_the_last_quarter_and_all_nodes_know_when():
 
 
 def test_sessions_leave_in_time_after_an_override_of_a_clock_that_is_years_ahead():
-    known = Overrides("a")
-    known.merge(said("us", now=NOW + 10**11, node="b").rows(), NOW)
-    known.set("eu", "drain", reason="", author="", now_ms=NOW, sessions_until_ms=NOW + 1000)
-    drain = known.of_region("eu", NOW)
+    overrides = Overrides("a")
+    overrides.merge(with_override("us", now=NOW + 10**11, node="b").rows(), NOW)
+    overrides.set("eu", "drain", reason="", author="", now_ms=NOW, sessions_until_ms=NOW + 1000)
+    drain = overrides.of_region("eu", NOW)
     assert [drain.session_share(NOW + ms) for ms in (0, 749, 999, 1000, 10**6)] == [
         1.0,
         1.0,
@@ -357,13 +368,15 @@ def test_sessions_leave_in_time_after_an_override_of_a_clock_that_is_years_ahead
 
 
 def test_without_a_time_sessions_stay_until_they_end_but_force_down_sends_them_away():
-    drain, down = (said(action=action).of_region("eu", NOW) for action in ("drain", "down"))
+    drain, down = (
+        with_override(action=action).of_region("eu", NOW) for action in ("drain", "down")
+    )
     assert (drain.session_share(NOW + 10**9), drain.sessions_end_in_s(NOW)) == (1.0, None)
     assert (down.session_share(NOW), down.sessions_end_in_s(NOW)) == (0.0, 0.0)
 
 
 def test_a_row_with_an_invalid_time_for_sessions_is_refused():
-    (row,) = said().rows()
+    (row,) = with_override().rows()
     other = Overrides("b")
     other.merge([row, {**row, "target": "us", "sessions_until_ms": "soon"}], NOW)
     assert other.of_region("eu", NOW).session_share(NOW) == 1.0
@@ -372,12 +385,12 @@ def test_a_row_with_an_invalid_time_for_sessions_is_refused():
 
 def test_orders_about_one_region_crowd_out_none_about_another():
     """A host of a region that somebody took over can write as many as it likes, and always newer ones."""
-    ours = Overrides("edge-1")
+    local = Overrides("edge-1")
     for target in ("us", "ap/web"):
-        ours.set(target, "drain", reason="", author="ada", now_ms=NOW)
-    [row] = said("eu").rows()
+        local.set(target, "drain", reason="", author="ada", now_ms=NOW)
+    [row] = with_override("eu").rows()
     for number in range(2 * OVERRIDES_MAX):
-        ours.merge(
+        local.merge(
             [
                 {
                     **row,
@@ -388,15 +401,15 @@ def test_orders_about_one_region_crowd_out_none_about_another():
             ],
             NOW,
         )
-    assert len(ours.active(NOW)) == OVERRIDES_MAX
-    assert {"us", "ap/web"} <= {one.target for one in ours.active(NOW)}
-    assert {"us", "ap/web"} <= {one["target"] for one in ours.rows(32_768)}, (
+    assert len(local.active(NOW)) == OVERRIDES_MAX
+    assert {"us", "ap/web"} <= {override.target for override in local.active(NOW)}
+    assert {"us", "ap/web"} <= {row["target"] for row in local.rows(32_768)}, (
         "nodes that join later get them"
     )
-    ours.set("us/web", "drain", reason="", author="ada", now_ms=NOW)
-    assert len(ours.active(NOW)) == OVERRIDES_MAX
+    local.set("us/web", "drain", reason="", author="ada", now_ms=NOW)
+    assert len(local.active(NOW)) == OVERRIDES_MAX
     with pytest.raises(ValueError, match="remove one first"):
-        ours.set("eu/web/new", "drain", reason="", author="ada", now_ms=NOW)
+        local.set("eu/web/new", "drain", reason="", author="ada", now_ms=NOW)
 
 
 # Renamed regions
@@ -404,36 +417,38 @@ def test_orders_about_one_region_crowd_out_none_about_another():
 
 def test_orders_follow_a_region_to_its_new_name():
     targets = "eu", "eu/web/eu:80", "www.test@eu", "us"
-    known, other = Overrides("a"), Overrides("b")
-    for one in targets:
-        known.set(one, "drain", reason="x", author="me", now_ms=NOW)
-    other.merge(known.rows(), NOW)
-    known.rename({"eu": "dublin"}, NOW)
-    assert [one.target for one in known.active(NOW)] == [
+    overrides, other = Overrides("a"), Overrides("b")
+    for pattern in targets:
+        overrides.set(pattern, "drain", reason="x", author="me", now_ms=NOW)
+    other.merge(overrides.rows(), NOW)
+    overrides.rename({"eu": "dublin"}, NOW)
+    assert [override.target for override in overrides.active(NOW)] == [
         "dublin",
         "dublin/web/eu:80",
         "www.test@dublin",
         "us",
     ]
-    known.set("dublin", "auto", reason="", author="me", now_ms=NOW + 1)
-    known.merge(other.rows(), NOW + 2)  # a node that was not reloaded yet
-    assert known.of_region("dublin", NOW + 2) is None
+    overrides.set("dublin", "auto", reason="", author="me", now_ms=NOW + 1)
+    overrides.merge(other.rows(), NOW + 2)  # a node that was not reloaded yet
+    assert overrides.of_region("dublin", NOW + 2) is None
 
 
 def test_a_failback_of_a_wildcard_is_not_one_of_the_names_below_it():
-    held = Overrides("a")
+    overrides = Overrides("a")
     for author, others in (("failback", False), ("ann", True)):
-        held.set("*.apps.test@eu", "drain", reason="", author=author, now_ms=NOW)
-        assert OverrideIndex(held.states(NOW)).latest("*.apps.test@eu") is not None
-        assert (OverrideIndex(held.states(NOW)).latest("shop.apps.test@eu") is not None) is others
+        overrides.set("*.apps.test@eu", "drain", reason="", author=author, now_ms=NOW)
+        assert OverrideIndex(overrides.states(NOW)).latest("*.apps.test@eu") is not None
+        assert (
+            OverrideIndex(overrides.states(NOW)).latest("shop.apps.test@eu") is not None
+        ) is others
 
 
 def test_large_overrides_of_one_region_leave_room_in_the_report_for_those_of_others():
-    ours = Overrides("edge")
+    local = Overrides("edge")
     targets = {f"ap/web/web-{number}" for number in range(20)}
     for target in targets:
-        ours.set(target, "drain", reason="x", author="me", now_ms=NOW)
+        local.set(target, "drain", reason="x", author="me", now_ms=NOW)
     for number in range(5):
         long = "\N{GRINNING FACE}" * 250  # 12 bytes each in JSON
-        ours.set(f"eu/web/web-{number}", "drain", reason=long, author=long, now_ms=NOW)
-    assert targets <= {row["target"] for row in ours.rows(16_384)}
+        local.set(f"eu/web/web-{number}", "drain", reason=long, author=long, now_ms=NOW)
+    assert targets <= {row["target"] for row in local.rows(16_384)}

@@ -21,40 +21,40 @@ OBSERVERS = (1, 2, 3, 5)
 def transitions(observers: int, seed: int, loss: float = 0.5) -> list[int]:
     """How often each observer changed its mind about each region. Regions' own heartbeats say that they are up."""
     rng = random.Random(seed)
-    pictures = {
+    healths = {
         f"edge-{number}": RegionHealth(f"edge-{number}", ProbeOptions())
         for number in range(observers)
     }
-    for picture in pictures.values():
-        picture.configure(NAMES, ProbeOptions())
+    for health in healths.values():
+        health.configure(NAMES, ProbeOptions())
         for name in NAMES:
-            picture.record_probe(name, True, "", None, 0.0)
-    due = {(node, name): rng.random() for node in pictures for name in NAMES}
+            health.record_probe(name, True, "", None, 0.0)
+    due = {(node, name): rng.random() for node in healths for name in NAMES}
     last, count = dict.fromkeys(due, State.UP), dict.fromkeys(due, 0)
     for step in range(1, int(SECONDS / STEP_S)):
         now = step * STEP_S
         for (node, name), at in due.items():
             if at <= now:
-                picture = pictures[node]
-                picture.record_probe(name, rng.random() >= loss, "", None, now)
-                options = picture.options
+                health = healths[node]
+                health.record_probe(name, rng.random() >= loss, "", None, now)
+                options = health.options
                 pause_s = (
                     options.fast_interval_s
-                    if picture.observations[name].tracker.changing
+                    if health.observations[name].tracker.changing
                     else options.interval_s
                 )
                 due[node, name] = now + pause_s
         if step % int(REPORT_S / STEP_S):
             continue
-        views = {node: {"regions": picture.own_view()} for node, picture in pictures.items()}
-        for node, picture in pictures.items():
+        views = {node: {"regions": health.own_view()} for node, health in healths.items()}
+        for node, health in healths.items():
             for peer, view in views.items():
-                picture.record_view(peer, region_report(view), now)
+                health.record_view(peer, region_report(view), now)
             for name in NAMES:
-                picture.record_self_report(
+                health.record_self_report(
                     f"{name}/a", region_report({"region": name, "state": "up"}), now
                 )
-            for name, status in picture.evaluate(now).items():
+            for name, status in health.evaluate(now).items():
                 if status.state is not last[node, name]:
                     last[node, name], count[node, name] = status.state, count[node, name] + 1
     return list(count.values())
@@ -72,10 +72,10 @@ def test_a_probe_lost_now_and_then_changes_nothing():
 
 if __name__ == "__main__":
     seeds = range(*map(int, sys.argv[1:] or (0, 120)))
-    found = Counter(
+    histogram = Counter(
         count for observers in OBSERVERS for seed in seeds for count in transitions(observers, seed)
     )
-    held = sum(runs for count, runs in found.items() if count <= 2)
+    stable_runs = sum(runs for count, runs in histogram.items() if count <= 2)
     print(
-        f"at most 2 changes in {held / found.total():.2%} of {found.total()}: {sorted(found.items())}"
+        f"at most 2 changes in {stable_runs / histogram.total():.2%} of {histogram.total()}: {sorted(histogram.items())}"
     )

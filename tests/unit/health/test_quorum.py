@@ -9,7 +9,7 @@ from gslb.model import State
 
 UP, DOWN, DRAINING, UNKNOWN = State.UP, State.DOWN, State.DRAINING, State.UNKNOWN
 OVERRIDES = (None, (UP, "maintenance over"), (DOWN, "maintenance"), (DRAINING, "moving"))
-WORDS = (None, *SelfReportState)
+SELF_REPORTS = (None, *SelfReportState)
 VIEWS = [
     {name: view for name, view in zip(("me", "edge-2", "edge-3"), row, strict=True) if view}
     for row in product((None, UP, DOWN, DRAINING, UNKNOWN), repeat=3)
@@ -37,7 +37,7 @@ def oracle(override, self_report, views, isolated, last_good) -> State:
 
 def every_combination():
     for override, self_report, views, isolated, last_good in product(
-        OVERRIDES, WORDS, VIEWS, (False, True), LAST
+        OVERRIDES, SELF_REPORTS, VIEWS, (False, True), LAST
     ):
         yield {
             "override": override,
@@ -96,10 +96,13 @@ def test_5_one_vantage_point_never_takes_a_region_down():
 
 def test_5_its_own_word_counts_at_once():
     views = {"me": UP, "edge-2": UP, "edge-3": UP}
-    for word, state in ((SelfReportState.NO_SERVERS, DOWN), (SelfReportState.DRAINING, DRAINING)):
+    for self_report, state in (
+        (SelfReportState.NO_SERVERS, DOWN),
+        (SelfReportState.DRAINING, DRAINING),
+    ):
         assert (
             decide_status(
-                override=None, self_report=word, views=views, isolated=False, last_good=UP
+                override=None, self_report=self_report, views=views, isolated=False, last_good=UP
             ).state
             is state
         )

@@ -48,8 +48,12 @@ def test_control_gets_only_what_was_checked_and_only_of_our_nodes():
     assert HttpCheck().evaluate(reply).excerpt == b""
 
 
-@pytest.mark.parametrize(("region", "was"), [("dublin", "west"), ("west", ""), ("cork", "dublin")])
-def test_a_renamed_region_is_known_to_nodes_with_the_old_files_and_the_new_ones(region, was):
+@pytest.mark.parametrize(
+    ("region", "former_name"), [("dublin", "west"), ("west", ""), ("cork", "dublin")]
+)
+def test_a_renamed_region_is_known_to_nodes_with_the_old_files_and_the_new_ones(
+    region, former_name
+):
     reply = ProbeReply(200, body=b'{"region": "dublin", "was": "west"}')
-    assert RegionCheck(region=region, was=was).evaluate(reply).ok
+    assert RegionCheck(region=region, was=former_name).evaluate(reply).ok
     assert not RegionCheck(region="east", was="cork").evaluate(reply).ok

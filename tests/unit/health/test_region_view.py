@@ -24,9 +24,9 @@ NAMES = ("eu", "us", "ap")
 
 
 def picture(rise=2, fall=3):
-    made = RegionHealth("edge-1", ProbeOptions())
-    made.configure(NAMES, ProbeOptions(rise=rise, fall=fall))
-    return made
+    health = RegionHealth("edge-1", ProbeOptions())
+    health.configure(NAMES, ProbeOptions(rise=rise, fall=fall))
+    return health
 
 
 def probe(regions, now, **ok):
@@ -40,8 +40,8 @@ def states(regions, now):
 
 def healthy(now=0.0):
     regions = picture()
-    for turn in range(3):
-        probe(regions, now + turn, eu=True, us=True, ap=True)
+    for tick in range(3):
+        probe(regions, now + tick, eu=True, us=True, ap=True)
     assert set(states(regions, now + 2).values()) == {"up"}
     return regions
 
@@ -52,12 +52,12 @@ def test_nothing_is_known_at_first():
 
 def test_one_region_that_fails_goes_down_and_comes_back():
     regions = healthy()
-    for turn in range(3, 6):
-        probe(regions, turn, eu=False, us=True, ap=True)
+    for tick in range(3, 6):
+        probe(regions, tick, eu=False, us=True, ap=True)
     assert states(regions, 6) == {"eu": "down", "us": "up", "ap": "up"}
     assert not regions.isolated
-    for turn in range(6, 8):
-        probe(regions, turn, eu=True, us=True, ap=True)
+    for tick in range(6, 8):
+        probe(regions, tick, eu=True, us=True, ap=True)
     assert states(regions, 8)["eu"] == "up"
 
 
@@ -66,10 +66,10 @@ def test_a_node_that_sees_nothing_keeps_the_last_good_state_in_whatever_order_pr
     """Never 2: blindness is evidence about the node. The failures of a cut-off node come one region after another."""
     regions = healthy()
     failed = set()
-    for turn, name in enumerate((*NAMES, *order, *NAMES * 4), 3):
-        probe(regions, turn * 0.1, **{name: False})
+    for tick, name in enumerate((*NAMES, *order, *NAMES * 4), 3):
+        probe(regions, tick * 0.1, **{name: False})
         failed.add(name)
-        now_states = states(regions, turn * 0.1)
+        now_states = states(regions, tick * 0.1)
         if len(failed) == len(NAMES):
             assert regions.isolated
             assert set(now_states.values()) == {"up"}
@@ -77,10 +77,10 @@ def test_a_node_that_sees_nothing_keeps_the_last_good_state_in_whatever_order_pr
 
 def test_a_wrong_response_shows_that_this_node_is_not_blind():
     regions = healthy()
-    for turn in range(3, 50):
-        probe(regions, turn, us=False, ap=False)
-        regions.record_probe("eu", False, "status 301", b"", turn)
-        now_states = states(regions, turn)
+    for tick in range(3, 50):
+        probe(regions, tick, us=False, ap=False)
+        regions.record_probe("eu", False, "status 301", b"", tick)
+        now_states = states(regions, tick)
         assert not regions.isolated
     assert set(now_states.values()) == {"down"}  # after the time for which a mass failure is held
 
@@ -92,8 +92,8 @@ def test_what_an_operator_says_is_not_what_was_known_to_be_good(when):
     forced = {"eu": (State.DOWN, "new disks")}
     if when == "before":
         assert regions.evaluate(2.5, forced)["eu"].state is State.DOWN
-    for turn in range(3, 12):
-        probe(regions, turn, eu=False, us=False, ap=False)
+    for tick in range(3, 12):
+        probe(regions, tick, eu=False, us=False, ap=False)
     states(regions, 12)
     assert regions.isolated
     assert regions.evaluate(12.5, forced)["eu"].state is State.DOWN
@@ -102,33 +102,33 @@ def test_what_an_operator_says_is_not_what_was_known_to_be_good(when):
 
 def test_last_good_remembers_who_was_down_before_blindness():
     regions = healthy()
-    for turn in range(3, 7):
-        probe(regions, turn, eu=False, us=True, ap=True)
-        states(regions, turn)
-    for turn in range(7, 12):
-        probe(regions, turn, eu=False, us=False, ap=False)
+    for tick in range(3, 7):
+        probe(regions, tick, eu=False, us=True, ap=True)
+        states(regions, tick)
+    for tick in range(7, 12):
+        probe(regions, tick, eu=False, us=False, ap=False)
     assert states(regions, 12) == {"eu": "down", "us": "up", "ap": "up"}
 
 
 def test_a_peer_that_sees_something_up_ends_the_doubt():
     """All my probes fail, a fresh peer sees us and ap up: I am not blind alone, and eu is down by quorum."""
     regions = healthy()
-    for turn in range(3, 10):
-        probe(regions, turn, eu=False, us=False, ap=False)
+    for tick in range(3, 10):
+        probe(regions, tick, eu=False, us=False, ap=False)
         regions.record_view(
-            "edge-2", region_report({"regions": {"eu": "down", "us": "up", "ap": "up"}}), turn
+            "edge-2", region_report({"regions": {"eu": "down", "us": "up", "ap": "up"}}), tick
         )
-        states(regions, turn)
+        states(regions, tick)
     assert states(regions, 9) == {"eu": "down", "us": "up", "ap": "up"}
     assert not regions.isolated
 
 
 def test_a_single_witness_takes_nothing_down_while_a_peer_sees_it_up():
     regions = healthy()
-    for turn in range(3, 8):
-        probe(regions, turn, eu=False, us=True, ap=True)
+    for tick in range(3, 8):
+        probe(regions, tick, eu=False, us=True, ap=True)
         regions.record_view(
-            "edge-2", region_report({"regions": {"eu": "up", "us": "up", "ap": "up"}}), turn
+            "edge-2", region_report({"regions": {"eu": "up", "us": "up", "ap": "up"}}), tick
         )
     assert states(regions, 7)["eu"] == "up"
     assert states(regions, 7 + FRESH_S + 1)["eu"] == "down"  # the peer fell silent
@@ -156,7 +156,7 @@ def test_a_body_that_is_not_ours_says_nothing(body):
     assert parse_self_report(body) is None
 
 
-anything = (
+any_value = (
     st.none()
     | st.integers()
     | st.text(max_size=5)
@@ -166,7 +166,9 @@ anything = (
 
 
 @given(
-    st.dictionaries(st.sampled_from(["region", "state", "regions", "eu"]), anything | st.just("eu"))
+    st.dictionaries(
+        st.sampled_from(["region", "state", "regions", "eu"]), any_value | st.just("eu")
+    )
 )
 def test_broken_reports_change_nothing(payload):
     regions = healthy()
@@ -185,9 +187,9 @@ def test_a_new_configuration_keeps_what_is_known_of_those_that_stay():
 def test_evidence_names_its_age_and_source():
     regions = healthy()
     regions.record_view("edge-2", region_report({"regions": {"eu": "up"}}), 2.0)
-    found = regions.evidence(4.0)["eu"]
-    assert found["probe"] == Evidence("up: 200", 2.0)
-    assert found["view of edge-2"].message == "up"
+    evidence = regions.evidence(4.0)["eu"]
+    assert evidence["probe"] == Evidence("up: 200", 2.0)
+    assert evidence["view of edge-2"].message == "up"
     assert regions.own_view() == dict.fromkeys(NAMES, State.UP)
 
 
@@ -218,16 +220,16 @@ def region_says(regions, node, region, now, view=None, state="up"):
 
 def test_a_regions_node_is_an_observer_of_the_others_and_not_of_its_own():
     regions = healthy()
-    for turn in range(3, 6):
-        probe(regions, turn, eu=False, us=True, ap=True)
+    for tick in range(3, 6):
+        probe(regions, tick, eu=False, us=True, ap=True)
     region_says(regions, "us/a", "us", 6, {"eu": "down", "ap": "up", "us": "up"})
     region_says(regions, "ap/a", "ap", 6, {"eu": "down", "us": "up"})
-    found = regions.evaluate(6)
-    assert (found["eu"].state, found["eu"].reason) == (
+    statuses = regions.evaluate(6)
+    assert (statuses["eu"].state, statuses["eu"].reason) == (
         State.DOWN,
         "3 of 3 see it down; from here: refused",
     )
-    assert found["us"].reason == "3 of 3 see it up", (
+    assert statuses["us"].reason == "3 of 3 see it up", (
         "edge-1, ap and its own word: its node has no view of itself"
     )
 
@@ -255,7 +257,7 @@ def test_an_observer_that_sees_nothing_up_has_no_vote_while_another_sees_somethi
 
 
 @pytest.mark.parametrize(
-    ("known", "accuses"),
+    ("reported", "accuses"),
     [
         ({"eu": "up", "us": "up", "ap": "up"}, True),
         ({"us": "up", "ap": "up"}, False),
@@ -264,13 +266,13 @@ def test_an_observer_that_sees_nothing_up_has_no_vote_while_another_sees_somethi
         ({"us": "up", "ap": "up", "eu": "down"}, False),
     ],
 )
-def test_one_that_knows_little_does_not_call_most_others_blind(known, accuses):
+def test_one_that_knows_little_does_not_call_most_others_blind(reported, accuses):
     regions = healthy()
-    for turn in range(3, 8):
-        probe(regions, turn, eu=False, us=False, ap=False)
+    for tick in range(3, 8):
+        probe(regions, tick, eu=False, us=False, ap=False)
     for edge in ("edge-2", "edge-3"):
         regions.record_view(edge, region_report({"regions": dict.fromkeys(NAMES, "down")}), 8)
-    regions.record_view("edge-4", region_report({"regions": known}), 8)
+    regions.record_view("edge-4", region_report({"regions": reported}), 8)
     regions.evaluate(8)
     assert regions.suspects == (("edge-1", "edge-2", "edge-3") if accuses else ())
     region_says(regions, "eu/a", "eu", 8, {"us": "up", "ap": "up"})
@@ -282,8 +284,8 @@ def test_one_that_knows_little_does_not_call_most_others_blind(known, accuses):
 
 def test_an_observer_that_is_itself_the_suspect_believes_the_others():
     regions = healthy()
-    for turn in range(3, 8):
-        probe(regions, turn, eu=False, us=False, ap=False)
+    for tick in range(3, 8):
+        probe(regions, tick, eu=False, us=False, ap=False)
     regions.record_view(
         "edge-2", region_report({"regions": {"eu": "down", "us": "up", "ap": "up"}}), 8
     )
@@ -297,8 +299,8 @@ def test_an_observer_that_is_itself_the_suspect_believes_the_others():
 
 def test_if_nobody_sees_anything_up_everybodys_view_counts():
     regions = healthy()
-    for turn in range(3, 8):
-        probe(regions, turn, eu=False, us=False, ap=False)
+    for tick in range(3, 8):
+        probe(regions, tick, eu=False, us=False, ap=False)
     assert set(states(regions, 8).values()) == {"up"}, "alone: isolated"
     regions.record_view("edge-2", region_report({"regions": dict.fromkeys(NAMES, "down")}), 8)
     assert set(states(regions, 8).values()) == {"up"}, "two observers, but all at once: held"
@@ -311,8 +313,8 @@ def test_if_nobody_sees_anything_up_everybodys_view_counts():
 def test_a_regions_own_node_counts_its_siblings_views_with_its_own_and_not_its_own_report():
     regions = RegionHealth("eu/a", ProbeOptions(), "eu")
     regions.configure(("us", "ap"), ProbeOptions(rise=2, fall=3))
-    for turn in range(3):
-        probe(regions, turn, us=False, ap=True)
+    for tick in range(3):
+        probe(regions, tick, us=False, ap=True)
     region_says(regions, "eu/a", "eu", 2.1, {"us": "up", "ap": "up"})
     assert states(regions, 2.2)["us"] == "down", "its own echo is no witness"
     region_says(regions, "eu/b", "eu", 2.2, {"us": "up", "ap": "up"})
@@ -396,9 +398,9 @@ def test_spill_bounds_what_a_region_may_send_elsewhere_and_an_operators_word_is_
 
 
 def two_of_three_fail(regions):
-    for turn in range(5):
-        probe(regions, 3 + turn * 0.1, eu=False, us=False, ap=True)
-    return [name for name, one in regions.evaluate(3.4).items() if one.state is State.DOWN]
+    for tick in range(5):
+        probe(regions, 3 + tick * 0.1, eu=False, us=False, ap=True)
+    return [name for name, status in regions.evaluate(3.4).items() if status.state is State.DOWN]
 
 
 def test_two_of_three_that_fail_together_are_suspect_until_another_observer_agrees():
@@ -433,8 +435,8 @@ def test_silence_confirms_nothing():
 def test_the_last_report_of_a_region_that_died_counts_for_two_seconds():
     regions = healthy()
     region_says(regions, "eu/a", "eu", 3, {})
-    for turn in range(3):
-        probe(regions, 3.1 + turn * 0.3, eu=False, us=True, ap=True)
+    for tick in range(3):
+        probe(regions, 3.1 + tick * 0.3, eu=False, us=True, ap=True)
     assert states(regions, 4)["eu"] == "up", "no probe reaches it, but it reports"
     probe(regions, 4.2, us=True, ap=True)
     assert states(regions, 3.1 + LAST_REPORT_S)["eu"] == "down"
@@ -444,7 +446,7 @@ def test_a_region_that_says_itself_that_it_has_no_servers_is_not_held():
     regions = healthy()
     for name in ("eu", "us"):
         region_says(regions, f"{name}/a", name, 3, state="no_servers")
-    assert [name for name, one in regions.evaluate(3).items() if one.state is State.DOWN] == [
+    assert [name for name, status in regions.evaluate(3).items() if status.state is State.DOWN] == [
         "eu",
         "us",
     ]
@@ -456,14 +458,14 @@ def test_a_region_that_says_itself_that_it_has_no_servers_is_not_held():
 def test_what_a_blind_node_saw_go_down_is_forgotten_when_it_sees_again():
     """Never 2, to its end: the first probe that gets through must not make the others' failures count."""
     regions = healthy()
-    for turn in range(3, 12):
-        probe(regions, turn, eu=False, us=False, ap=False)
-        assert set(states(regions, turn).values()) == {"up"}
+    for tick in range(3, 12):
+        probe(regions, tick, eu=False, us=False, ap=False)
+        assert set(states(regions, tick).values()) == {"up"}
     assert regions.isolated
     probe(regions, 12, eu=True)
     assert states(regions, 12) == {"eu": "up", "us": "up", "ap": "up"}
-    for turn in range(13, 16):
-        probe(regions, turn, eu=True, us=True, ap=False)
+    for tick in range(13, 16):
+        probe(regions, tick, eu=True, us=True, ap=False)
     assert states(regions, 16) == {"eu": "up", "us": "up", "ap": "down"}, (
         "what is seen from now on counts"
     )
@@ -474,27 +476,27 @@ def test_one_that_was_blind_gives_others_no_view_until_it_is_sure():
     regions = healthy()
     regions.configure(NAMES, ProbeOptions())  # rise 10
     probe(regions, 2, eu=True, us=True, ap=True)
-    for turn in range(3, 12):
-        probe(regions, turn, eu=False, us=False, ap=False)
-        states(regions, turn)
+    for tick in range(3, 12):
+        probe(regions, tick, eu=False, us=False, ap=False)
+        states(regions, tick)
     probe(regions, 12, eu=True)
     assert states(regions, 12) == {"eu": "up", "us": "up", "ap": "up"}, "as last known"
-    for turn in range(13, 13 + RISE_AFTER_ISOLATION):
+    for tick in range(13, 13 + RISE_AFTER_ISOLATION):
         assert regions.own_view()["eu"] == "unknown"
-        probe(regions, turn, eu=True)
-        states(regions, turn)
+        probe(regions, tick, eu=True)
+        states(regions, tick)
     assert regions.own_view()["eu"] == "up"
     assert states(regions, 19) == {"eu": "up", "us": "up", "ap": "up"}
 
 
 def test_a_region_that_was_down_before_the_blindness_stays_so():
     regions = healthy()
-    for turn in range(3, 20):
-        probe(regions, turn, eu=False, us=True, ap=True)
-        states(regions, turn)
-    for turn in range(20, 26):
-        probe(regions, turn, eu=False, us=False, ap=False)
-        states(regions, turn)
+    for tick in range(3, 20):
+        probe(regions, tick, eu=False, us=True, ap=True)
+        states(regions, tick)
+    for tick in range(20, 26):
+        probe(regions, tick, eu=False, us=False, ap=False)
+        states(regions, tick)
     probe(regions, 26, us=True)
     assert states(regions, 26) == {"eu": "down", "us": "up", "ap": "up"}
 
@@ -519,25 +521,25 @@ def test_an_observer_that_is_suddenly_alone_takes_nothing_down_for_having_flappe
     assert regions.observations["eu"].tracker.state is State.DOWN
     assert regions.observations["eu"].tracker.recovering
     assert states(regions, now + FRESH_S + 0.2)["eu"] == "up", "its peers have fallen silent"
-    for turn in range(3):
-        probe(regions, now + 4 + turn, eu=False, us=True, ap=True)
+    for tick in range(3):
+        probe(regions, now + 4 + tick, eu=False, us=True, ap=True)
     assert states(regions, now + 7)["eu"] == "down", "now it fails"
 
 
 def test_an_observer_that_was_cut_off_from_a_region_and_then_loses_its_peers_does_not_take_it_down():
     """Seen in tests/chaos: the cut was over, the others had it up all the time, and then Redis was lost."""
     regions = healthy()
-    for turn in range(4):
-        probe(regions, 3 + turn * 0.3, eu=False, us=True, ap=True)
+    for tick in range(4):
+        probe(regions, 3 + tick * 0.3, eu=False, us=True, ap=True)
         for edge in ("edge-2", "edge-3"):
             regions.record_view(
-                edge, region_report({"regions": dict.fromkeys(NAMES, "up")}), 3 + turn * 0.3
+                edge, region_report({"regions": dict.fromkeys(NAMES, "up")}), 3 + tick * 0.3
             )
-        assert states(regions, 3 + turn * 0.3)["eu"] == "up"
+        assert states(regions, 3 + tick * 0.3)["eu"] == "up"
     probe(regions, 5, eu=True, us=True, ap=True)
     assert regions.observations["eu"].tracker.state is State.DOWN
-    alone = regions.evaluate(4 + FRESH_S + 1)["eu"]
-    assert (alone.state, "other evidence" in alone.reason) == (State.UP, True)
+    without_peers = regions.evaluate(4 + FRESH_S + 1)["eu"]
+    assert (without_peers.state, "other evidence" in without_peers.reason) == (State.UP, True)
 
 
 def test_observers_that_differ_say_what_they_have_met_and_forced_regions_what_health_says():
@@ -552,14 +554,14 @@ def test_observers_that_differ_say_what_they_have_met_and_forced_regions_what_he
         ),
         3.0,
     )
-    found = regions.evaluate(3.0, {"us": (State.UP, "canary")})
-    assert found["eu"].state is State.UP
+    statuses = regions.evaluate(3.0, {"us": (State.UP, "canary")})
+    assert statuses["eu"].state is State.UP
     assert regions.split == {"eu": {"edge-1": State.UP, "edge-2": State.DOWN}}
     assert regions.reasons("eu") == {"edge-2": "refused"}
     assert regions.reasons("us") == {}
     assert regions.reasons("ap") == {"edge-2": "a b"}
     assert regions.unforced["us"].state is State.UP
-    for turn in range(4, 8):
-        probe(regions, turn, eu=True, us=False, ap=True)
+    for tick in range(4, 8):
+        probe(regions, tick, eu=True, us=False, ap=True)
     assert regions.evaluate(7.5, {"us": (State.UP, "canary")})["us"].state is State.UP
     assert (regions.unforced["us"].state, regions.own_failures()) == (State.DOWN, {"us": "refused"})

@@ -6,7 +6,7 @@ GIB = 1 << 30
 
 
 def test_a_share_is_too_little_but_not_of_a_huge_disk():
-    found = find_shortages(
+    shortages = find_shortages(
         [
             Supply("disk", "/var/log", 0.05 * GIB, GIB),
             Supply("disk", "/big", 50 * GIB, 1000 * GIB),
@@ -16,13 +16,13 @@ def test_a_share_is_too_little_but_not_of_a_huge_disk():
             Supply("inodes", "/var/log", 10, 1000),
         ]
     )
-    assert found == [
+    assert shortages == [
         Shortage("disk", "/var/log", 5),
         Shortage("descriptors", "worker 1", 19),
         Shortage("memory", "the host", 0),
         Shortage("inodes", "/var/log", 1),
     ]
-    texts = describe("eu-west/a", found)
+    texts = describe("eu-west/a", shortages)
     assert texts["eu-west/a disk /var/log"].startswith(
         "eu-west/a: 5 % of the disk of /var/log is left; "
     )

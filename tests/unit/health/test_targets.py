@@ -11,9 +11,9 @@ A, B = "192.0.2.1", "192.0.2.2"
 
 
 def targets(*addresses, fall=3):
-    made = Targets()
-    made.configure(RegionAddresses(addresses), ProbeOptions(rise=2, fall=fall))
-    return made
+    checked = Targets()
+    checked.configure(RegionAddresses(addresses), ProbeOptions(rise=2, fall=fall))
+    return checked
 
 
 def test_one_address_is_the_region():
@@ -37,9 +37,9 @@ def test_a_round_is_one_result_and_one_answer_is_enough():
 
 def test_a_dead_address_delays_nothing_and_saves_nobody():
     both = targets(A, B)
-    for turn in range(3):
-        both.record_probe(A, False, "refused", turn, 0.1)
-        both.record_probe(B, True, "status 200", turn, 0.1)
+    for step in range(3):
+        both.record_probe(A, False, "refused", step, 0.1)
+        both.record_probe(B, True, "status 200", step, 0.1)
     assert both.trackers[A].state is State.DOWN
     # without waiting for the other
     assert both.record_probe(B, False, "refused", 4.0, 0.1).ok is False
@@ -57,10 +57,10 @@ def test_addresses_that_stay_are_still_known():
 
 
 def test_what_a_check_does_not_say_is_as_for_all_regions():
-    everybody = ProbeOptions(interval_s=1.0, fast_interval_s=0.3, rise=10, spill=0.5)
-    found = options_of(CheckRule(None, interval_s=0.2, fall=1), everybody)
-    assert (found.interval_s, found.fast_interval_s, found.fall) == (0.2, 0.2, 1)
-    assert (found.rise, found.spill, found.timeout_s) == (10, 0.5, everybody.timeout_s)
+    defaults = ProbeOptions(interval_s=1.0, fast_interval_s=0.3, rise=10, spill=0.5)
+    options = options_of(CheckRule(None, interval_s=0.2, fall=1), defaults)
+    assert (options.interval_s, options.fast_interval_s, options.fall) == (0.2, 0.2, 1)
+    assert (options.rise, options.spill, options.timeout_s) == (10, 0.5, defaults.timeout_s)
 
 
 def test_a_dead_address_is_left_out_while_another_one_lives():

@@ -43,10 +43,10 @@ def run(
     for cut in [*sorted({cut for cut in cuts if 0 < cut < len(data)}), len(data)]:
         if body.done:
             break
-        pieces, took = body.feed(data[start:cut])
+        pieces, consumed = body.feed(data[start:cut])
         out += b"".join(pieces)
-        used += took
-        assert body.done or took == cut - start
+        used += consumed
+        assert body.done or consumed == cut - start
         start = cut
     return out, used, body.done
 
@@ -115,9 +115,9 @@ def test_a_chunk_end_is_not_held_back():
 def test_chunks_of_all_sizes(size, line):
     chunk = line % size + b"\r" * size + b"\r\n"
     assert run(chunk * 3 + b"0\r\n\r\n", []) == (chunk * 3 + b"0\r\n\r\n", 3 * len(chunk) + 5, True)
-    for wrong in (chunk[:-3] + chunk[-2:], chunk[:-2] + b"\r\r\n"):
+    for malformed in (chunk[:-3] + chunk[-2:], chunk[:-2] + b"\r\r\n"):
         with pytest.raises(HttpError):
-            run(chunk + wrong + chunk, [])
+            run(chunk + malformed + chunk, [])
 
 
 @pytest.mark.parametrize("payload_only", [False, True])
@@ -133,10 +133,10 @@ def test_one_call_does_little_work_for_many_chunks(chunk, payload_only):
         0,
     )
     while data:
-        pieces, took = body.feed(data)
-        assert took > 0
+        pieces, consumed = body.feed(data)
+        assert consumed > 0
         assert len(pieces) <= 2 * STEPS_MAX + 1
-        out, data, calls = out + b"".join(pieces), data[took:], calls + 1
+        out, data, calls = out + b"".join(pieces), data[consumed:], calls + 1
     assert body.done
     size = chunk.count(b"X")
     assert (out if payload_only else decoded(out)) == b"X" * size * 5_000
@@ -192,7 +192,7 @@ ODD = [
 
 
 @pytest.mark.parametrize(
-    ("data", "blame"), [(one, "server") for one in BAD] + [(one, "client") for one in BAD + ODD]
+    ("data", "blame"), [(data, "server") for data in BAD] + [(data, "client") for data in BAD + ODD]
 )
 @pytest.mark.parametrize("before", [b"", b"3\r\nabc\r\n"])
 def test_what_is_not_by_the_book_is_refused(data, before, blame):
@@ -214,8 +214,8 @@ def test_what_is_not_by_the_book_is_refused(data, before, blame):
 @pytest.mark.parametrize("before", [b"", b"3\r\nabc\r\n"])
 def test_what_other_balancers_deliver_goes_out_clean(data, before):
     framed = before + data
-    places = [at for at in range(len(framed)) if not 40 < at < len(framed) - 40]
-    for cuts in ([], *([cut] for cut in places), places):
+    positions = [at for at in range(len(framed)) if not 40 < at < len(framed) - 40]
+    for cuts in ([], *([cut] for cut in positions), positions):
         out, used, done = run(framed + b"rest", cuts, blame="server")
         assert (out, used, done) == (before + b"5\r\nhello\r\n0\r\n\r\n", len(framed), True)
         assert run(framed, cuts, payload_only=True, blame="server")[0] == before[3:6] + b"hello"

@@ -33,8 +33,8 @@ def test_addresses_as_they_are_written(text, address):
 
 @given(st.text(max_size=30))
 def test_anything_else_is_none_not_an_error(text):
-    found = parse_address(text)
-    assert found is None or found.version in (4, 6)
+    parsed = parse_address(text)
+    assert parsed is None or parsed.version in (4, 6)
 
 
 @pytest.mark.parametrize(
@@ -113,8 +113,8 @@ def test_an_untrusted_peer_is_not_believed():
 
 def test_a_long_list_is_read_from_the_right_only():
     listed = ", ".join(["192.0.2.1"] + ["10.0.0.2"] * 1000)
-    found = client_end(fields(("x-forwarded-for", listed)), PROXY, TRUSTED, "x-forwarded-for")[0]
-    assert found == ip_address("10.0.0.2")
+    client = client_end(fields(("x-forwarded-for", listed)), PROXY, TRUSTED, "x-forwarded-for")[0]
+    assert client == ip_address("10.0.0.2")
 
 
 def test_networks_that_are_none_are_left_out():

@@ -67,7 +67,7 @@ def applies(head, length=5000, rule=RULE):
 
 
 @pytest.mark.parametrize(
-    ("head", "length", "wanted"),
+    ("head", "length", "expected"),
     [
         (b"Content-Type: text/html; charset=utf-8\r\n", 5000, True),
         (b"content-type:application/json\r\n", CHUNKED, True),
@@ -82,16 +82,16 @@ def applies(head, length=5000, rule=RULE):
         (b"Content-Type: text/html\r\nContent-Range: bytes 0-1/2\r\n", 5000, False),
     ],
 )
-def test_what_is_compressed(head, length, wanted):
-    assert applies(head, length) is wanted
+def test_what_is_compressed(head, length, expected):
+    assert applies(head, length) is expected
 
 
 @pytest.mark.parametrize(
-    ("status", "wanted"), [(200, True), (404, True), (206, False), (304, False), (302, False)]
+    ("status", "expected"), [(200, True), (404, True), (206, False), (304, False), (302, False)]
 )
-def test_only_whole_representations(status, wanted):
+def test_only_whole_representations(status, expected):
     head = b"HTTP/1.1 %d X\r\nContent-Length: 5000\r\nContent-Type: text/html\r\n\r\n" % status
-    assert Compression(RULE).applies(head, parse_response(head), 5000) is wanted
+    assert Compression(RULE).applies(head, parse_response(head), 5000) is expected
 
 
 def test_the_head_says_what_was_done():

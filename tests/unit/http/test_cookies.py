@@ -101,9 +101,9 @@ FUTURE, PAST = "Thu, 01 Jan 2037 00:00:00 GMT", "Thu, 01 Jan 2015 00:00:00 GMT"
 )
 def test_no_shared_cache_gives_a_session_to_others(fields, shown):
     head = f"HTTP/1.1 200 OK\r\nX: y\r\n{fields}\r\n".encode()
-    found = with_cookie(head, b"Set-Cookie: gslb=x\r\n", 1_800_000_000)
+    rewritten = with_cookie(head, b"Set-Cookie: gslb=x\r\n", 1_800_000_000)
     added = {
         "private": b"Cache-Control: private\r\nSet-Cookie: gslb=x\r\n",
         "as it is": b"Set-Cookie: gslb=x\r\n",
     }
-    assert found == head[:-2] + added.get(shown, b"") + b"\r\n"
+    assert rewritten == head[:-2] + added.get(shown, b"") + b"\r\n"

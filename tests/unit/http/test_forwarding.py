@@ -27,13 +27,13 @@ TRUSTED = Peer(b"2001:db8::9", True)
 
 def forwarded(data: bytes, peer: Peer = PEER) -> list[bytes]:
     """The lines of the head that a server gets."""
-    found = parse_request(data)
-    assert found is not None
-    out = request_head(data, found, peer, b"default.example", b"id-1")
+    request = parse_request(data)
+    assert request is not None
+    out = request_head(data, request, peer, b"default.example", b"id-1")
     assert out.endswith(b"\r\n\r\n")
     again = parse_request(out)  # what we send is valid by our own rules
     assert again is not None
-    assert (again.length, again.target, again.minor) == (found.length, found.target, 1)
+    assert (again.length, again.target, again.minor) == (request.length, request.target, 1)
     return out.split(b"\r\n")[:-2]
 
 
@@ -161,9 +161,9 @@ def test_both_fields_name_the_addresses_of_the_one_that_the_proxy_writes(header,
     [(b"abc", b"abc"), (b"a b", None), (b"", None), (b"a" * 129, None), (b"\xff", None)],
 )
 def test_a_request_id_is_believed_from_a_trusted_proxy_if_it_is_one(value, believed):
-    found = parse_request(b"GET / HTTP/1.1\r\nHost: a\r\nX-Request-Id: " + value + b"\r\n\r\n")
-    assert trusted_request_id(found, TRUSTED) == believed
-    assert trusted_request_id(found, PEER) is None
+    request = parse_request(b"GET / HTTP/1.1\r\nHost: a\r\nX-Request-Id: " + value + b"\r\n\r\n")
+    assert trusted_request_id(request, TRUSTED) == believed
+    assert trusted_request_id(request, PEER) is None
 
 
 @pytest.mark.parametrize(
@@ -230,25 +230,25 @@ def test_a_304_keeps_the_length_it_speaks_of():
     assert b"Content-Length: 5" in answered(b"HTTP/1.1 304 X\r\nContent-Length: 5\r\n\r\n", None)
 
 
-ASKS = b"GET / HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: %b\r\n"
+UPGRADE_REQUEST = b"GET / HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: %b\r\n"
 ALLOWED = frozenset({b"websocket", b"chat/2"})
 
 
 @pytest.mark.parametrize(
-    ("asked", "offered"),
+    ("data", "offered"),
     [
-        (ASKS % b"websocket" + b"\r\n", b"websocket"),
-        (ASKS % b"h2c, Chat/2 ,WebSocket" + b"\r\n", b"chat/2, websocket"),
-        (ASKS % b"h2c" + b"\r\n", b""),
-        (ASKS % b"websocket" + b"Content-Length: 3\r\n\r\n", b""),
-        (ASKS % b"websocket" + b"Transfer-Encoding: chunked\r\n\r\n", b""),
+        (UPGRADE_REQUEST % b"websocket" + b"\r\n", b"websocket"),
+        (UPGRADE_REQUEST % b"h2c, Chat/2 ,WebSocket" + b"\r\n", b"chat/2, websocket"),
+        (UPGRADE_REQUEST % b"h2c" + b"\r\n", b""),
+        (UPGRADE_REQUEST % b"websocket" + b"Content-Length: 3\r\n\r\n", b""),
+        (UPGRADE_REQUEST % b"websocket" + b"Transfer-Encoding: chunked\r\n\r\n", b""),
         (b"GET / HTTP/1.1\r\nHost: a\r\nUpgrade: websocket\r\n\r\n", b""),
     ],
 )
-def test_only_protocols_that_may_be_switched_to_are_offered(asked, offered):
-    head = parse_request(asked)
+def test_only_protocols_that_may_be_switched_to_are_offered(data, offered):
+    head = parse_request(data)
     assert upgrades(head, ALLOWED) == offered
-    out = request_head(asked, head, PEER, b"a", b"1", offered)
+    out = request_head(data, head, PEER, b"a", b"1", offered)
     assert parse_request(out).upgrade == offered
 
 

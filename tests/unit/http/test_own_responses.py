@@ -45,14 +45,14 @@ def test_the_word_is_not_to_be_stored():
 def test_every_reason_code_is_documented():
     root = Path(__file__).parents[3]
     documented = set(re.findall(r"`([a-z0-9_]+)`", (root / "docs" / "proxy.md").read_text()))
-    said = set(ERRORS)
+    statuses = set(ERRORS)
     for module in (
         "http/request_head.py",
         "http/response_head.py",
         "http/chunked.py",
         "balancer/proxy/connection.py",
     ):
-        said |= set(
+        statuses |= set(
             re.findall(r'(?:bad\(|reason=)"([a-z0-9_]+)"', (root / "gslb" / module).read_text())
         )
-    assert said - documented == set()
+    assert statuses - documented == set()

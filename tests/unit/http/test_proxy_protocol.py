@@ -47,34 +47,34 @@ def taken(stream: bytes, sizes=None) -> tuple[ConnectionAddresses | None, bytes]
     sizes=st.lists(st.integers(1, 30)),
 )
 def test_what_is_written_is_read_back_and_not_a_byte_more(pair, ports, version, rest, sizes):
-    ends = ConnectionAddresses(str(pair[0]), ports[0], str(pair[1]), ports[1])
-    assert taken(encode(version, ends) + rest, sizes) == (ends, rest)
+    addresses = ConnectionAddresses(str(pair[0]), ports[0], str(pair[1]), ports[1])
+    assert taken(encode(version, addresses) + rest, sizes) == (addresses, rest)
 
 
 @given(st.binary(max_size=400))
 def test_no_bytes_do_anything_but_wait_name_or_refuse(data):
-    ends, left = None, b""
+    addresses, left = None, b""
     with contextlib.suppress(HttpError):  # and nothing else may come out
-        ends, left = taken(data)
-    assert ends is not None or left == b""
+        addresses, left = taken(data)
+    assert addresses is not None or left == b""
 
 
 @given(st.binary(max_size=60), st.integers(0, 255), st.integers(0, 255))
 def test_no_binary_header_is_read_wrongly(body, command, family):
     data = SIGNATURE + bytes((command, family)) + len(body).to_bytes(2, "big") + body
     try:
-        ends, left = taken(data + b"GET")
+        addresses, left = taken(data + b"GET")
     except HttpError:
         return
     assert left == b"GET"
-    assert ends is not None
+    assert addresses is not None
     assert command in (0x20, 0x21)
-    assert not ends.source or ipaddress.ip_address(ends.source)
+    assert not addresses.source or ipaddress.ip_address(addresses.source)
 
 
 # The examples of the specification, §2.1 and §2.2, and of HAProxy's own tests.
 @pytest.mark.parametrize(
-    ("line", "ends"),
+    ("line", "addresses"),
     [
         (
             b"PROXY TCP4 255.255.255.255 255.255.255.255 65535 65535\r\n",
@@ -101,19 +101,19 @@ def test_no_binary_header_is_read_wrongly(body, command, family):
         (b"PROXY\r\n", None),
     ],
 )
-def test_lines(line, ends):
-    if ends is None:
+def test_lines(line, addresses):
+    if addresses is None:
         with pytest.raises(HttpError):
             parse_v1(line)
     else:
-        assert parse_v1(line) == ends
+        assert parse_v1(line) == addresses
 
 
 V4 = bytes((192, 0, 2, 1, 192, 0, 2, 2, 0, 80, 1, 187))
 
 
 @pytest.mark.parametrize(
-    ("command", "family", "body", "ends"),
+    ("command", "family", "body", "addresses"),
     [
         (0x21, 0x11, V4, ConnectionAddresses("192.0.2.1", 80, "192.0.2.2", 443)),
         # with TLVs
@@ -134,13 +134,13 @@ V4 = bytes((192, 0, 2, 1, 192, 0, 2, 2, 0, 80, 1, 187))
         (0x11, 0x11, V4, None),
     ],
 )
-def test_binary_headers(command, family, body, ends):
+def test_binary_headers(command, family, body, addresses):
     data = SIGNATURE + bytes((command, family)) + len(body).to_bytes(2, "big") + body
-    if ends is None:
+    if addresses is None:
         with pytest.raises(HttpError):
             parse_v2(data)
     else:
-        assert parse_v2(data) == ends
+        assert parse_v2(data) == addresses
 
 
 def test_headers_are_bounded():

@@ -29,9 +29,9 @@ def test_a_mark_says_who_the_client_is_and_the_rest_stays_as_it_was():
 
 def test_a_mark_may_say_that_the_session_stays():
     stays = CLIENT._replace(keeps_session=True)
-    value, *asked = shown(sign(REQUEST, "eu-west", stays, SECRET, NOW))
-    assert verify(value, *asked, SECRET, NOW) == stays
-    assert verify(value.replace(b";session=stays", b""), *asked, SECRET, NOW) is None
+    value, *arguments = shown(sign(REQUEST, "eu-west", stays, SECRET, NOW))
+    assert verify(value, *arguments, SECRET, NOW) == stays
+    assert verify(value.replace(b";session=stays", b""), *arguments, SECRET, NOW) is None
 
 
 def test_a_request_that_named_the_region_names_the_service_from_then_on():
@@ -52,11 +52,11 @@ def test_an_old_mark_and_one_of_the_future_say_nothing(late):
     assert verify(*shown(sign(REQUEST, "eu-west", CLIENT, SECRET, NOW)), SECRET, NOW + late) is None
 
 
-@pytest.mark.parametrize("place", range(1, 5))
-def test_a_mark_is_for_one_request_of_one_cluster(place):
-    asked = [*shown(sign(REQUEST, "eu-west", CLIENT, SECRET, NOW)), SECRET]
-    asked[place] = asked[place] + b"x"
-    assert verify(*asked, NOW) is None
+@pytest.mark.parametrize("index", range(1, 5))
+def test_a_mark_is_for_one_request_of_one_cluster(index):
+    arguments = [*shown(sign(REQUEST, "eu-west", CLIENT, SECRET, NOW)), SECRET]
+    arguments[index] = arguments[index] + b"x"
+    assert verify(*arguments, NOW) is None
 
 
 def test_a_secret_that_is_being_replaced_still_counts():
@@ -66,11 +66,11 @@ def test_a_secret_that_is_being_replaced_still_counts():
 
 
 @given(st.integers(0, 200), st.integers(1, 255))
-def test_a_mark_with_a_changed_byte_says_nothing(at, by):
-    value, *asked = shown(sign(REQUEST, "eu-west", CLIENT, SECRET, NOW))
+def test_a_mark_with_a_changed_byte_says_nothing(at, mask):
+    value, *arguments = shown(sign(REQUEST, "eu-west", CLIENT, SECRET, NOW))
     at %= len(value)
-    changed = value[:at] + bytes([value[at] ^ by]) + value[at + 1 :]
-    assert verify(changed, *asked, SECRET, NOW) is None
+    changed = value[:at] + bytes([value[at] ^ mask]) + value[at + 1 :]
+    assert verify(changed, *arguments, SECRET, NOW) is None
 
 
 @given(st.binary(max_size=200))

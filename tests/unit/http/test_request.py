@@ -41,7 +41,7 @@ def test_a_cookie_is_found_by_its_whole_name_in_any_cookie_line():
 
 
 NAMES, VALUES = (
-    st.from_regex(one, fullmatch=True) for one in (r"[A-Za-z.*+-]{1,8}", r"[!-:<-~]{0,9}")
+    st.from_regex(pattern, fullmatch=True) for pattern in (r"[A-Za-z.*+-]{1,8}", r"[!-:<-~]{0,9}")
 )
 
 

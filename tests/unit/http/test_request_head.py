@@ -29,7 +29,7 @@ BROWSER = (
 
 
 def head(*lines: bytes, line: bytes = b"GET / HTTP/1.1", host: bytes = b"Host: a") -> bytes:
-    return b"".join(each + b"\r\n" for each in (line, *([host] if host else []), *lines)) + b"\r\n"
+    return b"".join(text + b"\r\n" for text in (line, *([host] if host else []), *lines)) + b"\r\n"
 
 
 def refusal(data: bytes) -> tuple[int, str]:
@@ -100,39 +100,45 @@ def test_too_many_fields_are_not_plain():
 
 
 def test_what_a_head_says():
-    found = parse_request(
+    request = parse_request(
         b"PUT http://B.example:81/x?y HTTP/1.1\r\nHost: a\r\nConnection: Close, X-Hop,, te\r\nTE: gzip, Trailers\r\n"
         b"Transfer-Encoding:  Chunked \r\nExpect: 100-Continue\r\nX-Hop: 1\r\n\r\nbody"
     )
-    assert found is not None
-    assert (found.method, found.target, found.host, found.minor) == (
+    assert request is not None
+    assert (request.method, request.target, request.host, request.minor) == (
         b"PUT",
         b"/x?y",
         b"b.example:81",
         1,
     )
-    assert (found.length, found.close, found.continues, found.trailers, found.absolute) == (
+    assert (
+        request.length,
+        request.close,
+        request.continues,
+        request.trailers,
+        request.absolute,
+    ) == (
         CHUNKED,
         True,
         True,
         True,
         True,
     )
-    assert found.options == {b"x-hop"}
-    assert found.specials[3].name == b"transfer-encoding"
-    assert found.specials[3].value == b"Chunked"
+    assert request.options == {b"x-hop"}
+    assert request.specials[3].name == b"transfer-encoding"
+    assert request.specials[3].value == b"Chunked"
 
 
 def test_upgrade_counts_only_if_connection_names_it():
-    asked = parse_request(head(b"Connection: upgrade", b"Upgrade: WebSocket"))
+    upgrading = parse_request(head(b"Connection: upgrade", b"Upgrade: WebSocket"))
     not_asked = parse_request(head(b"Upgrade: websocket"))
     old = parse_request(head(b"Connection: upgrade", b"Upgrade: websocket", line=b"GET / HTTP/1.0"))
-    assert [found.upgrade for found in (asked, not_asked, old)] == [b"websocket", b"", b""]
+    assert [request.upgrade for request in (upgrading, not_asked, old)] == [b"websocket", b"", b""]
 
 
 def test_http_1_0_closes_and_needs_no_host():
-    found = parse_request(b"GET / HTTP/1.0\r\nConnection: keep-alive\r\n\r\n")
-    assert (found.host, found.close, found.minor) == (b"", True, 0)
+    request = parse_request(b"GET / HTTP/1.0\r\nConnection: keep-alive\r\n\r\n")
+    assert (request.host, request.close, request.minor) == (b"", True, 0)
 
 
 def test_every_beginning_is_incomplete():
@@ -240,14 +246,14 @@ def test_what_is_plain_is_what_the_long_way_calls_plain(rng):
         match = PLAIN_REQUEST(data)
         if match is None:
             continue
-        found = parse_request(data)
-        assert found is not None
-        assert is_plain(found)
-        assert not found.close
+        request = parse_request(data)
+        assert request is not None
+        assert is_plain(request)
+        assert not request.close
         method, target, name, length = match.groups()
-        assert (found.method, found.target, found.host) == (method, target, name.lower())
-        assert found.length == int(length or 0)
-        assert found.end == match.end()
+        assert (request.method, request.target, request.host) == (method, target, name.lower())
+        assert request.length == int(length or 0)
+        assert request.end == match.end()
 
 
 @given(RANDOMS)

@@ -30,7 +30,7 @@ CLEAN = re.compile(
 
 
 def head(*lines: bytes, line: bytes = b"HTTP/1.1 200 OK") -> bytes:
-    return b"".join(each + b"\r\n" for each in (line, *lines)) + b"\r\n"
+    return b"".join(text + b"\r\n" for text in (line, *lines)) + b"\r\n"
 
 
 def test_an_ordinary_head_is_plain():
@@ -71,11 +71,16 @@ def test_odd_status_lines_are_not_plain(line):
 
 
 def test_what_a_head_says():
-    found = parse_response(
+    response = parse_response(
         head(b"Connection: X-Hop", b"content-length: 7", line=b"HTTP/1.0 404 Not Found")
     )
-    assert (found.status, found.minor, found.reason, found.length) == (404, 0, b"Not Found", 7)
-    assert (found.close, found.dated, found.options) == (True, False, {b"x-hop"})
+    assert (response.status, response.minor, response.reason, response.length) == (
+        404,
+        0,
+        b"Not Found",
+        7,
+    )
+    assert (response.close, response.dated, response.options) == (True, False, {b"x-hop"})
     assert parse_response(head(b"Connection: keep-alive", line=b"HTTP/1.0 200")).close is False
     assert parse_response(head()).length == UNTIL_CLOSE
 
@@ -134,7 +139,7 @@ def test_a_bad_head_is_the_servers_fault(data):
 
 
 @pytest.mark.parametrize(
-    ("data", "said"),
+    ("data", "message"),
     [
         (
             head(b"Content-Length: 1", b"Content-Length: 2"),
@@ -146,8 +151,8 @@ def test_a_bad_head_is_the_servers_fault(data):
         (head(b"A: \x00"), "NUL or a bare CR"),
     ],
 )
-def test_the_error_names_the_rule_and_no_value_of_a_field(data, said):
-    with pytest.raises(HttpError, match=re.escape(said)):
+def test_the_error_names_the_rule_and_no_value_of_a_field(data, message):
+    with pytest.raises(HttpError, match=re.escape(message)):
         parse_response(data)
 
 
@@ -193,17 +198,17 @@ def test_what_is_plain_is_what_the_long_way_calls_plain(rng):
         match = PLAIN_RESPONSE(data)
         if match is None:
             continue
-        found = parse_response(data)
-        assert found is not None
-        assert (found.status, found.minor, found.close, found.dated) == (
+        response = parse_response(data)
+        assert response is not None
+        assert (response.status, response.minor, response.close, response.dated) == (
             int(match[1]),
             1,
             False,
             True,
         )
-        assert found.body_length(False) == (CHUNKED if match[2] is None else int(match[2]))
-        assert found.end == match.end()
-        names = {field.name for field in found.specials}
+        assert response.body_length(False) == (CHUNKED if match[2] is None else int(match[2]))
+        assert response.end == match.end()
+        names = {field.name for field in response.specials}
         assert names <= {b"date", b"content-length", b"transfer-encoding", b"connection"}
 
 
@@ -213,18 +218,18 @@ def test_what_is_parsed_is_clean_and_means_the_same_again(rng):
         line, lines = rng.choice(STATUS_LINES), rng.choices(LINES, k=rng.randint(0, 5))
         end = rng.choice((b"\r\n", b"\n"))
         try:
-            found = parse_response(head(*lines, line=line).replace(b"\r\n", end) + b"body")
+            response = parse_response(head(*lines, line=line).replace(b"\r\n", end) + b"body")
         except HttpError:
             continue
-        assert found.data[found.end :] == b"body"
-        assert CLEAN(found.data[: found.end])
+        assert response.data[response.end :] == b"body"
+        assert CLEAN(response.data[: response.end])
         framing = [
             field.name
-            for field in found.specials
+            for field in response.specials
             if field.name in (b"content-length", b"transfer-encoding")
         ]
-        assert len(framing) == (found.length != UNTIL_CLOSE)
-        assert replace(parse_response(found.data), close=found.close) == found
+        assert len(framing) == (response.length != UNTIL_CLOSE)
+        assert replace(parse_response(response.data), close=response.close) == response
 
 
 @given(RANDOMS)

@@ -3,8 +3,8 @@ from gslb.model import ServerTls
 from gslb.model.balancing import Balancer, Pool, Server
 
 PLAIN, SECURE, OWN = (
-    Server(word or "own", "127.0.0.1", 9000 + i, protocol=word)
-    for i, word in enumerate(("http", "https", ""))
+    Server(protocol or "own", "127.0.0.1", 9000 + i, protocol=protocol)
+    for i, protocol in enumerate(("http", "https", ""))
 )
 TLS = ServerTls(ca="ca.pem")
 
@@ -12,8 +12,8 @@ TLS = ServerTls(ca="ca.pem")
 def test_a_servers_own_protocol_goes_before_its_pools():
     with_tls = Pool("web", (PLAIN, SECURE, OWN), RoundRobin(), tls=TLS)
     without = Pool("web", (PLAIN, SECURE, OWN), RoundRobin())
-    assert [with_tls.tls_to(one) for one in with_tls.servers] == [None, TLS, TLS]
-    assert [without.tls_to(one) for one in without.servers] == [None, ServerTls(), None]
+    assert [with_tls.tls_to(server) for server in with_tls.servers] == [None, TLS, TLS]
+    assert [without.tls_to(server) for server in without.servers] == [None, ServerTls(), None]
 
 
 def test_every_way_of_speaking_tls_is_known():

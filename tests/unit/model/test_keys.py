@@ -54,4 +54,4 @@ def test_null_is_the_value_for_none():
 def test_everything_else_is_refused(text, kind):
     with pytest.raises(ValidationError) as refused:
         read(text)
-    assert [one["type"] for one in refused.value.errors()] == [kind]
+    assert [error["type"] for error in refused.value.errors()] == [kind]

@@ -8,7 +8,7 @@ from gslb import model
 from gslb.model import State, Status
 from gslb.model.regions import Location, Region
 
-NOUNS = [one for _, one in inspect.getmembers(model, dataclasses.is_dataclass)]
+NOUNS = [cls for _, cls in inspect.getmembers(model, dataclasses.is_dataclass)]
 REGION = Region(
     "eu-west",
     Location(53.34, -6.26),
@@ -46,6 +46,6 @@ def test_states_are_told_best_first():
 
 
 def test_two_status_with_equal_content_are_equal_and_cross_processes():
-    one = Status(3, servers={"web/a": State.DOWN})
-    assert pickle.loads(pickle.dumps(one)) == one
-    assert one != dataclasses.replace(one, generation=4)
+    status = Status(3, servers={"web/a": State.DOWN})
+    assert pickle.loads(pickle.dumps(status)) == status
+    assert status != dataclasses.replace(status, generation=4)

@@ -8,7 +8,7 @@ def test_ids_are_unique_within_a_pool():
 
 def test_what_is_not_said_is_none():
     row = Registration("web", "a")
-    words = (
+    columns = (
         row.host,
         row.port,
         row.weight,
@@ -17,4 +17,4 @@ def test_what_is_not_said_is_none():
         row.timeout_ms,
         row.protocol,
     )
-    assert set(words) == {None}
+    assert set(columns) == {None}

@@ -82,10 +82,10 @@ def test_pydantic_takes_the_words_and_gives_floats():
     }
 
 
-@pytest.mark.parametrize("words", [{"ttl": 5}, {"ttl": 5.0}, {"ttl": "5"}, {"budget": "0.3"}])
-def test_pydantic_refuses_what_has_no_unit(words):
+@pytest.mark.parametrize("values", [{"ttl": 5}, {"ttl": 5.0}, {"ttl": "5"}, {"budget": "0.3"}])
+def test_pydantic_refuses_what_has_no_unit(values):
     with pytest.raises(ValidationError, match="is not a"):
-        Options.model_validate(words)
+        Options.model_validate(values)
 
 
 class Bounded(BaseModel):
@@ -93,7 +93,7 @@ class Bounded(BaseModel):
 
 
 @pytest.mark.parametrize(
-    ("value", "words"),
+    ("value", "message"),
     [
         ("500ms", "write a duration from 1s to 1m"),
         ("61s", "from 1s to 1m"),
@@ -101,8 +101,8 @@ class Bounded(BaseModel):
         (2, "is not a"),
     ],
 )
-def test_pydantic_refuses_what_is_out_of_a_span(value, words):
-    with pytest.raises(ValidationError, match=words):
+def test_pydantic_refuses_what_is_out_of_a_span(value, message):
+    with pytest.raises(ValidationError, match=message):
         Bounded.model_validate({"wait": value})
     assert Bounded.model_validate({"wait": "1m"}).wait == 60.0
 

@@ -9,6 +9,6 @@ def test_a_shared_value_is_pickled_out_of_band():
     value, buffers = SharedBytes(b"x" * 10_000), []
     small = pickle.dumps(value, 5, buffer_callback=buffers.append)
     assert len(small) < 200
-    again = pickle.loads(small, buffers=[memoryview(one) for one in buffers])
+    again = pickle.loads(small, buffers=[memoryview(buffer) for buffer in buffers])
     assert again == value == pickle.loads(pickle.dumps(value, 5))
     assert isinstance(again.data, memoryview)

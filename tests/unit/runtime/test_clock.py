@@ -28,22 +28,22 @@ def test_who_sets_the_clock_of_a_host_changes_nothing_not_even_over_a_restart_of
     wall, by_s
 ):
     first = NodeClock()
-    began_ms, kept = first.now_ms(), first.mark()
+    began_ms, mark = first.now_ms(), first.mark()
     wall(by_s)
     assert began_ms <= first.now_ms() < began_ms + MINUTE_MS
-    assert left_ms(NodeClock().resume(kept), began_ms + 10 * MINUTE_MS) == pytest.approx(
+    assert left_ms(NodeClock().resume(mark), began_ms + 10 * MINUTE_MS) == pytest.approx(
         10 * MINUTE_MS, abs=MINUTE_MS
     )
 
 
 def test_while_the_host_was_off_only_its_clock_went_on(wall, monkeypatch, tmp_path):
     first = NodeClock()
-    began_ms, kept = first.now_ms(), first.mark()
+    began_ms, mark = first.now_ms(), first.mark()
     (tmp_path / "boot_id").write_text("another\n")
     monkeypatch.setattr(clock, "BOOT_ID", tmp_path / "boot_id")
     for by_s, wanted_ms in ((300, 5 * MINUTE_MS), (-HOUR_S, 10 * MINUTE_MS)):
         wall(by_s)
-        found_ms = left_ms(NodeClock().resume(kept), began_ms + 10 * MINUTE_MS)
+        found_ms = left_ms(NodeClock().resume(mark), began_ms + 10 * MINUTE_MS)
         assert found_ms == pytest.approx(wanted_ms, abs=MINUTE_MS)
 
 

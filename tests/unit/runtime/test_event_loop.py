@@ -10,7 +10,7 @@ def test_long_timers_end_together_and_never_early_and_short_ones_are_exact():
             now = loop.time()
             # several: a busy machine may stop the process between its two readings of the clock
             steps = [loop.call_later(delay, int).when() / STEP_S for _ in range(5)]
-            assert median(abs(one - round(one)) for one in steps) <= 0.05
+            assert median(abs(step - round(step)) for step in steps) <= 0.05
             assert min(steps) * STEP_S >= now + delay - 0.001  # uvloop counts milliseconds
         loop.call_later(0.01, loop.stop)
         loop.run_forever()

@@ -29,10 +29,10 @@ statuses = st.builds(
 
 @given(st.lists(statuses, min_size=1, max_size=6))
 def test_changes_in_order_make_the_last_status(history):
-    known = history[0]
+    status = history[0]
     for number, new in enumerate(history[1:], 1):
-        known = apply(known, diff(known, new, number))
-        assert known == new
+        status = apply(status, diff(status, new, number))
+        assert status == new
 
 
 @given(statuses, statuses)
@@ -45,6 +45,6 @@ def test_a_change_names_only_what_differs(old, new):
 
 
 def test_a_change_has_the_fields_of_a_status():
-    assert ["number", *(one.name for one in fields(Status))] == [
-        one.name for one in fields(StatusChange)
+    assert ["number", *(field.name for field in fields(Status))] == [
+        field.name for field in fields(StatusChange)
     ]

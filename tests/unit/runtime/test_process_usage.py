@@ -47,9 +47,9 @@ async def test_a_process_without_free_descriptors_says_so_once_and_when_there_ar
                 await asyncio.sleep(0.01)
     finally:
         resource.setrlimit(resource.RLIMIT_NOFILE, before)
-    (known,) = failures.recent()
+    (failure,) = failures.recent()
     assert (
-        known.error
+        failure.error
         == f"NodeError: all of this process's {free} file descriptors are in use: raise the limit"
     )
     async with asyncio.timeout(60):

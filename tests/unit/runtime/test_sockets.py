@@ -27,9 +27,9 @@ def test_split_says_what_is_right(text):
 
 def test_a_wildcard_becomes_the_addresses_of_this_machine():
     assert "127.0.0.1" in local_addresses(4)
-    found = expand_wildcards(["0.0.0.0:5300", "127.0.0.1:5300"])
-    assert found.count(("127.0.0.1", 5300)) == 1
-    assert all(host != "0.0.0.0" for host, _ in found)
+    expanded = expand_wildcards(["0.0.0.0:5300", "127.0.0.1:5300"])
+    assert expanded.count(("127.0.0.1", 5300)) == 1
+    assert all(host != "0.0.0.0" for host, _ in expanded)
 
 
 def test_every_worker_of_a_group_can_accept():

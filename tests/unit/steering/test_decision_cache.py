@@ -20,42 +20,42 @@ def cache(policy: str = "failover", status: Status | None = None) -> DecisionCac
 
 
 def test_one_decision_for_a_client_class():
-    found = cache()
-    first = found.find(NAME, ip_address("192.0.2.1"), 0.0)
+    decisions = cache()
+    first = decisions.find(NAME, ip_address("192.0.2.1"), 0.0)
     assert [region.name for region in first.regions] == ["eu"]
-    assert found.find(NAME, ip_address("2001:db8::1"), 5.0) is first
+    assert decisions.find(NAME, ip_address("2001:db8::1"), 5.0) is first
 
 
 def test_a_decision_that_expires_is_made_again():
     status = Status(
         1, {"eu": RegionStatus(State.UP, changes_in_s=1.0), "us": RegionStatus(State.UP)}
     )
-    found, client = cache(status=status), ip_address("192.0.2.1")
-    first = found.find(NAME, client, 0.0)
-    assert found.find(NAME, client, first.valid_until - 0.1) is first
-    assert found.find(NAME, client, first.valid_until) is not first
+    decisions, client = cache(status=status), ip_address("192.0.2.1")
+    first = decisions.find(NAME, client, 0.0)
+    assert decisions.find(NAME, client, first.valid_until - 0.1) is first
+    assert decisions.find(NAME, client, first.valid_until) is not first
 
 
 def test_a_status_of_another_generation_drops_the_decisions():
-    found, client = cache(), ip_address("192.0.2.1")
-    first = found.find(NAME, client, 0.0)
-    found.update(Status(regions={"eu": RegionStatus(State.UP)}))
-    assert found.find(NAME, client, 0.0) is first
-    found.update(Status(1, {"eu": RegionStatus(State.DOWN)}))
-    assert [region.name for region in found.find(NAME, client, 0.0).regions] == ["us"]
+    decisions, client = cache(), ip_address("192.0.2.1")
+    first = decisions.find(NAME, client, 0.0)
+    decisions.update(Status(regions={"eu": RegionStatus(State.UP)}))
+    assert decisions.find(NAME, client, 0.0) is first
+    decisions.update(Status(1, {"eu": RegionStatus(State.DOWN)}))
+    assert [region.name for region in decisions.find(NAME, client, 0.0).regions] == ["us"]
 
 
 def test_one_decision_for_a_hash_unit_where_a_hash_decides():
-    found = cache("weighted")
-    first = {unit: found.find(NAME, ip_address(f"192.0.{unit}.1"), 0.0) for unit in range(60)}
+    decisions = cache("weighted")
+    first = {unit: decisions.find(NAME, ip_address(f"192.0.{unit}.1"), 0.0) for unit in range(60)}
     assert {decision.regions[0].name for decision in first.values()} == {"eu", "us"}
     for unit, decision in first.items():
-        assert found.find(NAME, ip_address(f"192.0.{unit}.77"), 0.0) is decision
+        assert decisions.find(NAME, ip_address(f"192.0.{unit}.77"), 0.0) is decision
 
 
 def test_decisions_are_bounded(monkeypatch):
     monkeypatch.setattr(decision_cache, "DECISIONS_MAX", 10)
-    found = cache("weighted")
+    decisions = cache("weighted")
     for unit in range(100):
-        assert found.find(NAME, ip_address(f"192.0.{unit}.1"), 0.0).regions
-    assert len(found._entries) <= 10
+        assert decisions.find(NAME, ip_address(f"192.0.{unit}.1"), 0.0).regions
+    assert len(decisions._entries) <= 10

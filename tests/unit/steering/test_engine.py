@@ -61,15 +61,15 @@ UP = status(eu=State.UP, us=State.UP, ap=State.UP)
 
 def decide(
     service: Service = SERVICE,
-    place: Location | None = BERLIN,
+    location: Location | None = BERLIN,
     family: int | None = 4,
-    known: Status = UP,
+    cluster_status: Status = UP,
     last_good: tuple[str, ...] = (),
     unit: int = 1,
 ) -> Decision:
-    views = engine.views(service, ClientNetwork(place))
-    known = dataclasses.replace(known, last_resort={service.name: last_good})
-    return engine.decide(service, views, Client(unit, place), family, known, NOW)
+    views = engine.views(service, ClientNetwork(location))
+    cluster_status = dataclasses.replace(cluster_status, last_resort={service.name: last_good})
+    return engine.decide(service, views, Client(unit, location), family, cluster_status, NOW)
 
 
 def names(decision: Decision) -> list[str]:
@@ -81,34 +81,36 @@ def names(decision: Decision) -> list[str]:
 
 def test_the_nearest_region_that_is_up_answers() -> None:
     assert names(decide()) == ["eu"]
-    assert names(decide(place=TOKYO)) == ["ap"]
-    known = status(eu=State.DOWN, us=State.UP, ap=State.UP)
-    decision = decide(known=known)
+    assert names(decide(location=TOKYO)) == ["ap"]
+    cluster_status = status(eu=State.DOWN, us=State.UP, ap=State.UP)
+    decision = decide(cluster_status=cluster_status)
     assert (decision.outcome, names(decision)) == ("steered", ["ap"])
-    assert decide(place=TOKYO, known=known).regions == (AP,)
+    assert decide(location=TOKYO, cluster_status=cluster_status).regions == (AP,)
 
 
 def test_a_region_that_the_status_does_not_name_is_unknown_and_behind_one_that_is_up() -> None:
-    assert names(decide(known=Status())) == ["eu"]
-    assert names(decide(known=status(ap=State.UP))) == ["ap"]
+    assert names(decide(cluster_status=Status())) == ["eu"]
+    assert names(decide(cluster_status=status(ap=State.UP))) == ["ap"]
     both = replace(SERVICE, chain=(Nearest(), Limit(regions=3)))
-    assert names(decide(both, known=status(us=State.UP))) == ["us", "eu", "ap"]
+    assert names(decide(both, cluster_status=status(us=State.UP))) == ["us", "eu", "ap"]
 
 
 def test_unknown_comes_behind_up_before_a_limit_cuts() -> None:
     cut_first = replace(SERVICE, chain=(Limit(), Nearest()))
     assert names(
-        decide(cut_first, known=status(eu=State.UNKNOWN, us=State.UNKNOWN, ap=State.UP))
+        decide(cut_first, cluster_status=status(eu=State.UNKNOWN, us=State.UNKNOWN, ap=State.UP))
     ) == ["eu"]
     ranked = replace(SERVICE, chain=(Nearest(), Limit()))
-    assert names(decide(ranked, known=status(eu=State.UNKNOWN, us=State.UNKNOWN, ap=State.UP))) == [
-        "ap"
-    ]
+    assert names(
+        decide(ranked, cluster_status=status(eu=State.UNKNOWN, us=State.UNKNOWN, ap=State.UP))
+    ) == ["ap"]
 
 
 def test_draining_regions_answer_only_when_nothing_better_is_left() -> None:
-    assert names(decide(known=status(eu=State.DRAINING, us=State.UNKNOWN, ap=State.DOWN))) == ["us"]
-    decision = decide(known=status(eu=State.DOWN, us=State.DRAINING, ap=State.DOWN))
+    assert names(
+        decide(cluster_status=status(eu=State.DRAINING, us=State.UNKNOWN, ap=State.DOWN))
+    ) == ["us"]
+    decision = decide(cluster_status=status(eu=State.DOWN, us=State.DRAINING, ap=State.DOWN))
     assert (decision.outcome, names(decision)) == ("draining", ["us"])
 
 
@@ -122,59 +124,63 @@ def when_all_down(choice: WhenAllDown, fallback: tuple[str, ...] = ()) -> Servic
 
 
 def test_all_down_all_steers_as_if_nothing_were() -> None:
-    decision = decide(place=TOKYO, known=DOWN)
+    decision = decide(location=TOKYO, cluster_status=DOWN)
     assert (decision.outcome, names(decision)) == ("all_down", ["ap"])
 
 
 def test_all_down_leaves_out_what_an_operator_forced_down() -> None:
-    known = status("ap", eu=State.DOWN, us=State.DOWN, ap=State.DOWN)
-    assert names(decide(place=TOKYO, known=known)) == ["eu"]
+    cluster_status = status("ap", eu=State.DOWN, us=State.DOWN, ap=State.DOWN)
+    assert names(decide(location=TOKYO, cluster_status=cluster_status)) == ["eu"]
 
 
 def test_all_forced_down_answers_all_the_same() -> None:
-    known = status("eu us ap", eu=State.DOWN, us=State.DOWN, ap=State.DOWN)
-    assert names(decide(place=TOKYO, known=known)) == ["ap"]
+    cluster_status = status("eu us ap", eu=State.DOWN, us=State.DOWN, ap=State.DOWN)
+    assert names(decide(location=TOKYO, cluster_status=cluster_status)) == ["ap"]
 
 
 def test_a_draining_region_is_better_than_one_forced_down() -> None:
-    assert names(decide(known=status("eu", eu=State.DOWN, us=State.DRAINING, ap=State.DOWN))) == [
-        "us"
-    ]
+    assert names(
+        decide(cluster_status=status("eu", eu=State.DOWN, us=State.DRAINING, ap=State.DOWN))
+    ) == ["us"]
 
 
 def test_all_down_primary_is_the_first_listed_that_can_answer() -> None:
     service = when_all_down(WhenAllDown.PRIMARY)
-    assert names(decide(service, TOKYO, known=DOWN)) == ["eu"]
+    assert names(decide(service, TOKYO, cluster_status=DOWN)) == ["eu"]
     assert names(
-        decide(service, TOKYO, known=status("eu", eu=State.DOWN, us=State.DOWN, ap=State.DOWN))
+        decide(
+            service, TOKYO, cluster_status=status("eu", eu=State.DOWN, us=State.DOWN, ap=State.DOWN)
+        )
     ) == ["us"]
     assert names(decide(replace(service, regions=(AP, US, EU)), BERLIN, 6, DOWN)) == ["us"]
 
 
 def test_all_down_last_good() -> None:
     service = when_all_down(WhenAllDown.LAST_GOOD)
-    assert names(decide(service, TOKYO, known=DOWN, last_good=("us", "eu"))) == ["eu"]
-    assert names(decide(service, TOKYO, known=DOWN, last_good=("gone",))) == ["ap"]
-    assert names(decide(service, TOKYO, known=DOWN)) == ["ap"]
+    assert names(decide(service, TOKYO, cluster_status=DOWN, last_good=("us", "eu"))) == ["eu"]
+    assert names(decide(service, TOKYO, cluster_status=DOWN, last_good=("gone",))) == ["ap"]
+    assert names(decide(service, TOKYO, cluster_status=DOWN)) == ["ap"]
 
 
 def test_all_down_fallback_addresses_of_the_family() -> None:
     service = when_all_down(WhenAllDown.FALLBACK, ("198.51.100.1", "2001:db8::99", "198.51.100.2"))
-    four = decide(service, known=DOWN)
+    four = decide(service, cluster_status=DOWN)
     assert (four.outcome, four.regions, four.addresses) == (
         "all_down",
         (),
         ("198.51.100.1", "198.51.100.2"),
     )
-    assert decide(service, family=6, known=DOWN).addresses == ("2001:db8::99",)
+    assert decide(service, family=6, cluster_status=DOWN).addresses == ("2001:db8::99",)
     assert {note.region for note in four.trace} == {"eu", "us", "ap"}
     assert decide(service).addresses == ()
 
 
 def test_without_a_fallback_of_the_family_all_steer() -> None:
     service = when_all_down(WhenAllDown.FALLBACK, ("198.51.100.1",))
-    assert names(decide(service, family=6, known=DOWN)) == ["eu"]
-    front_door = decide(service, family=None, known=DOWN)  # nobody can be redirected to an address
+    assert names(decide(service, family=6, cluster_status=DOWN)) == ["eu"]
+    front_door = decide(
+        service, family=None, cluster_status=DOWN
+    )  # nobody can be redirected to an address
     assert (names(front_door), front_door.addresses) == (["eu"], ())
 
 
@@ -182,42 +188,47 @@ def test_without_a_fallback_of_the_family_all_steer() -> None:
 
 
 def test_a_region_without_an_address_of_the_family_is_no_candidate() -> None:
-    decision = decide(place=TOKYO, family=6)
+    decision = decide(location=TOKYO, family=6)
     assert "ap" not in names(decision)
     assert [note.reason for note in decision.trace if note.region == "ap"] == ["no IPv6 address"]
-    assert names(decide(place=TOKYO, family=None)) != ["ap"]
+    assert names(decide(location=TOKYO, family=None)) != ["ap"]
 
 
 def test_a_region_that_is_lost_for_a_family_gets_none_of_its_clients() -> None:
-    lost = replace(UP, addresses={"eu": RegionAddresses(EU.ipv4, EU.ipv6, lost=4)})
-    assert (names(decide(family=4, known=lost)), names(decide(family=6, known=lost))) == (
+    without_ipv4 = replace(UP, addresses={"eu": RegionAddresses(EU.ipv4, EU.ipv6, lost=4)})
+    assert (
+        names(decide(family=4, cluster_status=without_ipv4)),
+        names(decide(family=6, cluster_status=without_ipv4)),
+    ) == (
         ["ap"],
         ["eu"],
     )
     assert "down for IPv4" in next(
-        note.reason for note in decide(family=4, known=lost).trace if note.region == "eu"
+        note.reason
+        for note in decide(family=4, cluster_status=without_ipv4).trace
+        if note.region == "eu"
     )
     for family, region in ((4, "us"), (6, "eu")):  # at the front door
         views = engine.views(SERVICE, ClientNetwork(BERLIN))
-        assert names(engine.decide(SERVICE, views, Client(1, family=family), None, lost, NOW)) == [
-            region
-        ]
-    alone = replace(SERVICE, regions=(EU,))
-    assert names(decide(alone, known=lost)) == ["eu"], "no answer gets empty"
-    forced = replace(lost, regions=status("eu", eu=State.UP, us=State.UP).regions)
-    assert names(decide(known=forced)) == ["eu"], "an operator's word counts more"
+        assert names(
+            engine.decide(SERVICE, views, Client(1, family=family), None, without_ipv4, NOW)
+        ) == [region]
+    single = replace(SERVICE, regions=(EU,))
+    assert names(decide(single, cluster_status=without_ipv4)) == ["eu"], "no answer gets empty"
+    forced = replace(without_ipv4, regions=status("eu", eu=State.UP, us=State.UP).regions)
+    assert names(decide(cluster_status=forced)) == ["eu"], "an operator's word counts more"
 
 
 def test_no_address_only_if_no_region_has_one() -> None:
     service = replace(SERVICE, regions=(AP,))
-    for known in (UP, DOWN, Status()):
-        decision = decide(service, family=6, known=known)
+    for cluster_status in (UP, DOWN, Status()):
+        decision = decide(service, family=6, cluster_status=cluster_status)
         assert (decision.outcome, decision.regions, decision.addresses) == ("no_address", (), ())
         assert decision.trace
 
 
 def test_a_healthy_region_without_the_family_does_not_hide_that_the_others_are_down() -> None:
-    decision = decide(family=6, known=status(eu=State.DOWN, us=State.DOWN, ap=State.UP))
+    decision = decide(family=6, cluster_status=status(eu=State.DOWN, us=State.DOWN, ap=State.UP))
     assert (decision.outcome, names(decision)) == ("all_down", ["eu"])
 
 
@@ -236,12 +247,14 @@ def test_limit_says_how_many_regions_and_addresses() -> None:
 
 
 def region(name: str, addresses: int, shared: tuple[str, ...] = ()) -> Region:
-    own = tuple(f"192.0.{'abcdefgh'.index(name)}.{number}" for number in range(1, addresses + 1))
-    return Region(name, Location(0, 0), (*shared, *own), (), "")
+    own_addresses = tuple(
+        f"192.0.{'abcdefgh'.index(name)}.{number}" for number in range(1, addresses + 1)
+    )
+    return Region(name, Location(0, 0), (*shared, *own_addresses), (), "")
 
 
 @pytest.mark.parametrize(
-    ("sizes", "most", "expected"),
+    ("sizes", "limit", "expected"),
     [
         ((20, 20), 8, (4, 4)),
         ((20, 3), 8, (5, 3)),
@@ -254,14 +267,14 @@ def region(name: str, addresses: int, shared: tuple[str, ...] = ()) -> Region:
     ],
 )
 def test_the_regions_of_an_answer_share_its_addresses(
-    sizes: tuple[int, ...], most: int, expected: object
+    sizes: tuple[int, ...], limit: int, expected: object
 ) -> None:
     regions = tuple(region(name, size) for name, size in zip("abcdefgh", sizes, strict=False))
-    sent = engine.shared_addresses(regions, 4, most)
-    assert tuple(len(set(one.ipv4) & set(sent)) for one in regions) == expected
-    assert list(sent) == [address for one in regions for address in one.ipv4 if address in sent], (
-        "region by region"
-    )
+    sent = engine.shared_addresses(regions, 4, limit)
+    assert tuple(len(set(member.ipv4) & set(sent)) for member in regions) == expected
+    assert list(sent) == [
+        address for member in regions for address in member.ipv4 if address in sent
+    ], "region by region"
 
 
 def test_an_address_that_regions_have_in_common_is_sent_once() -> None:
@@ -287,7 +300,7 @@ def test_an_answer_has_no_more_regions_than_addresses() -> None:
 def test_stages_run_in_order() -> None:
     chain = (Geo(continents={"EU": ("us", "ap")}), Nearest())
     assert names(decide(replace(SERVICE, chain=chain))) == ["ap"]
-    assert names(decide(replace(SERVICE, chain=chain), place=None)) == ["eu"]
+    assert names(decide(replace(SERVICE, chain=chain), location=None)) == ["eu"]
     assert names(decide(replace(SERVICE, chain=(Nearest(), Failover(order=("us",)))))) == ["us"]
     assert names(decide(replace(SERVICE, chain=()))) == ["eu"]
 
@@ -325,7 +338,9 @@ def test_answers_in_turn_go_through_the_rest_of_the_chain() -> None:
 
 def test_turns_put_unknown_behind_up() -> None:
     chain = (Weighted(weights={"eu": 1, "us": 1, "ap": 1}, by="answer"),)
-    decision = decide(replace(SERVICE, chain=chain), known=status(us=State.UP, ap=State.UP))
+    decision = decide(
+        replace(SERVICE, chain=chain), cluster_status=status(us=State.UP, ap=State.UP)
+    )
     assert {order[0].name for order in decision.alternatives} == {"us", "ap"}
 
 
@@ -342,7 +357,9 @@ def test_hashed_says_that_the_unit_decided() -> None:
     assert decide(service).hashed
     assert {decide(service, unit=unit).regions[0].name for unit in range(100)} == {"eu", "us", "ap"}
     assert not decide().hashed
-    assert not decide(service, known=status(eu=State.DOWN, us=State.DOWN, ap=State.UP)).hashed
+    assert not decide(
+        service, cluster_status=status(eu=State.DOWN, us=State.DOWN, ap=State.UP)
+    ).hashed
 
 
 # Time
@@ -363,8 +380,8 @@ def moving(seconds: float) -> RegionStatus:
     ],
 )
 def test_ttl_follows_the_soonest_change(seconds: float, ttl_s: int, until: float) -> None:
-    known = status(eu=moving(seconds), us=moving(1e9), ap=State.UP)
-    decision = decide(known=known)
+    cluster_status = status(eu=moving(seconds), us=moving(1e9), ap=State.UP)
+    decision = decide(cluster_status=cluster_status)
     assert (decision.ttl_s, decision.valid_until) == (ttl_s, until)
 
 
@@ -373,15 +390,18 @@ def test_ttl_is_the_longest_while_nothing_moves() -> None:
 
 
 def test_a_change_of_a_region_without_the_family_moves_nothing() -> None:
-    assert decide(family=6, known=status(eu=State.UP, us=State.UP, ap=moving(1.0))).ttl_s == 10
+    assert (
+        decide(family=6, cluster_status=status(eu=State.UP, us=State.UP, ap=moving(1.0))).ttl_s
+        == 10
+    )
 
 
 def test_ttl_with_bounds_that_are_no_whole_seconds() -> None:
     service = replace(SERVICE, ttl_min_s=0.0, ttl_max_s=1.5)
-    assert decide(service, known=status(eu=moving(0.0))).ttl_s == 0
-    assert decide(service, known=status(eu=moving(0.2))).ttl_s == 1
-    assert decide(service, known=status(eu=moving(9.0))).ttl_s == 1
-    assert decide(service, known=status(eu=moving(math.nan))).ttl_s == 0
+    assert decide(service, cluster_status=status(eu=moving(0.0))).ttl_s == 0
+    assert decide(service, cluster_status=status(eu=moving(0.2))).ttl_s == 1
+    assert decide(service, cluster_status=status(eu=moving(9.0))).ttl_s == 1
+    assert decide(service, cluster_status=status(eu=moving(math.nan))).ttl_s == 0
 
 
 # The trace
@@ -391,7 +411,7 @@ def test_the_trace_reads_well() -> None:
     down = RegionStatus(State.DOWN, "quorum 2 of 2 say connection refused")
     lines = [
         f"{note.stage}: {note.region} {'in' if note.kept else 'out'}: {note.reason}"
-        for note in decide(known=status(eu=State.UP, us=down)).trace
+        for note in decide(cluster_status=status(eu=State.UP, us=down)).trace
     ]
     assert lines == [
         "health: eu in: up: told",
@@ -444,13 +464,13 @@ services = st.builds(
     st.sampled_from([(), ("198.51.100.1",), ("2001:db8::99", "198.51.100.1")]),
     st.sampled_from([{}, {"eu": ("ap",), "us": ("eu", "ap")}]),
 )
-places = st.sampled_from([None, BERLIN, TOKYO, Location(0, 180), Location(90, 0)])
+locations = st.sampled_from([None, BERLIN, TOKYO, Location(0, 180), Location(90, 0)])
 families = st.sampled_from([4, 6, None])
 
 
 @given(
     services,
-    places,
+    locations,
     families,
     statuses,
     st.lists(st.sampled_from(["eu", "us", "gone"])),
@@ -458,13 +478,13 @@ families = st.sampled_from([4, 6, None])
 )
 def test_never_empty_while_a_region_has_an_address(
     service: Service,
-    place: Location | None,
+    location: Location | None,
     family: int | None,
-    known: Status,
+    cluster_status: Status,
     last_good: list[str],
     unit: int,
 ) -> None:
-    decision = decide(service, place, family, known, tuple(last_good), unit)
+    decision = decide(service, location, family, cluster_status, tuple(last_good), unit)
     able = [
         region for region in service.regions if (region.addresses(family) if family else region.url)
     ]
@@ -478,51 +498,62 @@ def test_never_empty_while_a_region_has_an_address(
     assert len(decision.alternatives) <= 64 and 1 <= decision.address_limit <= 8
     # nothing worse than the best that is there
     states = {
-        region.name: known.regions.get(region.name, RegionStatus(State.UNKNOWN)) for region in able
+        region.name: cluster_status.regions.get(region.name, RegionStatus(State.UNKNOWN))
+        for region in able
     }
     answered = {
         region.name for order in (decision.regions, *decision.alternatives) for region in order
     }
-    best = {name for name, each in states.items() if each.state in {State.UP, State.UNKNOWN}} or {
-        name for name, each in states.items() if each.state is State.DRAINING
-    }
+    best = {
+        name
+        for name, region_status in states.items()
+        if region_status.state in {State.UP, State.UNKNOWN}
+    } or {name for name, region_status in states.items() if region_status.state is State.DRAINING}
     if {region.name for region in able} & set(last_good):
         assert answered <= set(last_good) and decision.outcome == "all_down"
     elif best:
         assert answered <= best and decision.outcome in {"steered", "draining"}
     elif able:
         assert decision.outcome == "all_down"
-        unforced = {name for name, each in states.items() if not each.forced}
+        unforced = {name for name, region_status in states.items() if not region_status.forced}
         assert not unforced or answered <= unforced
 
 
-@given(services, places, places, families, statuses, st.integers(0, 1 << 49))
+@given(services, locations, locations, families, statuses, st.integers(0, 1 << 49))
 def test_equal_views_units_and_status_make_equal_decisions(
     service: Service,
-    place: Location | None,
+    location: Location | None,
     elsewhere: Location,
     family: int,
-    known: Status,
+    cluster_status: Status,
     unit: int,
 ) -> None:
-    views = engine.views(service, ClientNetwork(place))
-    one, two = (
-        engine.decide(service, views, Client(unit, where), family, known, NOW)
-        for where in (place, elsewhere)
+    views = engine.views(service, ClientNetwork(location))
+    first, second = (
+        engine.decide(service, views, Client(unit, client_location), family, cluster_status, NOW)
+        for client_location in (location, elsewhere)
     )
-    assert replace(one, trace=()) == replace(two, trace=())
-    assert [(note.stage, note.region, note.kept) for note in one.trace] == [
-        (note.stage, note.region, note.kept) for note in two.trace
+    assert replace(first, trace=()) == replace(second, trace=())
+    assert [(note.stage, note.region, note.kept) for note in first.trace] == [
+        (note.stage, note.region, note.kept) for note in second.trace
     ]
 
 
-@given(services, places, families, statuses, st.integers(0, 1 << 49), st.integers(0, 1 << 49))
+@given(services, locations, families, statuses, st.integers(0, 1 << 49), st.integers(0, 1 << 49))
 def test_the_unit_decides_nothing_unless_hashed(
-    service: Service, place: Location | None, family: int, known: Status, unit: int, other: int
+    service: Service,
+    location: Location | None,
+    family: int,
+    cluster_status: Status,
+    unit: int,
+    other: int,
 ) -> None:
-    one, two = (decide(service, place, family, known, unit=each) for each in (unit, other))
-    assert one.hashed == two.hashed
-    assert one.hashed or one == two
+    first, second = (
+        decide(service, location, family, cluster_status, unit=hash_unit)
+        for hash_unit in (unit, other)
+    )
+    assert first.hashed == second.hashed
+    assert first.hashed or first == second
 
 
 def test_words_steer_nothing_states_do() -> None:
@@ -551,7 +582,9 @@ def test_a_region_with_a_share_keeps_that_share_of_its_clients_and_the_same_ones
 ):
     def kept(share: float) -> set[int]:
         return {
-            unit for unit in range(2000) if names(decide(unit=unit, known=sharing(share))) == ["eu"]
+            unit
+            for unit in range(2000)
+            if names(decide(unit=unit, cluster_status=sharing(share))) == ["eu"]
         }
 
     half, quarter = kept(0.5), kept(0.25)
@@ -559,24 +592,24 @@ def test_a_region_with_a_share_keeps_that_share_of_its_clients_and_the_same_ones
     assert 430 < len(quarter) < 570
     assert quarter < half
     assert len(kept(1.0)) == 2000
-    others = {names(decide(unit=unit, known=sharing(0.5)))[0] for unit in range(2000)}
+    others = {names(decide(unit=unit, cluster_status=sharing(0.5)))[0] for unit in range(2000)}
     assert others == {"eu", "ap"}, "the next one for a client in Berlin"
 
 
 def test_a_share_is_decided_by_the_unit_and_says_so() -> None:
-    assert decide(known=sharing(0.5)).hashed
-    assert not decide(known=sharing(1.0)).hashed
-    notes = [note for note in decide(known=sharing(0.5)).trace if note.stage == "share"]
+    assert decide(cluster_status=sharing(0.5)).hashed
+    assert not decide(cluster_status=sharing(1.0)).hashed
+    notes = [note for note in decide(cluster_status=sharing(0.5)).trace if note.stage == "share"]
     assert [(note.region, "50%" in note.reason) for note in notes] == [("eu", True)]
 
 
 def test_who_has_nowhere_else_to_go_stays() -> None:
     only = status(eu=RegionStatus(State.UP, "told", share=0.25), us=State.DOWN, ap=State.DOWN)
-    assert all(names(decide(unit=unit, known=only)) == ["eu"] for unit in range(50))
+    assert all(names(decide(unit=unit, cluster_status=only)) == ["eu"] for unit in range(50))
     everywhere = Status(
         regions={name: RegionStatus(State.UP, "told", share=0.25) for name in ("eu", "us", "ap")}
     )
-    assert all(decide(unit=unit, known=everywhere).regions for unit in range(200))
+    assert all(decide(unit=unit, cluster_status=everywhere).regions for unit in range(200))
 
 
 def test_a_share_steers() -> None:
@@ -592,8 +625,10 @@ def test_places_have_chains_of_their_own() -> None:
     service = replace(SERVICE, chains_by_location=chains)
     munich, berlin = Location(48.1, 11.6, "DE", "EU", "BY"), Location(52.5, 13.4, "DE", "EU", "BE")
     paris, tokyo = Location(48.9, 2.4, "FR", "EU"), Location(35.7, 139.7, "JP", "AS")
-    found = [names(decide(service, place)) for place in (munich, berlin, tokyo, paris, None)]
-    assert found == [["ap"], ["us", "eu"], ["ap"], ["eu"], ["eu"]]
+    answers = [
+        names(decide(service, location)) for location in (munich, berlin, tokyo, paris, None)
+    ]
+    assert answers == [["ap"], ["us", "eu"], ["ap"], ["eu"], ["eu"]]
     reason = {note.reason for note in decide(service, berlin).trace if note.stage == "by_location"}
     assert reason == {"the policies for country DE decide"}
     assert len([*engine.policies(service)]) == len(service.chain) + 4
@@ -601,20 +636,24 @@ def test_places_have_chains_of_their_own() -> None:
 
 def test_the_overflow_of_a_region_goes_where_the_service_says() -> None:
     service = replace(SERVICE, overflow={"eu": ("us", "ap")})
-    found = {unit: names(decide(service, unit=unit, known=sharing(0.5))) for unit in range(400)}
-    without = {unit: names(decide(unit=unit, known=sharing(0.5))) for unit in found}
-    assert found == {
+    answers = {
+        unit: names(decide(service, unit=unit, cluster_status=sharing(0.5))) for unit in range(400)
+    }
+    without = {unit: names(decide(unit=unit, cluster_status=sharing(0.5))) for unit in answers}
+    assert answers == {
         unit: ["us"] if regions == ["ap"] else regions for unit, regions in without.items()
     }
-    assert 150 < list(found.values()).count(["us"]) < 250
+    assert 150 < list(answers.values()).count(["us"]) < 250
     elsewhere = {
-        names(decide(service, TOKYO, unit=unit, known=sharing(0.5)))[0] for unit in range(100)
+        names(decide(service, TOKYO, unit=unit, cluster_status=sharing(0.5)))[0]
+        for unit in range(100)
     }
     assert elsewhere == {"ap"}, "who wouldn't get the full region isn't moved"
 
-    left = next(unit for unit, regions in found.items() if regions == ["us"])
+    left = next(unit for unit, regions in answers.items() if regions == ["us"])
     notes = [
-        (note.region, note.kept) for note in decide(service, unit=left, known=sharing(0.5)).trace
+        (note.region, note.kept)
+        for note in decide(service, unit=left, cluster_status=sharing(0.5)).trace
     ]
     assert notes[-2:] == [("eu", False), ("us", True)]
     for state, region in (
@@ -622,19 +661,25 @@ def test_the_overflow_of_a_region_goes_where_the_service_says() -> None:
         (RegionStatus(State.UP, share=0.0), "ap"),
         (State.UNKNOWN, "ap"),
     ):
-        known = status(eu=RegionStatus(State.UP, share=0.5), us=state, ap=State.UP)
-        assert names(decide(service, unit=left, known=known)) == [region]
-    known = status(eu=RegionStatus(State.UP, share=0.5), us=State.DOWN, ap=State.DOWN)
-    assert names(decide(service, unit=left, known=known)) == ["eu"], "it has nowhere else to go"
+        cluster_status = status(eu=RegionStatus(State.UP, share=0.5), us=state, ap=State.UP)
+        assert names(decide(service, unit=left, cluster_status=cluster_status)) == [region]
+    cluster_status = status(eu=RegionStatus(State.UP, share=0.5), us=State.DOWN, ap=State.DOWN)
+    assert names(decide(service, unit=left, cluster_status=cluster_status)) == ["eu"], (
+        "it has nowhere else to go"
+    )
 
 
 def test_overflow_of_several_answers() -> None:
     service = replace(SERVICE, chain=(Nearest(), Limit(2)), overflow={"eu": ("us",)})
-    found = {tuple(names(decide(service, unit=unit, known=sharing(0.5)))) for unit in range(50)}
-    assert found == {("eu", "ap"), ("us", "ap")}
+    answers = {
+        tuple(names(decide(service, unit=unit, cluster_status=sharing(0.5)))) for unit in range(50)
+    }
+    assert answers == {("eu", "ap"), ("us", "ap")}
     service = replace(SERVICE, chain=(Weighted(by="answer"),), overflow={"eu": ("us",)})
-    turns = (decide(service, unit=unit, known=sharing(0.5)).alternatives for unit in range(50))
-    shares = {" ".join(sorted(region.name for (region,) in each)) for each in turns}
+    turns = (
+        decide(service, unit=unit, cluster_status=sharing(0.5)).alternatives for unit in range(50)
+    )
+    shares = {" ".join(sorted(region.name for (region,) in alternatives)) for alternatives in turns}
     assert shares == {"ap eu us", "ap us us"}
 
 
@@ -662,16 +707,16 @@ def test_a_regions_own_name_leads_to_it_while_it_can_and_then_to_the_next_one(us
     name = replace(
         SERVICE, name="us.example.com", home="us", chain=(Geo(countries={"DE": ("eu",)}), Nearest())
     )
-    found = decide(name, known=status(eu=State.UP, us=us, ap=State.UP))
-    assert names(found) == [expected]
-    assert any("this is the name of us" in note.reason for note in found.trace) is (
+    decision = decide(name, cluster_status=status(eu=State.UP, us=us, ap=State.UP))
+    assert names(decision) == [expected]
+    assert any("this is the name of us" in note.reason for note in decision.trace) is (
         expected == "us"
     )
 
 
 def test_a_regions_own_name_leads_to_it_if_all_are_down():
     down = status(eu=State.DOWN, us=State.DOWN, ap=State.DOWN)
-    assert names(decide(replace(SERVICE, home="us"), known=down)) == ["us"]
+    assert names(decide(replace(SERVICE, home="us"), cluster_status=down)) == ["us"]
 
 
 # Regions whose targets are host names
@@ -680,51 +725,56 @@ def test_a_regions_own_name_leads_to_it_if_all_are_down():
 def test_addresses_of_host_names_come_with_the_status() -> None:
     named = replace(EU, ipv4=(), ipv6=(), names=("lb.example.net",))
     service = replace(SERVICE, regions=(named, US))
-    known = replace(UP, addresses={"eu": RegionAddresses(("192.0.2.70",), (), 7)})
-    decision = decide(service, known=known)
+    cluster_status = replace(UP, addresses={"eu": RegionAddresses(("192.0.2.70",), (), 7)})
+    decision = decide(service, cluster_status=cluster_status)
     assert (names(decision), decision.regions[0].ipv4, decision.ttl_s) == (
         ["eu"],
         ("192.0.2.70",),
         7,
     )
-    assert names(decide(service, family=6, known=known)) == ["us"]
+    assert names(decide(service, family=6, cluster_status=cluster_status)) == ["us"]
     assert names(decide(service)) == ["us"]  # not resolved yet
     assert decide(replace(SERVICE, regions=(named,))).outcome == "unresolved"
-    assert decide(replace(SERVICE, regions=(named,)), family=6, known=known).outcome == "no_address"
-    assert engine.steering_key(known) != engine.steering_key(UP)
+    assert (
+        decide(replace(SERVICE, regions=(named,)), family=6, cluster_status=cluster_status).outcome
+        == "no_address"
+    )
+    assert engine.steering_key(cluster_status) != engine.steering_key(UP)
 
 
 def test_the_own_name_of_a_region_has_only_its_families() -> None:
     named = replace(EU, ipv4=(), ipv6=(), names=("lb.example.net",))
-    own = replace(SERVICE, regions=(named, US), home="eu")
-    known = replace(UP, addresses={"eu": RegionAddresses(("192.0.2.70",))})
-    assert decide(own, family=6, known=known).outcome == "no_address"
-    assert names(decide(own, known=known)) == ["eu"]
-    assert names(decide(own)) == ["us"]  # while it can't be resolved, another one stands in
+    home_service = replace(SERVICE, regions=(named, US), home="eu")
+    cluster_status = replace(UP, addresses={"eu": RegionAddresses(("192.0.2.70",))})
+    assert decide(home_service, family=6, cluster_status=cluster_status).outcome == "no_address"
+    assert names(decide(home_service, cluster_status=cluster_status)) == ["eu"]
+    assert names(decide(home_service)) == [
+        "us"
+    ]  # while it can't be resolved, another one stands in
 
 
 def test_addresses_of_one_service_stay_beside_what_happens_to_the_regions():
     """The region has lost IPv6, and one of its addresses is left out: the service has others there."""
-    own = replace(EU, ipv4=("192.0.2.9",), ipv6=("2001:db8::9",), of_service=True)
-    service = replace(SERVICE, regions=(own, US), chain=(Failover(),))
-    known = replace(
+    own_region = replace(EU, ipv4=("192.0.2.9",), ipv6=("2001:db8::9",), of_service=True)
+    service = replace(SERVICE, regions=(own_region, US), chain=(Failover(),))
+    cluster_status = replace(
         UP, addresses={"eu": RegionAddresses(("192.0.2.1",), ("2001:db8::1",), ttl_s=1, lost=6)}
     )
-    found = {
+    decisions = {
         family: engine.decide(
-            service, engine.views(service, ClientNetwork()), Client(1), family, known, NOW
+            service, engine.views(service, ClientNetwork()), Client(1), family, cluster_status, NOW
         )
         for family in (4, 6)
     }
-    assert (found[4].regions, found[4].ttl_s) == ((own,), int(service.ttl_max_s))
-    assert [one.name for one in found[6].regions] == ["us"]
+    assert (decisions[4].regions, decisions[4].ttl_s) == ((own_region,), int(service.ttl_max_s))
+    assert [member.name for member in decisions[6].regions] == ["us"]
 
 
 def test_together_no_client_gets_ipv6_whatever_is_up():
     service = replace(SERVICE, ipv4_only=("ap",))
-    for known in (UP, status(eu=State.DOWN, us=State.DOWN, ap=State.DOWN)):
+    for cluster_status in (UP, status(eu=State.DOWN, us=State.DOWN, ap=State.DOWN)):
         decision = engine.decide(
-            service, engine.views(service, ClientNetwork()), Client(1), 6, known, NOW
+            service, engine.views(service, ClientNetwork()), Client(1), 6, cluster_status, NOW
         )
         assert (decision.outcome, decision.regions) == ("no_address", ())
         assert {note.region for note in decision.trace} == {"eu", "us", "ap"}

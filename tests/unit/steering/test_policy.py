@@ -36,8 +36,10 @@ def bounds(hint: Any) -> str:
         high = [mark.le for mark in marks if isinstance(mark, annotated_types.Le)]
         if low and high:
             return f"{low[0]:.9g} to {high[0]:.9g}"  # typing may give an equal hint: 0 for 0.0
-    words = get_args(hint)
-    return ", ".join(words) if words and all(isinstance(word, str) for word in words) else ""
+    choices = get_args(hint)
+    return (
+        ", ".join(choices) if choices and all(isinstance(choice, str) for choice in choices) else ""
+    )
 
 
 def default(field: dataclasses.Field[Any]) -> str:
@@ -67,10 +69,12 @@ def test_the_pages_example_is_a_policy(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(policy, "POLICIES", registry)
     exec(compile(example, "docs/steering.md", "exec", dont_inherit=True), {"__name__": "example"})  # noqa: S102 - the page is ours
     longest = registry.known()["longest"]()
-    places = tuple(
+    candidates = tuple(
         Candidate(Region(name, Location(0, 0), (), (), ""), State.UP) for name in ("eu", "ap-south")
     )
-    assert [each.region.name for each in longest.apply(places, None, Client(1)).candidates] == [
+    assert [
+        candidate.region.name for candidate in longest.apply(candidates, None, Client(1)).candidates
+    ] == [
         "ap-south",
         "eu",
     ]

@@ -14,7 +14,7 @@ def run(others: Others, count: int = len(RULES)) -> tuple[list[str], dict[str, s
         note.stage == "test" and note.kept == (note.reason != "second does not list it")
         for note in result.notes
     )
-    return [one.region.name for one in result.candidates], {
+    return [candidate.region.name for candidate in result.candidates], {
         note.region: note.reason for note in result.notes
     }
 

@@ -36,12 +36,12 @@ def status(**regions):
     return Status(regions=dict.fromkeys(NAMES, RegionStatus(State.UP)) | regions)
 
 
-def decision(service, known, network=GERMAN, family=4):
-    return decide(service, views(service, network), Client(1), family, known, 0.0)
+def decision(service, cluster_status, network=GERMAN, family=4):
+    return decide(service, views(service, network), Client(1), family, cluster_status, 0.0)
 
 
-def answer(service, known, network=GERMAN):
-    return [region.name for region in decision(service, known, network).regions]
+def answer(service, cluster_status, network=GERMAN):
+    return [region.name for region in decision(service, cluster_status, network).regions]
 
 
 def test_a_fenced_client_fails_over_inside_and_stays_when_all_there_are_down():
@@ -57,9 +57,9 @@ def test_a_fenced_client_fails_over_inside_and_stays_when_all_there_are_down():
 
 def test_the_trace_explains_it():
     notes = [
-        (one.region, one.kept, one.reason)
-        for one in decision(SERVICE, status()).trace
-        if one.stage == "fence"
+        (note.region, note.kept, note.reason)
+        for note in decision(SERVICE, status()).trace
+        if note.stage == "fence"
     ]
     assert notes[:2] == [
         ("us", False, "outside the fence for country DE"),
@@ -89,14 +89,18 @@ def test_last_good_applies_inside_while_regions_outside_are_up():
     health.configure(NAMES, ProbeOptions())
     for now in (0.0, 100.0):
         health.uptimes.observe({"us": True, "west": False, "north": True}, (), now)
-    service, known = (
+    service, cluster_status = (
         replace(SERVICE, when_all_down=WhenAllDown.LAST_GOOD),
         status(west=DOWN, north=DOWN),
     )
-    known = replace(
-        known, last_resort=last_resort([service], known, health, 110.0, groups_by_key([service]))
+    cluster_status = replace(
+        cluster_status,
+        last_resort=last_resort([service], cluster_status, health, 110.0, groups_by_key([service])),
     )
-    assert (answer(service, known), answer(service, known, AMERICAN)) == (["north"], ["us"])
+    assert (answer(service, cluster_status), answer(service, cluster_status, AMERICAN)) == (
+        ["north"],
+        ["us"],
+    )
 
 
 def test_without_the_geoip_database_every_client_obeys_all_rules():
@@ -114,8 +118,8 @@ def test_without_the_geoip_database_every_client_obeys_all_rules():
 
 def test_a_family_that_only_regions_outside_have_is_an_error_and_no_negative_answer():
     service = replace(SERVICE, regions=(replace(REGIONS[0], ipv6=("2001:db8::1",)), *REGIONS[1:]))
-    found = decision(service, status(), family=6)
-    assert (found.outcome, found.regions) == ("restricted", ())
+    decided = decision(service, status(), family=6)
+    assert (decided.outcome, decided.regions) == ("restricted", ())
 
 
 @pytest.mark.parametrize(("shared", "expected"), [(False, "west"), (True, "us")])

@@ -22,9 +22,9 @@ STATE = {"regions": {"eu-west": "up", "ünï": "down"}, "n": [1, None, 2.5]}
 
 @pytest.fixture
 def directory(tmp_path):
-    made = StateDirectory(tmp_path, "edge-1")
-    yield made
-    made.close()
+    state_directory = StateDirectory(tmp_path, "edge-1")
+    yield state_directory
+    state_directory.close()
 
 
 # The lock
@@ -77,12 +77,14 @@ def test_it_is_held_until_the_last_process_of_the_node_is_gone(tmp_path, monkeyp
 
 def test_only_its_owner_may_look(tmp_path):
     (tmp_path / "edge-1").mkdir(mode=0o755)
-    made = StateDirectory(tmp_path, "edge-1")
-    made.raise_incarnation()
-    made.save("last-good", STATE)
-    assert stat.S_IMODE(made.path.stat().st_mode) == 0o700
-    assert all(stat.S_IMODE(file.stat().st_mode) == 0o600 for file in made.path.iterdir())
-    made.close()
+    state_directory = StateDirectory(tmp_path, "edge-1")
+    state_directory.raise_incarnation()
+    state_directory.save("last-good", STATE)
+    assert stat.S_IMODE(state_directory.path.stat().st_mode) == 0o700
+    assert all(
+        stat.S_IMODE(file.stat().st_mode) == 0o600 for file in state_directory.path.iterdir()
+    )
+    state_directory.close()
 
 
 @pytest.mark.parametrize("node", ["", "..", ".hidden", "a/b", "a b", "x" * 201, "-rf", "a\n"])
@@ -101,29 +103,29 @@ def memory(tmp_path, monkeypatch):
 
 def test_without_a_usable_place_the_state_is_in_memory(tmp_path, memory, caplog):
     (tmp_path / "file").write_text("")
-    made = StateDirectory(tmp_path / "file", "edge-1")
-    assert made.save("last-good", STATE)
-    assert made.load("last-good") == STATE
-    assert made.unsaved[str(tmp_path / "file/edge-1")].startswith(
+    state_directory = StateDirectory(tmp_path / "file", "edge-1")
+    assert state_directory.save("last-good", STATE)
+    assert state_directory.load("last-good") == STATE
+    assert state_directory.unsaved[str(tmp_path / "file/edge-1")].startswith(
         "Not a directory; until the next start, the state is"
     )
     assert len(caplog.records) == 1
     assert "file/edge-1" in caplog.text
-    made.close()
+    state_directory.close()
     StateDirectory(tmp_path / "file", "edge-1").close()
     assert len([*memory.iterdir()]) == 1, "that of a node that has ended is removed"
 
 
 def test_on_a_read_only_disk_the_saved_state_is_used(tmp_path, memory, monkeypatch):
-    made = StateDirectory(tmp_path, "edge-1")
-    made.save("last-good", STATE)
-    made.save("alerts", STATE)
-    (made.path / "alerts").chmod(0o666)  # somebody else may have written it
-    made.close()
+    state_directory = StateDirectory(tmp_path, "edge-1")
+    state_directory.save("last-good", STATE)
+    state_directory.save("alerts", STATE)
+    (state_directory.path / "alerts").chmod(0o666)  # somebody else may have written it
+    state_directory.close()
     lstat, chmod = os.lstat, os.chmod
 
     def refuse(path, mode, **_):
-        if str(path).startswith(str(made.path)):
+        if str(path).startswith(str(state_directory.path)):
             raise OSError(errno.EROFS, "Read-only file system")
         chmod(path, mode)
 
@@ -149,18 +151,21 @@ def test_without_any_place_there_is_an_error(tmp_path, monkeypatch):
 def test_it_rises_at_every_start_and_on_demand(tmp_path):
     last = 0
     for at_least in (0, 0, 5, 2**40, 3):
-        made = StateDirectory(tmp_path, "edge-1")
-        first, second = made.raise_incarnation(at_least), made.raise_incarnation()
-        made.close()
+        state_directory = StateDirectory(tmp_path, "edge-1")
+        first, second = (
+            state_directory.raise_incarnation(at_least),
+            state_directory.raise_incarnation(),
+        )
+        state_directory.close()
         assert max(last, at_least) < first < second
         last = second
 
 
 def test_a_lost_directory_does_not_roll_back(tmp_path):
-    made, began = StateDirectory(tmp_path / "a", "edge-1"), int(time.time())
+    state_directory, began = StateDirectory(tmp_path / "a", "edge-1"), int(time.time())
     for _ in range(5):
-        before = made.raise_incarnation()
-    made.close()
+        before = state_directory.raise_incarnation()
+    state_directory.close()
     # a start a second or more after the first: peers remember `before`, the store may not
     fresh = StateDirectory(tmp_path / "b", "edge-1")
     assert fresh.raise_incarnation() + 5 >= before >= began
@@ -251,11 +256,11 @@ def test_a_broken_file_is_renamed_and_logged(directory, caplog):
 
 
 def test_a_value_that_its_user_cannot_use_counts_as_broken(directory, caplog):
-    taken = []
-    directory.restore("last-good", taken.append)
+    restored = []
+    directory.restore("last-good", restored.append)
     directory.save("last-good", STATE)
-    directory.restore("last-good", taken.append)
-    assert taken == [{}, STATE]
+    directory.restore("last-good", restored.append)
+    assert restored == [{}, STATE]
     assert caplog.messages == []
     directory.restore("last-good", sum)
     assert [line for line in caplog.messages if "last-good is corrupt" in line]

@@ -32,24 +32,24 @@ class Node:
         return self.guard.accept(report, now + self.monotonic)
 
 
-def meet(one, other, now):
+def meet(node, other, now):
     """Rounds of reports until both accept each other's; returns the time then."""
     for _ in range(5):
         now += 0.1
-        first, second = one.report(now), other.report(now)
-        if all([one.accepts(second, now), other.accepts(first, now)]):
+        first, second = node.report(now), other.report(now)
+        if all([node.accepts(second, now), other.accepts(first, now)]):
             return now
     raise AssertionError("they don't accept each other")
 
 
 @pytest.mark.parametrize("wall", [0.0, 1e9, -1e9])
 def test_nodes_accept_each_other_after_two_rounds_whatever_their_clocks_show(wall):
-    one, other = Node("a"), Node("b", monotonic=5e6, wall=wall)
-    now = meet(one, other, 0.0)
+    first, second = Node("a"), Node("b", monotonic=5e6, wall=wall)
+    now = meet(first, second, 0.0)
     assert now <= 0.4
-    assert one.guard.clock_ahead_s(now, now) == pytest.approx((-wall / 2, 0.0))
+    assert first.guard.clock_ahead_s(now, now) == pytest.approx((-wall / 2, 0.0))
     for number in range(1000):
-        assert one.accepts(other.report(now + number), now + number)
+        assert first.accepts(second.report(now + number), now + number)
 
 
 @pytest.mark.parametrize(
@@ -67,53 +67,53 @@ def test_nodes_accept_each_other_after_two_rounds_whatever_their_clocks_show(wal
 )
 def test_a_clock_is_only_wrong_if_most_others_say_so(others, ahead_s, wrong_s):
     """Of two clocks, nobody knows which is right."""
-    ours = Node("a")
+    node = Node("a")
     for number, wall in enumerate(others):
-        now = meet(ours, Node(f"b{number}", wall=wall), number)
+        now = meet(node, Node(f"b{number}", wall=wall), number)
     now = now if others else 0.0
-    assert ours.guard.clock_ahead_s(now, now) == pytest.approx((ahead_s, wrong_s))
+    assert node.guard.clock_ahead_s(now, now) == pytest.approx((ahead_s, wrong_s))
 
 
 def test_the_nodes_of_a_region_have_one_vote_about_the_clock():
     """Who takes over one of its hosts could make up any number of them, and end all sessions of the cluster."""
-    ours = Node("a")
+    node = Node("a")
     for number, name in enumerate(("edge-1", "us/a", *(f"eu/{number}" for number in range(9)))):
-        now = meet(ours, Node(name, wall=7200 if "eu/" in name else 0), number / 2)
-    assert ours.guard.clock_ahead_s(now, now) == pytest.approx((0, 0))
+        now = meet(node, Node(name, wall=7200 if "eu/" in name else 0), number / 2)
+    assert node.guard.clock_ahead_s(now, now) == pytest.approx((0, 0))
 
 
 def test_a_replay_is_refused_before_and_after_a_restart():
-    one, other = Node("a"), Node("b")
-    now = meet(one, other, 0.0)
-    recorded = [other.report(now + number / 2) for number in range(100)]
-    assert [one.accepts(report, now + 50) for report in recorded[60:61]] == [False]  # 20 s late
-    now = meet(one, other, now + 60)
-    assert {one.accepts(report, now) for report in recorded} == {None}
-    one.start()
+    first, second = Node("a"), Node("b")
+    now = meet(first, second, 0.0)
+    recorded = [second.report(now + number / 2) for number in range(100)]
+    assert [first.accepts(report, now + 50) for report in recorded[60:61]] == [False]  # 20 s late
+    now = meet(first, second, now + 60)
+    assert {first.accepts(report, now) for report in recorded} == {None}
+    first.start()
     for number, report in enumerate(recorded):  # each has a greater sequence than the one before
-        assert one.accepts(report, now + number / 2) is False
-    meet(one, other, now + 100)
+        assert first.accepts(report, now + number / 2) is False
+    meet(first, second, now + 100)
 
 
 def test_reports_cannot_be_delayed_more_and_more():
-    one, other = Node("a"), Node("b")
-    began = now = meet(one, other, 0.0)
-    recorded = [other.report(began + number / 2) for number in range(200)]
+    first, second = Node("a"), Node("b")
+    began = now = meet(first, second, 0.0)
+    recorded = [second.report(began + number / 2) for number in range(200)]
     late_s = [
         number * 1.5
         for number, report in enumerate(recorded)
-        if one.accepts(report, now + number * 2)
+        if first.accepts(report, now + number * 2)
     ]
     assert 0 < max(late_s) <= CHALLENGE_MAX_S + LAG_MAX_S
 
 
 def test_a_sender_that_starts_again_or_slept_answers_once_more():
-    one, other = Node("a"), Node("b")
-    now = meet(one, other, 0.0)
-    other.start(incarnation=2)
-    now = meet(one, other, now + CHALLENGE_MAX_S * 3)
-    other.monotonic -= 100  # the clock stands while a virtual machine sleeps
-    assert meet(one, other, now) > now
+    first, second = Node("a"), Node("b")
+    now = meet(first, second, 0.0)
+    second.start(incarnation=2)
+    now = meet(first, second, now + CHALLENGE_MAX_S * 3)
+    second.monotonic -= 100  # the clock stands while a virtual machine sleeps
+    assert meet(first, second, now) > now
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ from gslb.control.status.models import SERVER_TABLE, WANTED_TABLES
 from gslb.health.region_reports import FAILURES
 from gslb.store.senders import Senders
 
-ORDERS = [
+OVERRIDES = [
     {"target": target}
     for target in (
         "eu",
@@ -25,11 +25,11 @@ ORDERS = [
         None,
     )
 ]
-SAID = {
+REPORT = {
     "region": "eu",
     "state": "up",
     "regions": {"us": "down"},
-    "overrides": ORDERS,
+    "overrides": OVERRIDES,
     "silences": [{"rule": "*"}],
     "configuration": {},
     "rollback": [],
@@ -67,8 +67,8 @@ def test_a_region_is_no_edge_where_only_regions_have_keys():
 
 
 def test_a_region_gives_no_orders_to_others():
-    authorized = Senders(keys=KEYS, home="us").authorized("region", "eu/a", SAID)
-    assert [one["target"] for one in authorized["overrides"]] == [
+    authorized = Senders(keys=KEYS, home="us").authorized("region", "eu/a", REPORT)
+    assert [override["target"] for override in authorized["overrides"]] == [
         "eu",
         "eu/web",
         "eu/web/1",
@@ -94,44 +94,47 @@ def test_what_the_dashboard_shows_of_a_region_is_heard_everywhere(field):
 
 
 def test_the_nodes_of_a_region_hear_the_rest_from_each_other():
-    authorized = Senders(keys=KEYS, home="eu").authorized("region", "eu/a", SAID)
-    assert authorized.keys() == SAID.keys()
+    authorized = Senders(keys=KEYS, home="eu").authorized("region", "eu/a", REPORT)
+    assert authorized.keys() == REPORT.keys()
     assert len(authorized["overrides"]) == 4
 
 
 def test_a_region_reports_for_itself_whatever_it_calls_itself():
     assert (
-        Senders(keys=KEYS).authorized("region", "eu/a", {**SAID, "region": "us"})["region"] == "eu"
+        Senders(keys=KEYS).authorized("region", "eu/a", {**REPORT, "region": "us"})["region"]
+        == "eu"
     )
 
 
 @pytest.mark.parametrize(
-    "orders", [None, "x", 7, {}, ["x", None, [], {}, {"target": 7}, {"target": ["eu"]}]]
+    "overrides", [None, "x", 7, {}, ["x", None, [], {}, {"target": 7}, {"target": ["eu"]}]]
 )
-def test_orders_of_any_shape(orders):
+def test_orders_of_any_shape(overrides):
     assert (
-        Senders(keys=KEYS).authorized("region", "eu/a", {**SAID, "overrides": orders})["overrides"]
+        Senders(keys=KEYS).authorized("region", "eu/a", {**REPORT, "overrides": overrides})[
+            "overrides"
+        ]
         == []
     )
 
 
 def test_an_edge_speaks_for_the_cluster_and_with_a_shared_key_so_does_everybody():
-    assert Senders(keys=KEYS).authorized("view", "edge-1", SAID) is SAID
-    assert Senders().authorized("region", "eu/a", SAID) is SAID
+    assert Senders(keys=KEYS).authorized("view", "edge-1", REPORT) is REPORT
+    assert Senders().authorized("region", "eu/a", REPORT) is REPORT
 
 
 def test_a_region_with_a_new_name_is_heard_by_both():
     """A reload reaches one node after another, and a node keeps its name until it is started by the new one."""
     keys = {"edge-1": KEYS["edge-1"], "dublin": KEYS["eu"]}
-    said = {
+    report = {
         "region": "eu",
         "regions": {"us": "up"},
         "overrides": [{"target": "eu"}, {"target": "us"}],
     }
     senders = Senders(None, frozenset({"dublin", "us"}), keys, former={"eu": "dublin"})
     assert senders.lists("region", "eu/a") and senders.lists("region", "dublin/a")
-    assert senders.authorized("region", "eu/a", said) == {
-        **said,
+    assert senders.authorized("region", "eu/a", report) == {
+        **report,
         "region": "dublin",
         "overrides": [{"target": "eu"}],
     }

@@ -26,12 +26,14 @@ def test_what_is_signed_is_valid_and_still_json(value, name):
 def test_no_changed_byte_and_no_other_name_is_valid(data):
     signer = Signer("c", ["old"])
     signed = signer.sign("view:a", BODY)
-    place = data.draw(st.integers(0, len(signed) - 1))
-    other = data.draw(st.integers(0, 255).filter(lambda byte: byte != signed[place]))
-    assert not signer.is_signed("view:a", signed[:place] + bytes([other]) + signed[place + 1 :])
+    position = data.draw(st.integers(0, len(signed) - 1))
+    other = data.draw(st.integers(0, 255).filter(lambda byte: byte != signed[position]))
+    assert not signer.is_signed(
+        "view:a", signed[:position] + bytes([other]) + signed[position + 1 :]
+    )
     assert not signer.is_signed("view:b", signed)
     assert not Signer("d", ["old"]).is_signed("view:a", signed)
-    assert not signer.is_signed("view:a", signed[:place])
+    assert not signer.is_signed("view:a", signed[:position])
 
 
 @given(st.binary(max_size=200))
@@ -41,9 +43,9 @@ def test_bytes_of_any_kind_have_no_signature(data):
 
 def test_keys_rotate_without_a_moment_in_which_nodes_refuse_each_other():
     steps = [Signer("c", keys) for keys in (["old"], ["old", "new"], ["new", "old"], ["new"])]
-    for one, other in itertools.pairwise(steps):
-        assert one.is_signed("x", other.sign("x", BODY))
-        assert other.is_signed("x", one.sign("x", BODY))
+    for first, second in itertools.pairwise(steps):
+        assert first.is_signed("x", second.sign("x", BODY))
+        assert second.is_signed("x", first.sign("x", BODY))
     assert not steps[0].is_signed("x", steps[-1].sign("x", BODY))
 
 
@@ -60,9 +62,9 @@ SEEDS = {"edge-1": "11" * 32, "edge-2": "22" * 32, "eu": "33" * 32, "new": "44" 
 
 def node(name, *listed, key=""):
     """The signer of a node; `listed` are names in SEEDS, or pairs of a name and another one's key."""
-    pairs = [(one, one) if isinstance(one, str) else one for one in listed]
+    pairs = [(entry, entry) if isinstance(entry, str) else entry for entry in listed]
     keys = {
-        one: frozenset(public(seed) for other, seed in pairs if other == one) for one, _ in pairs
+        node: frozenset(public(seed) for other, seed in pairs if other == node) for node, _ in pairs
     }
     signer = Signer("c", ["shared"])
     signer.configure(
@@ -98,10 +100,10 @@ def test_who_has_the_shared_key_changes_no_byte_of_another_node(data):
     reader, shared = node("edge-2", "edge-1"), Signer("c", ["shared"])
     signed = node("edge-1").sign("view:edge-1", BODY)
     inner = signed[: -SIGNATURE_BYTES - 1] + b"}"
-    place = data.draw(st.integers(0, len(inner) - 3))  # what is after it is always the same
-    other = data.draw(st.integers(0, 255).filter(lambda byte: byte != inner[place]))
+    position = data.draw(st.integers(0, len(inner) - 3))  # what is after it is always the same
+    other = data.draw(st.integers(0, 255).filter(lambda byte: byte != inner[position]))
     assert accepts(reader, "view:edge-1", shared.sign("view:edge-1", inner))
-    forged = shared.sign("view:edge-1", inner[:place] + bytes([other]) + inner[place + 1 :])
+    forged = shared.sign("view:edge-1", inner[:position] + bytes([other]) + inner[position + 1 :])
     assert not accepts(reader, "view:edge-1", forged)
 
 
@@ -130,9 +132,9 @@ def test_own_keys_come_and_are_replaced_without_a_moment_in_which_nodes_refuse_e
         ),
     ]
     for before, after in [*itertools.pairwise(steps), *itertools.pairwise(steps[::-1])]:
-        for one, two in ((after[0], before[1]), (before[0], after[1]), after):
-            assert accepts(two, "view:edge-1", one.sign("view:edge-1", BODY))
-            assert accepts(one, "view:edge-2", two.sign("view:edge-2", BODY))
+        for first, second in ((after[0], before[1]), (before[0], after[1]), after):
+            assert accepts(second, "view:edge-1", first.sign("view:edge-1", BODY))
+            assert accepts(first, "view:edge-2", second.sign("view:edge-2", BODY))
     assert not accepts(steps[-1][1], "view:edge-1", steps[2][0].sign("view:edge-1", BODY)), (
         "the old key is worthless"
     )
@@ -149,8 +151,8 @@ def test_a_signature_is_verified_once_and_the_memory_for_that_is_bounded(monkeyp
     for _ in range(3):
         assert accepts(reader, "view:edge-1", reports[0])
     assert len(verified) == 1
-    for one in reports:
-        assert accepts(reader, "view:edge-1", one)
+    for report in reports:
+        assert accepts(reader, "view:edge-1", report)
     assert len(reader._verified) == 3
 
 

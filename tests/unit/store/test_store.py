@@ -20,7 +20,7 @@ encode = partial(store.encode, signer=Signer("c"))
 decode = partial(store.decode, signer=Signer("c"))
 numbers = st.integers(0, NUMBER_MAX)
 nodes = st.from_regex(r"[A-Za-z0-9._:@/-]{1,40}", fullmatch=True)
-words = st.text(max_size=8)
+texts = st.text(max_size=8)
 reports = st.one_of(
     st.builds(
         Report,
@@ -29,7 +29,7 @@ reports = st.one_of(
         numbers,
         numbers,
         st.fixed_dictionaries(
-            {"region": words, "state": words}, optional={"servers": st.integers()}
+            {"region": texts, "state": texts}, optional={"servers": st.integers()}
         ),
     ),
     st.builds(
@@ -38,7 +38,7 @@ reports = st.one_of(
         nodes,
         numbers,
         numbers,
-        st.fixed_dictionaries({"regions": st.dictionaries(words, words, max_size=4)}),
+        st.fixed_dictionaries({"regions": st.dictionaries(texts, texts, max_size=4)}),
     ),
 )
 
@@ -50,8 +50,8 @@ def test_what_is_encoded_decodes(report):
 
 @given(reports, nodes)
 def test_a_report_counts_only_under_its_own_name(report, node):
-    found = decode(encode(report), report.kind, node)
-    assert found == (report if node == report.node else "name")
+    decoded = decode(encode(report), report.kind, node)
+    assert decoded == (report if node == report.node else "name")
     assert (
         decode(encode(report), "view" if report.kind == "region" else "region", report.node)
         == "name"
@@ -65,12 +65,12 @@ def test_bytes_of_any_kind_are_no_report(data):
 
 @given(reports, st.data())
 def test_a_changed_field_is_judged_by_its_type(report, data):
-    found = json.loads(encode(report))
-    field = data.draw(st.sampled_from(sorted(found)))
-    found[field] = data.draw(
+    document = json.loads(encode(report))
+    field = data.draw(st.sampled_from(sorted(document)))
+    document[field] = data.draw(
         st.none() | st.booleans() | st.floats(allow_nan=False) | st.text() | st.lists(st.none())
     )
-    changed = decode(json.dumps(found).encode(), report.kind, report.node)
+    changed = decode(json.dumps(document).encode(), report.kind, report.node)
     assert changed in IGNORED or changed == report
 
 
@@ -90,7 +90,7 @@ def test_an_invalid_entry_of_a_view_is_dropped_and_the_others_count():
 
 
 @pytest.mark.parametrize(
-    ("changed", "wrong"),
+    ("changed", "reason"),
     [
         ({"schema": 2}, "schema"),
         ({"kind": "region"}, "name"),
@@ -101,7 +101,7 @@ def test_an_invalid_entry_of_a_view_is_dropped_and_the_others_count():
         ({"payload": {"regions": "x" * REPORT_MAX_BYTES}}, "size"),
     ],
 )
-def test_the_reason_of_an_invalid_report(changed, wrong):
+def test_the_reason_of_an_invalid_report(changed, reason):
     whole = {
         "schema": 1,
         "kind": "view",
@@ -110,7 +110,7 @@ def test_the_reason_of_an_invalid_report(changed, wrong):
         "sequence": 1,
         "payload": {"regions": {}},
     }
-    assert decode(json.dumps({**whole, **changed}).encode(), "view", "n") == wrong
+    assert decode(json.dumps({**whole, **changed}).encode(), "view", "n") == reason
 
 
 def test_a_report_needs_the_key_of_its_sender_where_the_configuration_lists_keys():
@@ -123,11 +123,13 @@ def test_a_report_needs_the_key_of_its_sender_where_the_configuration_lists_keys
     signers = {"own": sender, "shared": shared}
     for required in (True, False):
         listed.configure(["shared"], required=required, senders=senders)
-        found = {}
-        for node, (who, one) in itertools.product(("edge-1", "edge-2", "edge-3"), signers.items()):
-            data = store.encode(Report("view", node, 1, 1, {"regions": {}}), one)
-            found[who, node] = store.decode(data, "view", node, listed)
-        assert found["own", "edge-1"].signed
-        assert found["own", "edge-3"] == found["shared", "edge-3"] == "unlisted"
+        decoded = {}
+        for node, (signer_name, signer) in itertools.product(
+            ("edge-1", "edge-2", "edge-3"), signers.items()
+        ):
+            data = store.encode(Report("view", node, 1, 1, {"regions": {}}), signer)
+            decoded[signer_name, node] = store.decode(data, "view", node, listed)
+        assert decoded["own", "edge-1"].signed
+        assert decoded["own", "edge-3"] == decoded["shared", "edge-3"] == "unlisted"
         for name in (("shared", "edge-1"), ("own", "edge-2"), ("shared", "edge-2")):
-            assert found[name] == "signature" if required else not found[name].signed
+            assert decoded[name] == "signature" if required else not decoded[name].signed

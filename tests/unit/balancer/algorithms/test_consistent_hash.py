@@ -53,7 +53,7 @@ def test_the_ring_after_changes_is_the_ring_made_anew(keys, data):
     picker = ConsistentHash(balance_factor=0.0).build(servers(1, 1))
     for _ in range(3):
         weights = data.draw(st.lists(st.integers(0, 3), min_size=2, max_size=5).filter(any))
-        pool = tuple(one for one in servers(*weights) if one.weight)
+        pool = tuple(server for server in servers(*weights) if server.weight)
         picker.configure(pool)
         picker.update(pool)
         anew = ConsistentHash(balance_factor=0.0).build(pool)
@@ -63,8 +63,8 @@ def test_the_ring_after_changes_is_the_ring_made_anew(keys, data):
 
 
 def test_two_servers_at_one_address_have_points_of_their_own():
-    one = Server("a", "127.0.0.1", 9000)
-    picker = ConsistentHash(balance_factor=0.0).build((one, replace(one, id="b")))
+    server = Server("a", "127.0.0.1", 9000)
+    picker = ConsistentHash(balance_factor=0.0).build((server, replace(server, id="b")))
     counts = [picker.pick(b"%d" % i, 0.0, ()).id for i in range(4_000)]
     assert counts.count("a") == pytest.approx(2_000, rel=0.2)
 

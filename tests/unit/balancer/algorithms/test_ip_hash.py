@@ -45,15 +45,17 @@ def test_all_octets_of_ipv6(address):
 def test_a_server_that_is_down_passes_on_as_nginx(address, down):
     picker = IpHash().build(servers(5))
     picker.configure(servers(5))
-    picker.update(tuple(one for i, one in enumerate(servers(5)) if i != down))
+    picker.update(tuple(server for i, server in enumerate(servers(5)) if i != down))
     expected = nginx(address.packed[:3], [1] * 5, {down})
     assert picker.pick(str(address).encode(), 0.0, ()).id == f"s{expected}"
 
 
 @given(st.integers(0, 255), st.integers(0, 255))
-def test_the_last_octet_does_not_count(one, other):
+def test_the_last_octet_does_not_count(octet, other):
     picker = IpHash().build(servers(9))
-    assert picker.pick(b"192.0.2.%d" % one, 0.0, ()) is picker.pick(b"192.0.2.%d" % other, 0.0, ())
+    assert picker.pick(b"192.0.2.%d" % octet, 0.0, ()) is picker.pick(
+        b"192.0.2.%d" % other, 0.0, ()
+    )
 
 
 def test_above_nginx_s_weights_shares_are_even():

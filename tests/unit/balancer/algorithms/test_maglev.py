@@ -14,11 +14,11 @@ def test_the_table_of_the_paper():
     assert list(fill([(3, 4), (0, 2), (3, 1)], turns_of([1, 1, 1], 7), 7)) == [1, 0, 1, 0, 2, 2, 0]
 
 
-def slow(orders: list[tuple[int, int]], owners: list[int], size: int) -> list[int]:
+def slow(permutations: list[tuple[int, int]], owners: list[int], size: int) -> list[int]:
     """The paper's loop as it stands there."""
-    table, following = [-1] * size, [0] * len(orders)
+    table, following = [-1] * size, [0] * len(permutations)
     for owner in owners:
-        first, step = orders[owner]
+        first, step = permutations[owner]
         while table[row := (first + step * following[owner]) % size] >= 0:
             following[owner] += 1
         table[row] = owner
@@ -29,12 +29,14 @@ def slow(orders: list[tuple[int, int]], owners: list[int], size: int) -> list[in
     st.lists(st.tuples(st.integers(0, 250), st.integers(1, 250)), min_size=1, max_size=12),
     st.data(),
 )
-def test_the_quick_end_of_filling_is_the_loop_of_the_paper(orders, data):
+def test_the_quick_end_of_filling_is_the_loop_of_the_paper(permutations, data):
     size = data.draw(st.sampled_from([251, 7, 509]))
-    orders = [(first % size, step % (size - 1) + 1) for first, step in orders]
-    weights = data.draw(st.lists(st.integers(1, 5), min_size=len(orders), max_size=len(orders)))
+    permutations = [(first % size, step % (size - 1) + 1) for first, step in permutations]
+    weights = data.draw(
+        st.lists(st.integers(1, 5), min_size=len(permutations), max_size=len(permutations))
+    )
     owners = list(islice(turns_of(weights, size), size))
-    assert list(fill(orders, iter(owners), size)) == slow(orders, owners, size)
+    assert list(fill(permutations, iter(owners), size)) == slow(permutations, owners, size)
 
 
 @given(st.lists(st.integers(1, 50), min_size=1, max_size=20))
@@ -52,12 +54,12 @@ def test_rows_are_as_even_as_can_be():
 
 def test_every_node_fills_the_same_table_whatever_the_order_of_its_files():
     servers = tuple(Server(f"s{i}", "127.0.0.1", 9000 + i, 1 + i % 3) for i in range(9))
-    one, other = (
+    first, second = (
         Maglev(table_size=2039).build(servers),
         Maglev(table_size=2039).build(servers[::-1]),
     )
     keys = [b"%d" % i for i in range(500)]
-    assert [one.pick(key, 0.0, ()) for key in keys] == [other.pick(key, 0.0, ()) for key in keys]
+    assert [first.pick(key, 0.0, ()) for key in keys] == [second.pick(key, 0.0, ()) for key in keys]
 
 
 @pytest.mark.parametrize("size", [4, 65_536, 2_049])

@@ -21,9 +21,9 @@ Takes = Callable[[str, float, int], tuple[float, bool]]
 class Pool:
     """A pool under load. `takes(server id, now, how many it had)` says how long a request takes and how it ends."""
 
-    def __init__(self, pool, takes: Takes, algorithm=None) -> None:
+    def __init__(self, pool, respond: Takes, algorithm=None) -> None:
         self.picker = (algorithm or PeakEwma()).build(pool)
-        self.takes = takes
+        self.takes = respond
         self.now = 100.0
         self.served: Counter[str] = Counter()
         self.ends: list = []
@@ -34,14 +34,14 @@ class Pool:
         for _ in range(round(seconds * rate)):
             self.now += 1 / rate
             while self.ends and self.ends[0][0] <= self.now:
-                end, _, server, took, ok = heapq.heappop(self.ends)
+                end, _, server, took_s, ok = heapq.heappop(self.ends)
                 self.picker.ended(server)
-                self.picker.observe(server.id, took, ok, end)
+                self.picker.observe(server.id, took_s, ok, end)
             server = self.picker.pick(None, self.now, ())
             self.picker.started(server)
-            took, ok = self.takes(server.id, self.now, self.served[server.id])
+            took_s, ok = self.takes(server.id, self.now, self.served[server.id])
             self.served[server.id] += 1
-            heapq.heappush(self.ends, (self.now + took, self.served.total(), server, took, ok))
+            heapq.heappush(self.ends, (self.now + took_s, self.served.total(), server, took_s, ok))
         return self.served - before
 
 
@@ -59,8 +59,8 @@ def test_a_new_server_does_not_take_everything_until_its_first_reply():
     pool = Pool(servers(1, 1, 1), late)
     pool.run(30, 100)
     pool.picker.update(servers(1, 1, 1, 1))
-    got = pool.run(1, 100)  # all of it before that reply
-    assert 1 <= got["s3"] <= 35
+    shares = pool.run(1, 100)  # all of it before that reply
+    assert 1 <= shares["s3"] <= 35
     # nor where nothing has been measured yet: s1's reply is far away, the others' just not yet there
     cold = Pool(
         servers(1, 1, 1), lambda server_id, now, count: (5.0 if server_id == "s1" else 0.5, True)
@@ -76,9 +76,9 @@ def test_an_identical_server_does_not_starve_after_one_slow_reply():
         return (1.0 if server_id == "s0" and not count else 0.02), True
 
     pool = Pool(servers(1, 1, 1), first_is_slow)
-    got = pool.run(60, 25)
-    assert got.total() == 1500
-    assert got["s0"] > 250  # of a fair 500; it is out for 20 s of the 60
+    shares = pool.run(60, 25)
+    assert shares.total() == 1500
+    assert shares["s0"] > 250  # of a fair 500; it is out for 20 s of the 60
     assert pool.run(60, 25)["s0"] > 400
 
 
@@ -111,11 +111,11 @@ def test_a_slow_server_is_avoided_and_comes_back():
         return (0.5 if server_id == "s0" and now < slow_until[0] else 0.02), True
 
     pool = Pool(servers(1, 1, 1), one_slow)
-    got = pool.run(100, 50)
-    assert got["s0"] < 0.03 * got.total()
+    shares = pool.run(100, 50)
+    assert shares["s0"] < 0.03 * shares.total()
     pool.run(40, 50)  # it is well again: two decays until it is asked
-    got = pool.run(60, 50)
-    assert got["s0"] > 0.25 * got.total()
+    shares = pool.run(60, 50)
+    assert shares["s0"] > 0.25 * shares.total()
 
 
 def test_a_server_that_hangs_does_not_look_better_and_better():
@@ -123,8 +123,8 @@ def test_a_server_that_hangs_does_not_look_better_and_better():
         servers(1, 1, 1),
         lambda server_id, now, count: (math.inf if server_id == "s0" else 0.02, True),
     )
-    got = pool.run(200, 50)
-    assert got["s0"] <= 2 + 200 / 20 + 3
+    shares = pool.run(200, 50)
+    assert shares["s0"] <= 2 + 200 / 20 + 3
 
 
 def test_silence_while_requests_wait_is_no_good_news():
@@ -158,15 +158,15 @@ def test_an_idle_server_is_given_another_chance_by_and_by():
 
 def test_a_server_that_fails_at_once_is_no_fast_one():
     pool = Pool(servers(1, 1, 1), lambda server_id, now, count: (0.001, server_id != "s0"))
-    got = pool.run(100, 50)
-    assert got["s0"] < 0.02 * got.total()
+    shares = pool.run(100, 50)
+    assert shares["s0"] < 0.02 * shares.total()
     assert pool.picker._states["s0"].cost >= 0.5  # `penalty`, a little decayed at most
 
 
 def test_shares_follow_the_weights_among_equals_under_load():
-    got = Pool(servers(3, 2, 1), lambda *_: (0.5, True)).run(60, 200)
+    shares = Pool(servers(3, 2, 1), lambda *_: (0.5, True)).run(60, 200)
     for i, weight in enumerate((3, 2, 1)):
-        assert got[f"s{i}"] == pytest.approx(weight * 2000, rel=0.15)
+        assert shares[f"s{i}"] == pytest.approx(weight * 2000, rel=0.15)
 
 
 # The average
@@ -195,10 +195,10 @@ def test_peaks_count_at_once_and_fall_slowly():
 def test_what_is_older_than_two_decays_is_forgotten_with_the_next_request():
     (server,) = servers(1)
     picker = PeakEwma(decay=10.0).build((server,))
-    for now, known, seconds in ((0.0, None, 5.0), (20.0, 5.0, 5.0), (40.1, None, 0.05)):
+    for now, expected_cost, seconds in ((0.0, None, 5.0), (20.0, 5.0, 5.0), (40.1, None, 0.05)):
         picker.pick(None, now, ())
         picker.started(server)
-        assert picker._states["s0"].cost == known
+        assert picker._states["s0"].cost == expected_cost
         picker.ended(server)
         picker.observe("s0", seconds, True, now)
     assert picker._states["s0"].cost == 0.05

@@ -77,9 +77,9 @@ def test_looks_are_bounded_and_skip_is_passed_over():
     picker = PowerOfTwo().build(servers(*[1] * 50))
     assert picker.pick(None, 1.0, {f"s{i}" for i in range(50)}) is None
     skip = {f"s{i}" for i in range(25)}
-    found = [picker.pick(None, 1.0, skip) for _ in range(100)]
-    assert sum(server is not None for server in found) > 90
-    assert not skip & {server.id for server in found if server is not None}
+    picked = [picker.pick(None, 1.0, skip) for _ in range(100)]
+    assert sum(server is not None for server in picked) > 90
+    assert not skip & {server.id for server in picked if server is not None}
 
 
 def test_one_server_is_found_at_the_first_look():

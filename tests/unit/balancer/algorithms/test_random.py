@@ -19,8 +19,10 @@ def test_shares_by_weight_over_many_requests():
 
 
 def test_workers_do_not_walk_in_step():
-    one, two = Random().build(servers(1, 1, 1)), Random().build(servers(1, 1, 1))
-    same = sum(a == b for a, b in zip(picks(one, 900, 1.0), picks(two, 900, 1.000001), strict=True))
+    first, second = Random().build(servers(1, 1, 1)), Random().build(servers(1, 1, 1))
+    same = sum(
+        a == b for a, b in zip(picks(first, 900, 1.0), picks(second, 900, 1.000001), strict=True)
+    )
     assert 200 < same < 400  # a third by chance
 
 

@@ -222,7 +222,7 @@ def test_a_skipped_turn_is_spent_and_looks_are_bounded():
 def test_deadlines_survive_an_update_storm():
     picker = Resource().build(servers(3, 2, 1))
     seen = Counter()
-    for turn in range(600):
-        picker.update(servers(3, 2, 1) if turn % 2 else servers(3, 2, 1, 1))
+    for step in range(600):
+        picker.update(servers(3, 2, 1) if step % 2 else servers(3, 2, 1, 1))
         seen[picker.pick(None, 1.0, ()).id] += 1
     assert all(seen[f"s{i}"] > 60 for i in range(3))

@@ -10,114 +10,117 @@ RULE = BreakerRule(failures=2, open_for_s=30.0, half_open_probes=2, half_open_su
 
 
 def opened(rule=RULE, now=0.0) -> Breaker:
-    one = Breaker(rule)
-    one.count(0, rule.failures, rule.failures, now)
-    assert one.phase is BreakerPhase.OPEN
-    return one
+    breaker = Breaker(rule)
+    breaker.count(0, rule.failures, rule.failures, now)
+    assert breaker.phase is BreakerPhase.OPEN
+    return breaker
 
 
 def half_open(rule=RULE) -> tuple[Breaker, float]:
-    one = opened(rule)
-    one.tick(rule.open_for_s)
-    assert one.phase is BreakerPhase.HALF_OPEN
-    return one, rule.open_for_s
+    breaker = opened(rule)
+    breaker.tick(rule.open_for_s)
+    assert breaker.phase is BreakerPhase.HALF_OPEN
+    return breaker, rule.open_for_s
 
 
 def test_it_opens_by_its_rule_with_a_reason():
-    one = opened()
-    assert one.reason == "2 failures in a row; retry after 30s"
+    breaker = opened()
+    assert breaker.reason == "2 failures in a row; retry after 30s"
 
 
 def test_a_workers_own_count_opens_it_too():
-    one = Breaker(RULE)
-    one.count(5, 1, 1, 0.0, "7 failures in a row")
-    assert (one.phase, one.reason.partition(";")[0]) == (BreakerPhase.OPEN, "7 failures in a row")
+    breaker = Breaker(RULE)
+    breaker.count(5, 1, 1, 0.0, "7 failures in a row")
+    assert (breaker.phase, breaker.reason.partition(";")[0]) == (
+        BreakerPhase.OPEN,
+        "7 failures in a row",
+    )
 
 
 def test_it_rests_then_takes_probes_one_lease_each():
-    one = opened()
-    one.tick(29.9)
-    assert (one.phase, one.free, one.lease(1, 29.9)) == (BreakerPhase.OPEN, 0, None)
-    one.tick(30.0)
-    assert (one.phase, one.free) == (BreakerPhase.HALF_OPEN, 2)
-    assert [one.lease(1, 30.0), one.lease(2, 30.0), one.lease(1, 30.0)] == [1, 2, None]
-    assert one.free == 0
+    breaker = opened()
+    breaker.tick(29.9)
+    assert (breaker.phase, breaker.free, breaker.lease(1, 29.9)) == (BreakerPhase.OPEN, 0, None)
+    breaker.tick(30.0)
+    assert (breaker.phase, breaker.free) == (BreakerPhase.HALF_OPEN, 2)
+    assert [breaker.lease(1, 30.0), breaker.lease(2, 30.0), breaker.lease(1, 30.0)] == [1, 2, None]
+    assert breaker.free == 0
 
 
 def test_enough_good_probes_close_it():
-    one, now = half_open()
+    breaker, now = half_open()
     for _ in range(3):
-        number = one.lease(1, now)
-        assert one.phase is BreakerPhase.HALF_OPEN
-        one.result(number, ok=True, now=now)
-    assert (one.phase, one.reason) == (BreakerPhase.CLOSED, "3 probes succeeded")
+        number = breaker.lease(1, now)
+        assert breaker.phase is BreakerPhase.HALF_OPEN
+        breaker.result(number, ok=True, now=now)
+    assert (breaker.phase, breaker.reason) == (BreakerPhase.CLOSED, "3 probes succeeded")
 
 
 def test_a_bad_probe_opens_it_for_twice_as_long_up_to_a_bound():
-    one, now = half_open()
+    breaker, now = half_open()
     rests = []
     for _ in range(6):
-        one.result(one.lease(1, now), ok=False, now=now)
-        assert one.phase is BreakerPhase.OPEN
+        breaker.result(breaker.lease(1, now), ok=False, now=now)
+        assert breaker.phase is BreakerPhase.OPEN
         before = now
-        while one.phase is BreakerPhase.OPEN:
+        while breaker.phase is BreakerPhase.OPEN:
             now += 1.0
-            one.tick(now)
+            breaker.tick(now)
         rests.append(now - before)
     assert rests == [60.0, 120.0, 240.0, 240.0, 240.0, 240.0]
     assert max(rests) == RULE.open_for_s * OPEN_GROWTH_MAX
 
 
 def test_one_that_stayed_closed_as_long_as_it_rested_starts_over():
-    one, now = half_open(BreakerRule(failures=1, open_for_s=10.0))
-    one.result(one.lease(1, now), ok=True, now=now)
-    one.count(0, 1, 1, now + 5.0)
-    assert one.reason.endswith("after 20s")  # it came back too soon
-    one.tick(now + 25.0)
-    one.result(one.lease(1, now + 25.0), ok=True, now=now + 25.0)
-    one.count(0, 1, 1, now + 45.0)
-    assert one.reason.endswith("after 10s")
+    breaker, now = half_open(BreakerRule(failures=1, open_for_s=10.0))
+    breaker.result(breaker.lease(1, now), ok=True, now=now)
+    breaker.count(0, 1, 1, now + 5.0)
+    assert breaker.reason.endswith("after 20s")  # it came back too soon
+    breaker.tick(now + 25.0)
+    breaker.result(breaker.lease(1, now + 25.0), ok=True, now=now + 25.0)
+    breaker.count(0, 1, 1, now + 45.0)
+    assert breaker.reason.endswith("after 10s")
 
 
 def test_a_lease_that_came_to_nothing_makes_room():
-    one, now = half_open()
-    one.result(one.lease(1, now), ok=None, now=now)
-    assert (one.phase, one.free) == (BreakerPhase.HALF_OPEN, 2)
+    breaker, now = half_open()
+    breaker.result(breaker.lease(1, now), ok=None, now=now)
+    assert (breaker.phase, breaker.free) == (BreakerPhase.HALF_OPEN, 2)
 
 
 def test_a_lost_worker_or_a_lost_result_keeps_nothing_half_open():
-    one, now = half_open()
+    breaker, now = half_open()
     for owner in (1, 2):
-        one.lease(owner, now)
-    one.lost(1)
-    assert one.free == 1
-    one.tick(now + LEASE_S)
-    assert one.free == 2
+        breaker.lease(owner, now)
+    breaker.lost(1)
+    assert breaker.free == 1
+    breaker.tick(now + LEASE_S)
+    assert breaker.free == 2
 
 
 def test_the_result_of_an_expired_lease_still_counts():
-    one, now = half_open()
-    number = one.lease(1, now)
-    one.tick(now + LEASE_S)
-    one.result(number, ok=False, now=now + LEASE_S + 1)
-    assert one.phase is BreakerPhase.OPEN
+    breaker, now = half_open()
+    number = breaker.lease(1, now)
+    breaker.tick(now + LEASE_S)
+    breaker.result(number, ok=False, now=now + LEASE_S + 1)
+    assert breaker.phase is BreakerPhase.OPEN
 
 
 def test_what_began_before_a_change_counts_for_nothing():
-    one, now = half_open()
-    first, second = one.lease(1, now), one.lease(2, now)
-    one.result(first, ok=False, now=now)
-    one.tick(now + 60.0)
-    assert one.phase is BreakerPhase.HALF_OPEN
-    one.result(second, ok=True, now=now + 60.0)
-    one.result(999, ok=False, now=now + 60.0)
-    assert (one.phase, one.free) == (BreakerPhase.HALF_OPEN, 2)
+    breaker, now = half_open()
+    first, second = breaker.lease(1, now), breaker.lease(2, now)
+    breaker.result(first, ok=False, now=now)
+    breaker.tick(now + 60.0)
+    assert breaker.phase is BreakerPhase.HALF_OPEN
+    breaker.result(second, ok=True, now=now + 60.0)
+    breaker.result(999, ok=False, now=now + 60.0)
+    assert (breaker.phase, breaker.free) == (BreakerPhase.HALF_OPEN, 2)
 
 
 def test_results_of_requests_do_not_count_unless_closed():
-    one, now = half_open()
-    one.count(0, 99, 99, now)
-    assert one.phase is BreakerPhase.HALF_OPEN
+    breaker, now = half_open()
+    breaker.count(0, 99, 99, now)
+    assert breaker.phase is BreakerPhase.HALF_OPEN
 
 
 class Machine(RuleBasedStateMachine):
@@ -143,10 +146,10 @@ class Machine(RuleBasedStateMachine):
             assert number not in self.out
             self.out.append(number)
 
-    @rule(ok=st.sampled_from([True, False, None]), which=st.integers(0, 50))
-    def result(self, ok, which):
+    @rule(ok=st.sampled_from([True, False, None]), index=st.integers(0, 50))
+    def result(self, ok, index):
         if self.out:
-            self.one.result(self.out[which % len(self.out)], ok, self.now)
+            self.one.result(self.out[index % len(self.out)], ok, self.now)
 
     @rule(owner=st.integers(1, 3))
     def lost(self, owner):
@@ -164,6 +167,6 @@ TestAnyOrder = Machine.TestCase
 @given(st.integers(1, 5))
 @pytest.mark.parametrize("probes", [1, 3])
 def test_never_more_probes_than_the_rule_allows(probes, tries):
-    one, now = half_open(BreakerRule(failures=1, half_open_probes=probes))
-    given_out = [one.lease(owner, now) for owner in range(tries)]
+    breaker, now = half_open(BreakerRule(failures=1, half_open_probes=probes))
+    given_out = [breaker.lease(owner, now) for owner in range(tries)]
     assert sum(number is not None for number in given_out) == min(probes, tries)

@@ -38,8 +38,8 @@ def test_runs_continue_after_a_report():
 
 def test_its_own_count_suffices_once():
     tally = OutcomeTally("web", RULE)
-    said = [tally.failed(A, SERVER_ERROR, 0.0) for _ in range(5)]
-    assert said == ["", "", "3 failures in a row", "", ""]
+    results = [tally.failed(A, SERVER_ERROR, 0.0) for _ in range(5)]
+    assert results == ["", "", "3 failures in a row", "", ""]
     assert tally.take()[0].tripped == "3 failures in a row"
 
 

@@ -36,7 +36,8 @@ class World:
             self.guards.add(outcome, {}, now)
         self.guards.tick({}, now)
         self.breaker.update(
-            {f"{self.name}/{one}": state for one, state in self.guards.states.items()}, now
+            {f"{self.name}/{route_id}": state for route_id, state in self.guards.states.items()},
+            now,
         )
         for grant in self.guards.lease([1], now):
             self.breaker.lease(grant.server, grant.epoch, grant.lease, now)
@@ -110,8 +111,8 @@ def test_what_began_before_a_change_counts_for_nothing():
     world = World()
     old = [world.breaker.admit(1.0) for _ in range(3)]
     world.breaker.update({f"{world.name}/{ALL}": BreakerState(BreakerPhase.CLOSED, 7)}, 1.0)
-    for one in old:
-        one(GATEWAY, 2.0)
+    for report_result in old:
+        report_result(GATEWAY, 2.0)
     assert world.ask("", 2.0)
 
 

@@ -9,17 +9,24 @@ from gslb.model import Adaptive
 def limiters(workers: int, limit_max: int) -> list[ConcurrencyLimiter]:
     rows = [[0] * 4 for _ in range(workers)]
     return [
-        ConcurrencyLimiter("g", limit_max, None, row, 2, [one for one in rows if one is not row])
+        ConcurrencyLimiter(
+            "g", limit_max, None, row, 2, [other_row for other_row in rows if other_row is not row]
+        )
         for row in rows
     ]
 
 
 def test_a_fixed_limit_holds_for_all_workers():
-    one, other = limiters(2, 3)
-    assert [one.enter(1.0), other.enter(1.0), one.enter(1.0), other.enter(1.0)] == [0, 0, 0, 2]
-    one.leave(0.1)
-    assert other.enter(1.0) == 0
-    assert (one.running, other.running) == (1, 2)
+    first, second = limiters(2, 3)
+    assert [first.enter(1.0), second.enter(1.0), first.enter(1.0), second.enter(1.0)] == [
+        0,
+        0,
+        0,
+        2,
+    ]
+    first.leave(0.1)
+    assert second.enter(1.0) == 0
+    assert (first.running, second.running) == (1, 2)
 
 
 def test_less_important_requests_fill_a_part():
@@ -38,13 +45,13 @@ def test_never_more_than_the_limit_and_nothing_is_lost(workers, limit_max, moves
     all_limiters = limiters(workers, limit_max)
     inside = [0] * workers
     for number, enters in moves:
-        which = number % workers
+        index = number % workers
         if enters:
-            if all_limiters[which].enter(1.0) == 0:
-                inside[which] += 1
-        elif inside[which]:
-            all_limiters[which].leave(None)
-            inside[which] -= 1
+            if all_limiters[index].enter(1.0) == 0:
+                inside[index] += 1
+        elif inside[index]:
+            all_limiters[index].leave(None)
+            inside[index] -= 1
         assert sum(inside) <= limit_max + workers - 1
         assert [limiter.running for limiter in all_limiters] == inside
 

@@ -5,7 +5,7 @@ from gslb.model import Shedding
 
 
 @pytest.mark.parametrize(
-    ("route", "said", "trusted", "rank"),
+    ("route", "header_value", "trusted", "rank"),
     [
         (NORMAL, None, False, NORMAL),
         (NORMAL, b"batch", False, BATCH),
@@ -17,8 +17,8 @@ from gslb.model import Shedding
         (BATCH, b"", True, BATCH),
     ],
 )
-def test_a_header_lowers_and_raises_only_from_who_is_trusted(route, said, trusted, rank):
-    assert rank_of(route, said, trusted) == rank
+def test_a_header_lowers_and_raises_only_from_who_is_trusted(route, header_value, trusted, rank):
+    assert rank_of(route, header_value, trusted) == rank
 
 
 def late(overload: LoadShedder, seconds: float, times: int = 20) -> None:

@@ -31,9 +31,11 @@ def test_how_large_a_quota_is(options, workers, expected):
 
 def exchange(spender: QuotaSpender, counted: LocalRateLimiter, now: float) -> None:
     """Control answers at once."""
-    for ask in spender.take_requests():
+    for request in spender.take_requests():
         spender.granted(
-            ask.key, *counted.grant(ask.key, ask.want, ask.minimum, ask.charge, now), now
+            request.key,
+            *counted.grant(request.key, request.want, request.minimum, request.charge, now),
+            now,
         )
 
 
@@ -43,8 +45,8 @@ def test_a_worker_opens_with_a_quota_and_asks_when_half_is_left():
         assert spender.admit(b"a", 0.0) == 0.0
     assert spender.take_requests() == []
     spender.admit(b"a", 0.0)
-    [ask] = spender.take_requests()
-    assert (ask.key, ask.want, ask.minimum, ask.charge) == (b"a", 5, 5, 10)
+    [request] = spender.take_requests()
+    assert (request.key, request.want, request.minimum, request.charge) == (b"a", 5, 5, 10)
     assert spender.take_requests() == []  # nobody asks twice
     for _ in range(5):
         assert spender.admit(b"a", 0.0) == 0.0
@@ -61,19 +63,19 @@ def test_a_worker_opens_with_a_quota_and_asks_when_half_is_left():
     st.sampled_from(["token_bucket", "sliding_window"]),
 )
 def test_never_more_than_the_bound_in_the_module(workers, moves, algorithm):
-    said = limit(algorithm=algorithm, burst=40 if algorithm == "token_bucket" else 100)
-    spenders = [QuotaSpender(said, workers) for _ in range(workers)]
-    counted, now, admitted = LocalRateLimiter(meter_of(said)), 1_000.0, 0
-    for which, pause, answered in moves:
+    rule = limit(algorithm=algorithm, burst=40 if algorithm == "token_bucket" else 100)
+    spenders = [QuotaSpender(rule, workers) for _ in range(workers)]
+    counted, now, admitted = LocalRateLimiter(meter_of(rule)), 1_000.0, 0
+    for index, pause, answered in moves:
         now += pause
         for _ in range(3):
-            admitted += spenders[which % workers].admit(b"a", now) == 0.0
+            admitted += spenders[index % workers].admit(b"a", now) == 0.0
         if answered:
             for spender in spenders:
                 exchange(spender, counted, now)
     time_s = now - 1_000.0
-    bound = 40 + 100 * time_s if algorithm == "token_bucket" else 100 * (2 + int(time_s))
-    assert admitted <= bound + workers * spenders[0].quota
+    max_admitted = 40 + 100 * time_s if algorithm == "token_bucket" else 100 * (2 + int(time_s))
+    assert admitted <= max_admitted + workers * spenders[0].quota
 
 
 def test_who_uses_it_all_gets_all_of_it():

@@ -29,7 +29,7 @@ def request(
 
 
 @pytest.mark.parametrize(
-    ("text", "asked", "expected"),
+    ("text", "incoming", "expected"),
     [
         ("all", request(), b"*"),
         ("route", request(), b"r1"),
@@ -43,8 +43,8 @@ def request(
         ("cookie:sid", request(fields=b"Cookie: sid=s\r\n"), b"s"),
     ],
 )
-def test_whose_request_it_is(text, asked, expected):
-    assert LimitKey(text, 64).of(asked, b"r1") == expected
+def test_whose_request_it_is(text, incoming, expected):
+    assert LimitKey(text, 64).of(incoming, b"r1") == expected
 
 
 @pytest.mark.parametrize("text", ["colour", "header:", "header:a b", "route:x"])

@@ -6,11 +6,11 @@ from gslb.balancer.limits.sliding_window import SlidingWindow
 
 
 def taken(window: SlidingWindow, times) -> list[bool]:
-    state, found = window.empty_state, []
+    state, results = window.empty_state, []
     for now in times:
         state, wait = window.take(state, now)
-        found.append(wait == 0.0)
-    return found
+        results.append(wait == 0.0)
+    return results
 
 
 def test_so_many_in_a_window():

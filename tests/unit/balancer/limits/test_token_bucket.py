@@ -28,17 +28,17 @@ def test_a_refusal_takes_nothing():
 @given(st.integers(1, 50), st.integers(1, 50), st.lists(st.floats(0, 3), max_size=80))
 def test_in_any_time_at_most_burst_and_rate_and_never_less_for_who_waits(rate, burst, pauses):
     bucket, state, now = TokenBucket(float(rate), float(burst)), 0.0, 1_000.0
-    taken: list[float] = []
+    admitted_at: list[float] = []
     for pause in pauses:
         now += pause
         state, wait = bucket.take(state, now)
         if wait == 0.0:
-            taken.append(now)
+            admitted_at.append(now)
         else:
             assert bucket.take(state, now + wait + 1e-9)[1] == 0.0
-    for first, start in enumerate(taken):
-        for last in range(first, len(taken)):
-            assert last - first + 1 <= burst + rate * (taken[last] - start) + 1e-6
+    for first, start in enumerate(admitted_at):
+        for last in range(first, len(admitted_at)):
+            assert last - first + 1 <= burst + rate * (admitted_at[last] - start) + 1e-6
 
 
 @given(
@@ -47,21 +47,24 @@ def test_in_any_time_at_most_burst_and_rate_and_never_less_for_who_waits(rate, b
         max_size=40,
     )
 )
-def test_quotas_are_the_same_tokens(asks):
+def test_quotas_are_the_same_tokens(requests):
     """What is given by quotas, from when on it may be spent, keeps to burst + rate · t as single tokens do."""
     rate, burst = 20.0, 30.0
     bucket, state, now = TokenBucket(rate, burst), 0.0, 50.0
     spent: list[tuple[float, int]] = []
-    for pause, want, least, charge in asks:
+    for pause, want, at_least, charge in requests:
         now += pause
-        minimum = min(least, want)
+        minimum = min(at_least, want)
         state, given_now, delay = bucket.grant(state, want, minimum, charge, now)
         assert minimum <= given_now <= max(want, minimum)
         spent += [(now, charge), (now + delay, given_now)]
     total = sum(count for _, count in spent)
     if spent:
         end = max(at for at, _ in spent)
-        assert total <= burst + rate * (end - 50.0) + sum(charge for _, _, _, charge in asks) + 1e-6
+        assert (
+            total
+            <= burst + rate * (end - 50.0) + sum(charge for _, _, _, charge in requests) + 1e-6
+        )
 
 
 def test_what_is_there_and_when_it_is_full():

@@ -24,9 +24,9 @@ def test_a_route_that_only_names_a_pool_has_none():
 def test_what_a_route_does(route, parts):
     actions = compile_actions(route)
     assert isinstance(actions, RouteActions)
-    known = {
+    by_name = {
         name: getattr(actions, name)
         for name in ("answer", "split", "request", "response", "mirror")
     }
-    assert {name for name, part in known.items() if part is not None} == parts
+    assert {name for name, part in by_name.items() if part is not None} == parts
     assert actions.mirror_pool == ("q" if route.mirror else "")

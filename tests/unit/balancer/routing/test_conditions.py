@@ -11,8 +11,8 @@ def request(fields: bytes = b"", target: bytes = b"/", method: bytes = b"GET") -
     )
 
 
-def holds(asked: Request, *conditions: Condition, methods=()) -> bool:
-    return compile_conditions(Route("p", methods=methods, conditions=conditions))(asked)
+def holds(incoming: Request, *conditions: Condition, methods=()) -> bool:
+    return compile_conditions(Route("p", methods=methods, conditions=conditions))(incoming)
 
 
 @pytest.mark.parametrize(

@@ -15,8 +15,8 @@ def request(
     return Request(method, host, target, b"", b"")
 
 
-def location(redirect: Redirect, path: str = "/old/*", **asked) -> bytes:
-    reply = FixedResponse(redirect, path).reply(request(**asked), b"http", END)
+def location(redirect: Redirect, path: str = "/old/*", **request_fields) -> bytes:
+    reply = FixedResponse(redirect, path).reply(request(**request_fields), b"http", END)
     [line] = [line for line in reply.split(b"\r\n") if line.startswith(b"Location: ")]
     return line.removeprefix(b"Location: ")
 
@@ -53,13 +53,13 @@ def test_an_empty_query_leaves_no_mark():
 )
 def test_a_place_without_a_host_never_leads_to_another_host(path, to):
     for prefix in (None, "/", "/new"):
-        found = location(Redirect(to, 302, prefix), "/*", target=path.encode())
-        assert found[:1] == b"/"
-        assert found[1:2] not in (b"/", b"\\")
+        redirected_to = location(Redirect(to, 302, prefix), "/*", target=path.encode())
+        assert redirected_to[:1] == b"/"
+        assert redirected_to[1:2] not in (b"/", b"\\")
 
 
 @pytest.mark.parametrize(
-    ("to", "says"),
+    ("to", "message"),
     [
         ("ftp://a/", "not a valid location"),
         ("example.com/", "not a valid location"),
@@ -71,8 +71,8 @@ def test_a_place_without_a_host_never_leads_to_another_host(path, to):
         ("https://a/ b", "invalid in a URL"),
     ],
 )
-def test_places_that_are_none(to, says):
-    with pytest.raises(ValueError, match=says):
+def test_places_that_are_none(to, message):
+    with pytest.raises(ValueError, match=message):
         RedirectLocation(to)
 
 

@@ -25,7 +25,7 @@ US = Region("us", Location(40.0, -75.0), ("192.0.2.2",), (), "https://us.example
 
 
 @pytest.mark.parametrize(
-    ("routes", "found"),
+    ("routes", "expected"),
     [
         (
             [Route("web", ("www.example.com",)), Route("api", ("api.example.com",))],
@@ -51,7 +51,7 @@ US = Region("us", Location(40.0, -75.0), ("192.0.2.2",), (), "https://us.example
         ),
     ],
 )
-def test_a_pool_has_the_service_of_its_routes(routes, found):
+def test_a_pool_has_the_service_of_its_routes(routes, expected):
     services = {
         "www.example.com": Service("www.example.com", (EU, US), ()),
         "api.example.com": Service("api.example.com", (EU,), ()),
@@ -69,7 +69,7 @@ def test_a_pool_has_the_service_of_its_routes(routes, found):
         aliases={"public.example.net": "www.example.com"},
         balancer=balancer,
     )
-    assert services_of_pools(plan) == found
+    assert services_of_pools(plan) == expected
 
 
 def test_an_edge_has_no_pools():
@@ -77,7 +77,7 @@ def test_an_edge_has_no_pools():
 
 
 @pytest.mark.parametrize(
-    ("service", "mode", "regions", "services", "found"),
+    ("service", "mode", "regions", "services", "expected"),
     [
         ("www", "proxy", State.UP, {}, True),
         ("www", "redirect", State.UP, {}, True),
@@ -89,24 +89,29 @@ def test_an_edge_has_no_pools():
         ("pool web", "proxy", State.UP, {"api@us": RegionStatus(State.DOWN)}, False),
     ],
 )
-def test_who_else_serves_a_pool_without_servers(service, mode, regions, services, found):
-    known = {"www": (EU, US), "api": (EU, US), "here": (EU,)}
+def test_who_else_serves_a_pool_without_servers(service, mode, regions, services, expected):
+    regions_by_service = {"www": (EU, US), "api": (EU, US), "here": (EU,)}
     rule = compile_region_failover(
-        mode, EU, {name: Service(name, some, ()) for name, some in known.items()}
+        mode,
+        EU,
+        {
+            name: Service(name, service_regions, ())
+            for name, service_regions in regions_by_service.items()
+        },
     )
     status = Status(regions={"us": RegionStatus(regions)}, services=services)
-    assert is_served_elsewhere(service, rule, status) is found
+    assert is_served_elsewhere(service, rule, status) is expected
 
 
 @pytest.mark.parametrize("service", ["www", "pool web"])
 @pytest.mark.parametrize(
-    ("fence", "found"), [(("eu",), True), (("eu", "us"), False), (("us",), False)]
+    ("fence", "expected"), [(("eu",), True), (("eu", "us"), False), (("us",), False)]
 )
-def test_a_fence_may_keep_requests_in_a_region_without_servers(service, fence, found):
+def test_a_fence_may_keep_requests_in_a_region_without_servers(service, fence, expected):
     rule = compile_region_failover(
         "proxy", EU, {"www": Service("www", (EU, US), (Fence(countries={"DE": fence}),))}
     )
     assert (
         has_fenced_clients(service, "eu", rule, Status(regions={"us": RegionStatus(State.UP)}))
-        is found
+        is expected
     )

@@ -42,7 +42,7 @@ def test_edits(edits, fields):
 
 
 @pytest.mark.parametrize(
-    ("path", "stem", "prefix", "made"),
+    ("path", "stem", "prefix", "expected"),
     [
         ("/old/a", "/old/", "/new/", "/new/a"),
         ("/old/a", "/old", "/new", "/new/a"),
@@ -54,15 +54,15 @@ def test_edits(edits, fields):
         ("/old//evil", "/old/", "/", "//evil"),
     ],
 )
-def test_prefixes(path, stem, prefix, made):
-    if made == "//evil":
+def test_prefixes(path, stem, prefix, expected):
+    if expected == "//evil":
         assert replaced_prefix(path, stem, prefix) in ("//evil", "/evil")
     else:
-        assert replaced_prefix(path, stem, prefix) == made
+        assert replaced_prefix(path, stem, prefix) == expected
 
 
 @pytest.mark.parametrize(
-    ("rewrite", "target", "made"),
+    ("rewrite", "target", "expected"),
     [
         (Rewrite(prefix="/new/"), b"/old/a?b=c", b"/new/a?b=c"),
         (Rewrite(path="/fixed"), b"/old/a?b=c", b"/fixed?b=c"),
@@ -73,8 +73,8 @@ def test_prefixes(path, stem, prefix, made):
         (Rewrite(path="/fixed"), b"*", b"*"),
     ],
 )
-def test_targets(rewrite, target, made):
-    assert TargetRewrite(rewrite, "/old/*").of(target) == made
+def test_targets(rewrite, target, expected):
+    assert TargetRewrite(rewrite, "/old/*").of(target) == expected
 
 
 def test_a_target_that_is_none_is_our_fault():
@@ -91,11 +91,14 @@ def test_a_target_that_is_none_is_our_fault():
 @given(st.text("ab/?=%&.;", max_size=20).map("/".__add__))
 def test_whatever_comes_out_is_a_target_or_an_error(text):
     target = TargetRewrite(Rewrite(regex="/(.)(.*)", substitute=r"/\2\1"), "")
-    made = b""
+    expected = b""
     with contextlib.suppress(HttpError):
-        made = target.of(text.encode())
-    assert made[:1] in (b"", b"/")
-    assert not made or parse_request(b"GET " + made + b" HTTP/1.1\r\nHost: a\r\n\r\n") is not None
+        expected = target.of(text.encode())
+    assert expected[:1] in (b"", b"/")
+    assert (
+        not expected
+        or parse_request(b"GET " + expected + b" HTTP/1.1\r\nHost: a\r\n\r\n") is not None
+    )
 
 
 @pytest.mark.parametrize("text", [r"/\2", r"/\0", "/\\", r"/\x"])

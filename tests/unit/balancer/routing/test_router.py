@@ -112,7 +112,7 @@ def test_the_first_declared_wins_whatever_its_kind():
         Route("p", path="/*/b"),
     ]
     for first in kinds:
-        rest = [one for one in kinds if one is not first]
+        rest = [kind for kind in kinds if kind is not first]
         assert router(first, *rest).find("h", "/a/b") == 0
 
 
@@ -145,17 +145,17 @@ RULES = st.builds(
 )
 
 
-def takes(route: Route, asked: Request) -> bool:
+def takes(route: Route, incoming: Request) -> bool:
     """As a person reads it, one thing after the other."""
 
     def fits(host: str) -> bool:
         return (
-            asked.host.endswith(host[1:]) and asked.host != host[2:]
+            incoming.host.endswith(host[1:]) and incoming.host != host[2:]
             if host[0] == "*"
-            else asked.host == host
+            else incoming.host == host
         )
 
-    path = asked.path.decode()
+    path = incoming.path.decode()
     if route.hosts and not any(map(fits, route.hosts)):
         return False
     expression = re.escape(route.path or "*")
@@ -165,12 +165,12 @@ def takes(route: Route, asked: Request) -> bool:
         expression = re.sub(r"\\\*$", ".*", expression)
     if not re.fullmatch(expression, path):
         return False
-    if route.methods and asked.method.decode() not in route.methods:
+    if route.methods and incoming.method.decode() not in route.methods:
         return False
     for condition in route.conditions:
-        if condition.source == "header" and asked.header(b"x-a") != b"1":
+        if condition.source == "header" and incoming.header(b"x-a") != b"1":
             return False
-        if condition.source == "query" and asked.query(b"q") is None:
+        if condition.source == "query" and incoming.query(b"q") is None:
             return False
     return True
 
@@ -186,10 +186,10 @@ def takes(route: Route, asked: Request) -> bool:
 def test_it_chooses_what_going_through_them_in_order_would(
     routes, host, path, query, fields, method
 ):
-    asked = request(host, path + query, fields, method)
-    expected = next((place for place, route in enumerate(routes) if takes(route, asked)), None)
-    assert router(*routes).choose(asked) == expected
-    found = router(*routes).find(host, path.decode())
-    assert found is not None or expected is None
-    if found is not None and not routes[found].conditional:
-        assert found == expected
+    incoming = request(host, path + query, fields, method)
+    expected = next((index for index, route in enumerate(routes) if takes(route, incoming)), None)
+    assert router(*routes).choose(incoming) == expected
+    matched = router(*routes).find(host, path.decode())
+    assert matched is not None or expected is None
+    if matched is not None and not routes[matched].conditional:
+        assert matched == expected

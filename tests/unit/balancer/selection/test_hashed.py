@@ -12,9 +12,9 @@ class ByLength(KeyedPicker):
 
     builds = 0
 
-    def _build(self, places):
+    def _build(self, slots):
         self.builds += 1
-        self.count = len(places)
+        self.count = len(slots)
 
     def _first(self, key):
         return len(key)
@@ -60,14 +60,14 @@ def test_an_empty_key_is_none_and_numbers_are_keys():
 
 def test_a_server_has_room_below_its_share_of_what_runs():
     picker = ByLength(SERVERS, 1.5)
-    given = []
+    picked = []
     for _ in range(12):
         server = picker.pick(b"x" * 3, 0.0, ())  # all to a, the lightest
         picker.started(server)
-        given.append(server.id)
-    assert given[0] == "a"
-    assert given.count("a") <= 1.5 * 12 / 6 + 1
-    for name in given:
+        picked.append(server.id)
+    assert picked[0] == "a"
+    assert picked.count("a") <= 1.5 * 12 / 6 + 1
+    for name in picked:
         picker.ended(SERVERS["abc".index(name)])
     picker.ended(SERVERS[0])  # once too often
     assert picker.pick(b"x" * 3, 0.0, ()).id == "a"

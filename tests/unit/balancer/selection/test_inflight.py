@@ -9,10 +9,10 @@ from gslb.balancer.pool import PoolState
 from gslb.balancer.selection.inflight import ALL, InflightCounters
 from gslb.model import Pool, Server
 
-WORKERS, MOST = 4, 3
+WORKERS, CONNECTIONS_MAX = 4, 3
 SERVERS = (
-    Server("a", "127.0.0.1", 1, max_connections=MOST),
-    Server("b", "127.0.0.1", 2, max_connections=MOST),
+    Server("a", "127.0.0.1", 1, max_connections=CONNECTIONS_MAX),
+    Server("b", "127.0.0.1", 2, max_connections=CONNECTIONS_MAX),
 )
 INDEX = {"a": 2, "b": 5}
 
@@ -23,9 +23,9 @@ def workers(index=INDEX, servers=SERVERS):
     pools = []
     for row in rows:
         pool = PoolState(Pool("web", servers, RoundRobin()), {})
-        places = InflightCounters(row, [one for one in rows if one is not row])
-        places.update(index)
-        pool.share_inflight(places)
+        counters = InflightCounters(row, [other_row for other_row in rows if other_row is not row])
+        counters.update(index)
+        pool.share_inflight(counters)
         pools.append(pool)
     return pools
 
@@ -44,7 +44,7 @@ def test_a_place_taken_in_one_worker_is_taken_in_all():
 def test_without_a_cell_each_worker_counts_alone():
     pools = workers(index={}, servers=SERVERS[:1])
     for pool in pools:
-        for _ in range(MOST):
+        for _ in range(CONNECTIONS_MAX):
             pool.started(pool.pick(None, 0.0))
         assert pool.pick(None, 0.0) is None
 
@@ -52,9 +52,9 @@ def test_without_a_cell_each_worker_counts_alone():
 def test_what_a_dead_worker_left_in_its_cells_is_gone_with_the_next_plan():
     row = array("q", [9] * 8)
     pool = PoolState(Pool("web", SERVERS, RoundRobin()), {})
-    places = InflightCounters(row, [])
-    places.update(INDEX)
-    pool.share_inflight(places)
+    counters = InflightCounters(row, [])
+    counters.update(INDEX)
+    pool.share_inflight(counters)
     assert (row[2], row[5]) == (0, 0)
 
 
@@ -65,27 +65,34 @@ def test_never_more_than_max_connections_run_while_workers_take_turns(moves):
     for worker, start in moves:
         if start:
             server = pools[worker].pick(None, 0.0)
-            taken = {one: sum(s.id == one for mine in running for s in mine) for one in INDEX}
-            assert (server is None) == all(count >= MOST for count in taken.values())
+            in_flight = {
+                server_id: sum(
+                    s.id == server_id for worker_servers in running for s in worker_servers
+                )
+                for server_id in INDEX
+            }
+            assert (server is None) == all(count >= CONNECTIONS_MAX for count in in_flight.values())
             if server is not None:
-                assert taken[server.id] < MOST
+                assert in_flight[server.id] < CONNECTIONS_MAX
                 pools[worker].started(server)
                 running[worker].append(server)
         elif running[worker]:
             pools[worker].ended(running[worker].pop())
 
 
-@given(st.integers(0, MOST - 1))
+@given(st.integers(0, CONNECTIONS_MAX - 1))
 def test_those_that_look_at_one_moment_overshoot_by_the_other_workers_at_most(before):
     pools = workers(servers=SERVERS[:1])
     for _ in range(before):
         pools[0].started(pools[0].pick(None, 0.0))
-    rounds = MOST - before + 1
+    rounds = CONNECTIONS_MAX - before + 1
     for _ in range(rounds):  # all look, then all that saw a place take it
         for pool, server in [(pool, pool.pick(None, 0.0)) for pool in pools]:
             if server is not None:
                 pool.started(server)
-    assert MOST <= sum(pool.active("a") for pool in pools) <= MOST + WORKERS - 1
+    assert (
+        CONNECTIONS_MAX <= sum(pool.active("a") for pool in pools) <= CONNECTIONS_MAX + WORKERS - 1
+    )
 
 
 # Bounded loads
@@ -100,9 +107,9 @@ def bounded():
     pools = []
     for row in rows:
         pool = PoolState(Pool("web", EQUALS, ConsistentHash(balance_factor=FACTOR)), {})
-        places = InflightCounters(row, [one for one in rows if one is not row])
-        places.update({"a": 0, "b": 1, "c": 2, "d": 3, ALL: 4})
-        pool.share_inflight(places)
+        counters = InflightCounters(row, [other_row for other_row in rows if other_row is not row])
+        counters.update({"a": 0, "b": 1, "c": 2, "d": 3, ALL: 4})
+        pool.share_inflight(counters)
         pools.append(pool)
     return pools, rows
 
@@ -114,9 +121,9 @@ MOVES = st.tuples(st.integers(0, WORKERS - 1), st.booleans(), st.sampled_from([b
 def test_loads_are_bounded_over_all_workers(moves):
     pools, rows = bounded()
     running: list = [[] for _ in pools]
-    for worker, ends, key in moves:
+    for worker, is_end, key in moves:
         pool = pools[worker]
-        if ends and running[worker]:
+        if is_end and running[worker]:
             pool.ended(running[worker].pop())
             continue
         before = {name: sum(row[cell] for row in rows) for cell, name in enumerate("abcd")}
@@ -128,7 +135,7 @@ def test_loads_are_bounded_over_all_workers(moves):
         running[worker].append(server)
     for cell, name in enumerate("abcd"):
         assert sum(row[cell] for row in rows) == sum(
-            one.id == name for each in running for one in each
+            server.id == name for worker_servers in running for server in worker_servers
         )
     assert sum(row[4] for row in rows) == sum(map(len, running))
 

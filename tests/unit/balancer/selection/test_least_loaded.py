@@ -71,8 +71,8 @@ class LeastConn:
         self.peers = {server.id: [server, 0, 0] for server in servers}
 
     def pick(self, *_) -> Server:
-        least = min(running / server.weight for server, running, _ in self.peers.values())
-        equal = [peer for peer in self.peers.values() if peer[1] / peer[0].weight == least]
+        min_load = min(running / server.weight for server, running, _ in self.peers.values())
+        equal = [peer for peer in self.peers.values() if peer[1] / peer[0].weight == min_load]
         if len(equal) > 1:
             for peer in equal:
                 peer[2] += peer[0].weight
@@ -123,9 +123,9 @@ def test_at_least_as_near_to_the_weights_as_nginx(weights, clients):
         seen = closed_loop(picker, clients, 3000)
         return sum(seen[server_id] for server_id in heavy) / 3000
 
-    ours, nginx = share(LeastLoadedPicker(pool)), share(LeastConn(pool))
-    wanted = max(weights) * len(heavy) / sum(weights)
-    assert abs(ours - wanted) <= abs(nginx - wanted) + 0.02
+    our_share, nginx = share(LeastLoadedPicker(pool)), share(LeastConn(pool))
+    expected = max(weights) * len(heavy) / sum(weights)
+    assert abs(our_share - expected) <= abs(nginx - expected) + 0.02
 
 
 def test_skips_down_the_loads():

@@ -136,8 +136,8 @@ def test_what_is_no_report(value):
     st.sampled_from([b"", b"TEXT ", b"JSON "]),
 )
 def test_nothing_raises(value, form):
-    load, wrong = parse_report(form + value)
-    assert wrong >= 0
+    load, error = parse_report(form + value)
+    assert error >= 0
     assert load is None or load.utilisation(1.0) is None or 0 < load.utilisation(1.0) <= 100
 
 
@@ -150,8 +150,8 @@ def test_nothing_raises(value, form):
     )
 )
 def test_no_json_raises(value):
-    load, wrong = parse_report(b"JSON " + json.dumps({"cpu_utilization": value, "eps": 1}).encode())
-    assert load is not None or wrong
+    load, error = parse_report(b"JSON " + json.dumps({"cpu_utilization": value, "eps": 1}).encode())
+    assert load is not None or error
     assert load is None or load.errors == 1.0
 
 

@@ -50,7 +50,7 @@ def test_any_weights_in_the_order_of_nginx(weights, factor):
 
 def test_weight_100_beside_a_hundred_ones_does_not_run():
     order = picks(SmoothRoundRobinPicker(servers(100, *[1] * 100)), 200)
-    runs = "".join("a" if each == "s0" else " " for each in order).split()
+    runs = "".join("a" if server_id == "s0" else " " for server_id in order).split()
     assert max(map(len, runs)) <= 2
 
 
@@ -68,8 +68,8 @@ def test_earliest_deadline_keeps_its_deadlines_over_an_update(monkeypatch):
     all_three = servers(3, 2, 1)
     picker = SmoothRoundRobinPicker(all_three)
     order = []
-    for turn in range(600):
-        picker.update(all_three if turn % 2 else (*all_three, Server("extra", "127.0.0.1", 1)))
+    for step in range(600):
+        picker.update(all_three if step % 2 else (*all_three, Server("extra", "127.0.0.1", 1)))
         order += picks(picker, 1)
     assert all(order.count(f"s{i}") > 60 for i in range(3))
 
@@ -102,12 +102,12 @@ def test_an_update_storm_starves_nobody():
     weights = (9, 1, 1)
     picker = SmoothRoundRobinPicker(servers(*weights))
     order = []
-    for turn in range(660):
+    for step in range(660):
         picker.update(
-            servers(*weights) if turn % 2 else (*servers(*weights), Server("extra", "127.0.0.1", 1))
+            servers(*weights) if step % 2 else (*servers(*weights), Server("extra", "127.0.0.1", 1))
         )
         order += picks(picker, 1)
-    assert all(order.count(each) > 20 for each in ("s1", "s2", "extra"))
+    assert all(order.count(server_id) > 20 for server_id in ("s1", "s2", "extra"))
 
 
 def test_none_left_and_back_again():

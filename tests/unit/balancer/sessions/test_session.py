@@ -84,18 +84,19 @@ SERVERS = tuple(Server(f"s{i}", "127.0.0.1", 9000 + i, weight=1 + i % 3) for i i
 
 
 @given(st.binary(min_size=ID_BYTES, max_size=ID_BYTES), st.integers(0, 11))
-def test_rendezvous_moves_only_the_sessions_of_what_is_lost(ident, lost):
+def test_rendezvous_moves_only_the_sessions_of_what_is_lost(ident, lost_index):
     before = rendezvous(ident, SERVERS)
-    left = [server for server in reversed(SERVERS) if server is not SERVERS[lost]]
+    left = [server for server in reversed(SERVERS) if server is not SERVERS[lost_index]]
     after = rendezvous(ident, left)
     assert before is not None
-    assert after is before or before is SERVERS[lost]
+    assert after is before or before is SERVERS[lost_index]
 
 
 def test_rendezvous_goes_by_weight():
-    found = [rendezvous(b"%d" % i, SERVERS) for i in range(6000)]
+    servers = [rendezvous(b"%d" % i, SERVERS) for i in range(6000)]
     per_weight = [
-        sum(1 for one in found if one is not None and one.weight == weight) for weight in (1, 2, 3)
+        sum(1 for server in servers if server is not None and server.weight == weight)
+        for weight in (1, 2, 3)
     ]
     for weight, count in zip((1, 2, 3), per_weight, strict=True):
         assert count == pytest.approx(6000 * weight / 6, rel=0.1)
@@ -142,22 +143,22 @@ def test_the_valid_one_of_several_cookies_counts():
 def test_it_lasts_its_ttl_and_is_renewed_in_its_second_half():
     sticky = Sticky(ttl_s=100.0)
     head = b"GET / HTTP/1.1\r\nCookie: gslb=" + seal(NEW, SECRET, "web") + b"\r\n\r\n"
-    asked = Request(b"GET", "a", b"/", head, b"")
-    assert session_of(asked, b"gslb", "web", sticky.ttl_s, (SECRET,), 1_000_100) == NEW
-    assert session_of(asked, b"gslb", "web", sticky.ttl_s, (SECRET,), 1_000_101) is None
+    incoming = Request(b"GET", "a", b"/", head, b"")
+    assert session_of(incoming, b"gslb", "web", sticky.ttl_s, (SECRET,), 1_000_100) == NEW
+    assert session_of(incoming, b"gslb", "web", sticky.ttl_s, (SECRET,), 1_000_101) is None
     assert renewed(NEW, sticky, 1_000_050) is None
     assert renewed(NEW, sticky, 1_000_051) == replace(NEW, issued=1_000_051)
 
 
 @pytest.mark.parametrize(("failback_s", "after"), [(0.0, 0), (600.0, 600), (math.inf, None)])
 def test_failback(failback_s, after):
-    sticky, gone = Sticky(failback_s=failback_s), moved(NEW, "us-east", B, 1_000_100)
+    sticky, moved_session = Sticky(failback_s=failback_s), moved(NEW, "us-east", B, 1_000_100)
     assert not returns(NEW, sticky, 1_009_999)
     if after is None:
-        assert not returns(gone, sticky, 2**32 - 1)
+        assert not returns(moved_session, sticky, 2**32 - 1)
     else:
-        assert returns(gone, sticky, 1_000_100 + after)
-        assert after == 0 or not returns(gone, sticky, 1_000_099 + after)
+        assert returns(moved_session, sticky, 1_000_100 + after)
+        assert after == 0 or not returns(moved_session, sticky, 1_000_099 + after)
 
 
 # Regions
@@ -166,8 +167,8 @@ REGIONS_OF = "eu-west", "us-east", "ap"
 
 
 def placed(session, failback_s=math.inf, now=1_000_200, **states):
-    known = {name.replace("_", "-"): state for name, state in states.items()}
-    return home(session, dict.fromkeys(REGIONS_OF, State.UNKNOWN) | known, failback_s, now)
+    region_states = {name.replace("_", "-"): state for name, state in states.items()}
+    return home(session, dict.fromkeys(REGIONS_OF, State.UNKNOWN) | region_states, failback_s, now)
 
 
 @pytest.mark.parametrize("state", [State.UP, State.UNKNOWN, State.DRAINING])
@@ -176,26 +177,29 @@ def test_a_session_stays_in_its_region_unless_that_is_down(state):
 
 
 def test_a_session_lives_nowhere_if_its_region_is_down_or_unknown():
-    gone = moved(NEW, "us-east", B, 1_000_100)
+    moved_session = moved(NEW, "us-east", B, 1_000_100)
     both = {"eu-west": State.UP, "us-east": State.UP}
-    assert lives_in(gone, both, 600.0, 1_000_699) == "us-east"
-    assert lives_in(gone, both, 600.0, 1_000_700) == "eu-west", "it may return"
-    assert lives_in(gone, both | {"eu-west": State.DRAINING}, 0.0, 1_000_700) == "us-east", (
-        "not into a drain"
+    assert lives_in(moved_session, both, 600.0, 1_000_699) == "us-east"
+    assert lives_in(moved_session, both, 600.0, 1_000_700) == "eu-west", "it may return"
+    assert (
+        lives_in(moved_session, both | {"eu-west": State.DRAINING}, 0.0, 1_000_700) == "us-east"
+    ), "not into a drain"
+    assert (
+        lives_in(moved_session, {"eu-west": State.DOWN, "us-east": State.DOWN}, 0.0, 1_000_700)
+        == ""
     )
-    assert lives_in(gone, {"eu-west": State.DOWN, "us-east": State.DOWN}, 0.0, 1_000_700) == ""
     assert lives_in(NEW, {"us-east": State.UP}, 0.0, 1_000_100) == ""
 
 
 def test_all_front_doors_agree_on_the_new_region_of_a_session():
-    found = {
+    servers = {
         placed(Session(b"%09d" % i, "eu-west", A, 1_000_000), eu_west=State.DOWN) for i in range(64)
     }
-    assert found == {"us-east", "ap"}
-    one = placed(NEW, eu_west=State.DOWN)
-    assert placed(NEW, eu_west=State.DOWN) == one
-    other = {"us-east": "ap", "ap": "us-east"}[one]
-    assert placed(NEW, eu_west=State.DOWN, **{one.replace("-", "_"): State.DRAINING}) == other
+    assert servers == {"us-east", "ap"}
+    placement = placed(NEW, eu_west=State.DOWN)
+    assert placed(NEW, eu_west=State.DOWN) == placement
+    other = {"us-east": "ap", "ap": "us-east"}[placement]
+    assert placed(NEW, eu_west=State.DOWN, **{placement.replace("-", "_"): State.DRAINING}) == other
 
 
 def test_a_region_that_is_no_more_is_lost():
@@ -207,8 +211,8 @@ def test_with_all_down_there_is_no_home():
 
 
 def test_a_moved_session_returns_after_failback():
-    gone = moved(NEW, "us-east", B, 1_000_100)
-    assert placed(gone) == "us-east"
-    assert placed(gone, 100.0) == "eu-west"
-    assert placed(gone, 101.0) == "us-east"
-    assert placed(gone, 0.0, eu_west=State.DRAINING) == "us-east"
+    moved_session = moved(NEW, "us-east", B, 1_000_100)
+    assert placed(moved_session) == "us-east"
+    assert placed(moved_session, 100.0) == "eu-west"
+    assert placed(moved_session, 101.0) == "us-east"
+    assert placed(moved_session, 0.0, eu_west=State.DRAINING) == "us-east"

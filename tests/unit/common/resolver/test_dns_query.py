@@ -24,30 +24,30 @@ NAME = "app.example.com"
 def reply(*rows, kind="A", rcode=0, number=7, name=NAME, authority=(), additional=(), flags=0):
     query = dns.message.make_query(name, kind)
     query.id = number
-    made = dns.message.make_response(query)
-    made.set_rcode(rcode)
-    made.flags |= flags
+    response = dns.message.make_response(query)
+    response.set_rcode(rcode)
+    response.flags |= flags
     for section, lines in (
-        (made.answer, rows),
-        (made.authority, authority),
-        (made.additional, additional),
+        (response.answer, rows),
+        (response.authority, authority),
+        (response.additional, additional),
     ):
         section.extend(dns.rrset.from_text(*line) for line in lines)
-    return made.to_wire()
+    return response.to_wire()
 
 
 def test_dnspython_reads_the_question():
-    asked = dns.message.from_wire(encode_query("_http._tcp.example.com", "SRV", 4321))
-    assert asked.id == 4321
-    assert asked.flags & dns.flags.RD
-    assert asked.question[0].to_text() == "_http._tcp.example.com. IN SRV"
-    assert asked.payload == 1232
+    query = dns.message.from_wire(encode_query("_http._tcp.example.com", "SRV", 4321))
+    assert query.id == 4321
+    assert query.flags & dns.flags.RD
+    assert query.question[0].to_text() == "_http._tcp.example.com. IN SRV"
+    assert query.payload == 1232
 
 
 def test_addresses_and_the_least_ttl():
     wire = reply((NAME + ".", 60, "IN", "A", "192.0.2.1", "192.0.2.2"))
-    found = parse_reply(wire, NAME, "A", 7)
-    assert (sorted(found.addresses), found.ttl_s) == (["192.0.2.1", "192.0.2.2"], 60)
+    parsed = parse_reply(wire, NAME, "A", 7)
+    assert (sorted(parsed.addresses), parsed.ttl_s) == (["192.0.2.1", "192.0.2.2"], 60)
 
 
 def test_names_are_compared_without_case_and_final_dots():
@@ -64,9 +64,9 @@ def test_aliases_are_followed_and_their_ttl_counts():
         ("c.example.com.", 90, "IN", "A", "192.0.2.7"),
         ("other.example.com.", 1, "IN", "A", "192.0.2.9"),
     ]
-    found = parse_reply(reply(*rows), NAME, "A", 7)
-    assert (found.addresses, found.ttl_s) == (("192.0.2.7",), 20)
-    assert found.aliases == ("b.example.com", "c.example.com")
+    parsed = parse_reply(reply(*rows), NAME, "A", 7)
+    assert (parsed.addresses, parsed.ttl_s) == (("192.0.2.7",), 20)
+    assert parsed.aliases == ("b.example.com", "c.example.com")
 
 
 def test_a_ring_of_aliases_ends():
@@ -92,19 +92,19 @@ def test_targets_with_what_came_along():
         ("a.example.com.", 60, "IN", "A", "192.0.2.1"),
         ("a.example.com.", 60, "IN", "AAAA", "2001:db8::1"),
     ]
-    found = parse_reply(reply(row, kind="SRV", additional=glue), NAME, "SRV", 7)
-    assert sorted(found.targets, key=lambda one: one.port) == [
+    parsed = parse_reply(reply(row, kind="SRV", additional=glue), NAME, "SRV", 7)
+    assert sorted(parsed.targets, key=lambda target: target.port) == [
         DnsTarget("a.example.com", 8080, 10, 5),
         DnsTarget("b.example.com", 8081, 20, 0),
     ]
-    assert set(found.glue["a.example.com"]) == {"192.0.2.1", "2001:db8::1"}
+    assert set(parsed.glue["a.example.com"]) == {"192.0.2.1", "2001:db8::1"}
 
 
 @pytest.mark.parametrize("rcode", [dns.rcode.NOERROR, dns.rcode.NXDOMAIN])
 def test_that_there_is_nothing_is_an_answer_with_a_ttl(rcode):
     soa = ("example.com.", 600, "IN", "SOA", "ns. host. 1 2 3 4 45")
-    found = parse_reply(reply(rcode=rcode, authority=[soa]), NAME, "A", 7)
-    assert (found.addresses, found.ttl_s) == ((), 45)
+    parsed = parse_reply(reply(rcode=rcode, authority=[soa]), NAME, "A", 7)
+    assert (parsed.addresses, parsed.ttl_s) == ((), 45)
 
 
 @pytest.mark.parametrize(
@@ -161,6 +161,6 @@ def test_a_chain_of_pointers_has_a_bound():
 def test_a_target_that_is_no_host_is_left_out():
     """Its name can't be looked up."""
     row = (NAME + ".", 60, "IN", "SRV", r"0 0 80 a\046.example.com.", "0 0 80 b.example.com.")
-    assert [one.host for one in parse_reply(reply(row, kind="SRV"), NAME, "SRV", 7).targets] == [
-        "b.example.com"
-    ]
+    assert [
+        target.host for target in parse_reply(reply(row, kind="SRV"), NAME, "SRV", 7).targets
+    ] == ["b.example.com"]

@@ -30,8 +30,8 @@ def test_a_good_reply():
     ],
 )
 def test_a_bad_lookup_changes_no_address(replies, problem):
-    found = renewed(GOOD, replies, 2000.0)
-    assert (found.ipv4, found.at, found.problem) == (GOOD.ipv4, 1000.0, problem)
+    resolved = renewed(GOOD, replies, 2000.0)
+    assert (resolved.ipv4, resolved.at, resolved.problem) == (GOOD.ipv4, 1000.0, problem)
 
 
 def test_one_family_that_fails_keeps_its_addresses():
@@ -55,13 +55,13 @@ def test_a_cache_that_counts_down_the_ttl_changes_nothing():
 
 
 def test_the_number_of_addresses_is_bounded():
-    many = DnsReply(tuple(f"192.0.2.{one}" for one in range(100)), ttl_s=30)
+    many = DnsReply(tuple(f"192.0.2.{number}" for number in range(100)), ttl_s=30)
     assert len(renewed(GOOD, {"A": many, "AAAA": NOTHING}, 0.0).ipv4) == ADDRESSES_MAX
 
 
 def test_it_survives_a_restart():
-    found = restored(json.loads(json.dumps(asdict(GOOD))))
-    assert (found.ipv4, found.ttl_s, found.at) == (GOOD.ipv4, 30, 1000.0)
+    resolved = restored(json.loads(json.dumps(asdict(GOOD))))
+    assert (resolved.ipv4, resolved.ttl_s, resolved.at) == (GOOD.ipv4, 30, 1000.0)
     for broken in ({}, {**asdict(GOOD), "ttl_s": "soon"}, {**asdict(GOOD), "ipv4": 7}):
         with pytest.raises((LookupError, TypeError, ValueError)):
             restored(broken)
@@ -69,11 +69,16 @@ def test_it_survives_a_restart():
 
 @pytest.mark.parametrize("ipv6", [(), ("::",), ("::ffff:0.0.0.0",)])
 def test_the_answer_of_a_filtering_resolver_is_a_failure(ipv6):
-    found = renewed(
+    resolved = renewed(
         GOOD, {"A": DnsReply(("0.0.0.0",), ttl_s=2), "AAAA": DnsReply(ipv6, ttl_s=2)}, 2000.0
     )
-    assert (found.ipv4, found.ipv6, found.at, found.has_failed) == (GOOD.ipv4, (), 1000.0, True)
-    assert "0.0.0.0" in found.problem
+    assert (resolved.ipv4, resolved.ipv6, resolved.at, resolved.has_failed) == (
+        GOOD.ipv4,
+        (),
+        1000.0,
+        True,
+    )
+    assert "0.0.0.0" in resolved.problem
 
 
 def test_loopback_and_private_addresses_are_answers():

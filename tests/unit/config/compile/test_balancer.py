@@ -84,8 +84,10 @@ def test_a_default_port_is_not_in_the_authority(tmp_path):
 
 
 def test_retries_are_what_the_file_says(tmp_path):
-    words = "attempts: 4, on: [connect, reset, 503, 502], budget: 50%, per_try: 2s, backoff: {base: 0s, max: 1s}"
-    web = balancer(tmp_path, {"west.yaml": changed("west.yaml", "attempts: 3", words)}).pools["web"]
+    settings = "attempts: 4, on: [connect, reset, 503, 502], budget: 50%, per_try: 2s, backoff: {base: 0s, max: 1s}"
+    web = balancer(tmp_path, {"west.yaml": changed("west.yaml", "attempts: 3", settings)}).pools[
+        "web"
+    ]
     on, statuses = frozenset({"connect", "reset", "status"}), frozenset({502, 503})
     assert web.retries == Retries(4, on, statuses, 0.5, 2.0, Backoff(0.0, 1.0))
     plain = balancer(tmp_path, {"west.yaml": changed("west.yaml", "attempts: 3", "on: []")}).pools[
@@ -95,7 +97,7 @@ def test_retries_are_what_the_file_says(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("words", "sticky"),
+    ("settings", "sticky"),
     [
         ("", Sticky(name="gslb-web")),
         (
@@ -116,8 +118,8 @@ def test_retries_are_what_the_file_says(tmp_path):
         ("forward: false", Sticky(name="gslb-web", forward=False)),
     ],
 )
-def test_sticky_is_what_the_file_says(tmp_path, words, sticky):
-    text = changed("west.yaml", "      retries:", f"      sticky: {{{words}}}\n      retries:")
+def test_sticky_is_what_the_file_says(tmp_path, settings, sticky):
+    text = changed("west.yaml", "      retries:", f"      sticky: {{{settings}}}\n      retries:")
     pools = balancer(tmp_path, {"west.yaml": text}).pools
     assert [pool.sticky for pool in pools.values()].count(sticky) == 1
     assert all(pool.sticky in (None, sticky) for pool in pools.values())
@@ -141,9 +143,11 @@ SECRET = {
     ],
 )
 def test_the_front_door_sees_cookies_of_its_domain(tmp_path, by, domain, seen):
-    words = f"      sticky: {{by: {by}, domain: {domain}, ttl: 30m, failback: after 5m}}\n      retries:"
+    settings = f"      sticky: {{by: {by}, domain: {domain}, ttl: 30m, failback: after 5m}}\n      retries:"
     config = loaded(
-        tmp_path, SECRET | {"west.yaml": changed("west.yaml", "      retries:", words)}, COOKIE="x"
+        tmp_path,
+        SECRET | {"west.yaml": changed("west.yaml", "      retries:", settings)},
+        COOKIE="x",
     )
     edge = compile_plan(config, generation=1, region=None, geo=None)
     expected = (
@@ -169,5 +173,5 @@ def test_priority_zones_and_the_queue_are_what_the_file_says(tmp_path):
     )
     text = text.replace("balancer:\n", "balancer:\n  zone: a\n")
     web = balancer(tmp_path, {"west.yaml": text}).pools["web"]
-    assert [(one.priority, one.zone) for one in web.servers] == [(1, "a"), (0, "")]
+    assert [(server.priority, server.zone) for server in web.servers] == [(1, "a"), (0, "")]
     assert (web.queue, web.zone, web.zone_share) == (Queue(7, 2.0), "a", 0.4)

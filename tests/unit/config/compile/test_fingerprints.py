@@ -10,16 +10,16 @@ SECRETS = {"CLUSTER": "a key of the tests: thirty-two characters", "COOKIE": "c"
 
 
 @pytest.fixture
-def box(tmp_path):
-    box = Sandbox(tmp_path)
-    box.file("gslb.yaml").add(
+def sandbox(tmp_path):
+    sandbox = Sandbox(tmp_path)
+    sandbox.file("gslb.yaml").add(
         "secrets", {"cluster": {"env": "CLUSTER"}, "cookie": {"env": "COOKIE"}}
     )
-    return box
+    return sandbox
 
 
-def found(box, **secrets):
-    return fingerprints(load(box.config, environment=SECRETS | secrets), edge=True)
+def fingerprints_of(sandbox, **secrets):
+    return fingerprints(load(sandbox.config, environment=SECRETS | secrets), edge=True)
 
 
 @pytest.mark.parametrize(
@@ -33,25 +33,27 @@ def found(box, **secrets):
         ("eu-west.yaml", "balancer/pools/web/servers/web-1/weight", 3, {"region eu-west"}),
     ],
 )
-def test_what_a_change_changes(box, file, path, value, changed):
-    before = found(box)
-    box.file(file).set(path, value)
-    after = found(box)
-    assert {what for what in before | after if before.get(what) != after.get(what)} == changed
+def test_what_a_change_changes(sandbox, file, path, value, changed):
+    before = fingerprints_of(sandbox)
+    sandbox.file(file).set(path, value)
+    after = fingerprints_of(sandbox)
+    assert {key for key in before | after if before.get(key) != after.get(key)} == changed
 
 
-def test_a_comment_changes_nothing(box):
-    before = found(box)
-    box.file("gslb.yaml").replace_text("ttl: 1h", "ttl: 1h  # a comment")
-    assert found(box) == before
+def test_a_comment_changes_nothing(sandbox):
+    before = fingerprints_of(sandbox)
+    sandbox.file("gslb.yaml").replace_text("ttl: 1h", "ttl: 1h  # a comment")
+    assert fingerprints_of(sandbox) == before
 
 
-def test_keys_are_hashed_with_the_cluster_key_and_left_out_without_it(box):
-    before, other = found(box), found(box, COOKIE="d" * 32)
-    assert {what for what in before if before[what] != other[what]} == {"cookie"}
-    assert not set(before.values()) & set(found(box, CLUSTER=SECRETS["CLUSTER"][::-1]).values())
-    box.file("gslb.yaml").remove("secrets/cluster")
-    assert set(found(box)) == {
+def test_keys_are_hashed_with_the_cluster_key_and_left_out_without_it(sandbox):
+    before, other = fingerprints_of(sandbox), fingerprints_of(sandbox, COOKIE="d" * 32)
+    assert {key for key in before if before[key] != other[key]} == {"cookie"}
+    assert not set(before.values()) & set(
+        fingerprints_of(sandbox, CLUSTER=SECRETS["CLUSTER"][::-1]).values()
+    )
+    sandbox.file("gslb.yaml").remove("secrets/cluster")
+    assert set(fingerprints_of(sandbox)) == {
         "configuration",
         "region eu-west",
         "region us-east",
@@ -59,7 +61,7 @@ def test_keys_are_hashed_with_the_cluster_key_and_left_out_without_it(box):
     }
 
 
-def test_every_value_of_the_configuration_counts(box, monkeypatch):
+def test_every_value_of_the_configuration_counts(sandbox, monkeypatch):
     """A text with an address in memory would differ on each node."""
     texts = []
     from gslb.config.compile import fingerprints as module
@@ -68,6 +70,6 @@ def test_every_value_of_the_configuration_counts(box, monkeypatch):
     monkeypatch.setattr(
         module, "_canonical", lambda value: texts.append(original(value)) or texts[-1]
     )
-    found(box)
+    fingerprints_of(sandbox)
     assert " at 0x" not in "".join(texts)
     assert "servers=" in "".join(texts)

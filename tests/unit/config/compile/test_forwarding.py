@@ -39,13 +39,17 @@ check: {type: tcp}
 """
 
 
-def config(folder, door="", listen='"0.0.0.0:80"', more=""):
-    files = {"gslb.yaml": CLUSTER % (listen, door) + more, "west.yaml": WEST, "other.yaml": OTHER}
+def config(folder, frontdoor="", listen='"0.0.0.0:80"', more=""):
+    files = {
+        "gslb.yaml": CLUSTER % (listen, frontdoor) + more,
+        "west.yaml": WEST,
+        "other.yaml": OTHER,
+    }
     return load(write(folder, files), environment={"KEY": "s" * 32})
 
 
-def forwarding(folder, *words):
-    return compile_plan(config(folder, *words), generation=1, region=None, geo=None).forwarding
+def forwarding(folder, *args):
+    return compile_plan(config(folder, *args), generation=1, region=None, geo=None).forwarding
 
 
 def test_a_service_has_its_own_mode_or_that_of_the_edge(tmp_path):
@@ -56,11 +60,11 @@ def test_a_service_has_its_own_mode_or_that_of_the_edge(tmp_path):
 
 def test_the_servers_are_where_a_redirect_would_lead_and_no_region_name_is_resolved(tmp_path):
     pools = forwarding(tmp_path).balancer.pools
-    found = {
-        name: [(one.host, one.port, one.addresses) for one in pool.servers]
+    endpoints = {
+        name: [(server.host, server.port, server.addresses) for server in pool.servers]
         for name, pool in pools.items()
     }
-    assert found == {
+    assert endpoints == {
         "@*.example.com": [("any.west.example.com", 8443, ("192.0.2.1",))],
         "@*.shop.example.com": [("west.example.com", 443, ("192.0.2.1",)), ("other.test", 80, ())],
     }
@@ -72,11 +76,11 @@ def test_the_servers_are_where_a_redirect_would_lead_and_no_region_name_is_resol
 def test_routes_find_the_closest_service(tmp_path):
     routes = forwarding(tmp_path).balancer.routes
     router = Router[Route](routes, routes)
-    found = [
+    pools = [
         router.find(host, "/").pool
         for host in ("a.example.com", "a.shop.example.com:80", "shop.test")
     ]
-    assert found == ["@*.example.com", "@*.shop.example.com", "@*.shop.example.com"]
+    assert pools == ["@*.example.com", "@*.shop.example.com", "@*.shop.example.com"]
 
 
 def test_the_edge_allows_what_a_region_allows(tmp_path):
@@ -90,11 +94,11 @@ def test_the_edge_allows_what_a_region_allows(tmp_path):
 
 
 def test_check_says_what_is_lost_on_the_way(tmp_path):
-    def about(*words):
+    def about(*args):
         return [
-            one.partition(":")[0]
-            for one in notes(config(tmp_path, *words))
-            if "requests that" in one
+            note.partition(":")[0]
+            for note in notes(config(tmp_path, *args))
+            if "requests that" in note
         ]
 
     secure = (

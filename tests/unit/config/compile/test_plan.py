@@ -27,8 +27,8 @@ def plan(folder, changes=None, region=None, **more):
 
 def test_a_plan_of_an_edge(tmp_path):
     compiled = plan(tmp_path)
-    place, url = Location(53.34, -6.26, "IE", "EU"), "http://127.0.0.1:8101"
-    west = Region("west", place, ("192.0.2.10",), ("2001:db8:1::10",), url, 20000)
+    location, url = Location(53.34, -6.26, "IE", "EU"), "http://127.0.0.1:8101"
+    west = Region("west", location, ("192.0.2.10",), ("2001:db8:1::10",), url, 20000)
     assert isinstance(compiled, Plan)
     assert (compiled.cluster, compiled.generation, compiled.balancer, compiled.geo) == (
         "test",
@@ -83,9 +83,9 @@ def test_a_zone_is_one_that_dns_can_serve(tmp_path):
     assert zone.primary == "ns1.example.com"
     image = ZoneImage(zone.image.data)
     names = ("example.com", "ns1.example.com", "mail.example.com")
-    found = {name: image.get(encode_name(name + ".")) for name in names}
+    nodes = {name: image.get(encode_name(name + ".")) for name in names}
     assert {
-        name: {kind: rrset.ttl_s for kind, rrset in sets.items()} for name, sets in found.items()
+        name: {kind: rrset.ttl_s for kind, rrset in sets.items()} for name, sets in nodes.items()
     } == {
         "example.com": {NS: 3600, MX: 3600},
         "ns1.example.com": {A: 3600, AAAA: 3600},
@@ -98,7 +98,7 @@ def test_a_zone_is_one_that_dns_can_serve(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("said", "contact"),
+    ("setting", "contact"),
     [
         ("hostmaster", "hostmaster"),
         ("hostmaster@example.com", "hostmaster"),
@@ -106,8 +106,8 @@ def test_a_zone_is_one_that_dns_can_serve(tmp_path):
         ("ops@example.net", "ops.example.net."),
     ],
 )
-def test_the_contact_becomes_a_name(tmp_path, said, contact):
-    text = changed("gslb.yaml", "    ttl: 1h\n", f"    contact: {said}\n")
+def test_the_contact_becomes_a_name(tmp_path, setting, contact):
+    text = changed("gslb.yaml", "    ttl: 1h\n", f"    contact: {setting}\n")
     compiled = plan(tmp_path, {"gslb.yaml": text})
     assert compiled.zones["example.com"].contact == contact
     assert Zones(compiled.zones.values(), ())
@@ -135,22 +135,24 @@ def test_the_serial_follows_from_the_content(tmp_path):
 
 
 def test_the_serial_is_alike_in_every_process():
-    words = (
+    script = (
         "from pathlib import Path; from gslb.config.load import load; from gslb.config.compile.plan import "
         "compile_plan;"
         "config = load(Path('regions'), environment={});"
         "print(compile_plan(config, generation=1, region=None, geo=None).zones['example.com'].serial)"
     )
-    there = subprocess.run(
-        [sys.executable, "-c", words],
+    child = subprocess.run(
+        [sys.executable, "-c", script],
         cwd=ROOT,
         capture_output=True,
         text=True,
         check=True,
         env={**os.environ, "PYTHONHASHSEED": "random"},
     )
-    here = compile_plan(load(ROOT / "regions", environment={}), generation=1, region=None, geo=None)
-    assert int(there.stdout) == here.zones["example.com"].serial
+    local_plan = compile_plan(
+        load(ROOT / "regions", environment={}), generation=1, region=None, geo=None
+    )
+    assert int(child.stdout) == local_plan.zones["example.com"].serial
 
 
 def test_a_service_is_in_the_nearest_zone_above_it(tmp_path):
@@ -174,11 +176,11 @@ def test_a_service_is_in_the_nearest_zone_above_it(tmp_path):
 
 def test_an_edge_says_only_what_differs(tmp_path):
     config = loaded(tmp_path)
-    one, two = edge_settings(config, "edge-1"), edge_settings(config, "edge-2")
-    assert (one.workers, two.workers) == (2, 4)
-    assert (one.admin, two.admin) == ("127.0.0.1:9470", "127.0.0.1:9480")
-    assert one.dns_listen == two.dns_listen == ("127.0.0.1:5300", "[::1]:5300")
-    assert one.listen == ("127.0.0.1:8080",)
+    first, second = edge_settings(config, "edge-1"), edge_settings(config, "edge-2")
+    assert (first.workers, second.workers) == (2, 4)
+    assert (first.admin, second.admin) == ("127.0.0.1:9470", "127.0.0.1:9480")
+    assert first.dns_listen == second.dns_listen == ("127.0.0.1:5300", "[::1]:5300")
+    assert first.listen == ("127.0.0.1:8080",)
 
 
 def test_an_edges_own_proxies_are_in_its_plan(tmp_path):
@@ -235,28 +237,28 @@ def test_the_sample_compiles_for_every_node():
 
 def test_secondaries_have_a_key_and_are_told_of_changes(tmp_path):
     (tmp_path / "provider.key").write_text("A" * 43 + "=")
-    said = "secondaries: [{key: provider, secret: {file: provider.key}, notify: [192.0.2.9, '[2001:db8::9]:54']}]"
-    files = {"gslb.yaml": changed("gslb.yaml", "    ttl: 1h\n", f"    ttl: 1h\n    {said}\n")}
-    [one] = plan(tmp_path, files).zones["example.com"].secondaries
-    assert (one.key.name, one.key.algorithm, one.key.secret) == (
+    setting = "secondaries: [{key: provider, secret: {file: provider.key}, notify: [192.0.2.9, '[2001:db8::9]:54']}]"
+    files = {"gslb.yaml": changed("gslb.yaml", "    ttl: 1h\n", f"    ttl: 1h\n    {setting}\n")}
+    [secondary] = plan(tmp_path, files).zones["example.com"].secondaries
+    assert (secondary.key.name, secondary.key.algorithm, secondary.key.secret) == (
         "provider",
         "hmac-sha256",
         bytes(32),
     )
-    assert one.notify == (("192.0.2.9", 53), ("2001:db8::9", 54))
-    assert "\\x00" not in repr(one)
+    assert secondary.notify == (("192.0.2.9", 53), ("2001:db8::9", 54))
+    assert "\\x00" not in repr(secondary)
 
 
 @pytest.mark.parametrize("has_two_edges", [False, True])
 def test_secondaries_may_be_known_by_their_addresses_alone(tmp_path, has_two_edges):
-    said = "secondaries: [{addresses: [192.0.2.9]}, {addresses: ['2001:db8::/48']}]"
-    text = changed("gslb.yaml", "    ttl: 1h\n", f"    ttl: 1h\n    {said}\n")
+    setting = "secondaries: [{addresses: [192.0.2.9]}, {addresses: ['2001:db8::/48']}]"
+    text = changed("gslb.yaml", "    ttl: 1h\n", f"    ttl: 1h\n    {setting}\n")
     if not has_two_edges:
         text = "".join(
             line for line in text.splitlines(keepends=True) if not line.startswith("  edge-2:")
         )
-    found = plan(tmp_path, {"gslb.yaml": text}).zones["example.com"].secondaries
-    assert [(one.key, one.networks) for one in found] == [
+    secondaries = plan(tmp_path, {"gslb.yaml": text}).zones["example.com"].secondaries
+    assert [(secondary.key, secondary.networks) for secondary in secondaries] == [
         (None, ("192.0.2.9/32",)),
         (None, ("2001:db8::/48",)),
     ]

@@ -22,40 +22,45 @@ def service(name, *regions):
 
 
 def compiled(*services, mode="proxy", **options):
-    return compile_region_failover(mode, EU, {one.name: one for one in services}, **options)
+    return compile_region_failover(
+        mode, EU, {member.name: member for member in services}, **options
+    )
 
 
 def test_each_service_is_there_without_this_region():
-    found = compiled(service("www", US, EU, AP))
-    assert found.services["www"].regions == (US, AP), "in the declared order"
-    assert found.own == {"eu.example.test": "www"}
+    failover = compiled(service("www", US, EU, AP))
+    assert failover.services["www"].regions == (US, AP), "in the declared order"
+    assert failover.own == {"eu.example.test": "www"}
 
 
 def test_a_service_that_only_this_region_serves_and_one_that_it_does_not_are_left_out():
-    found = compiled(
+    failover = compiled(
         service("alone", EU), service("others", US, AP), service("no-url", EU, region("x", ""))
     )
-    assert not found.services
-    assert not found.pools
-    assert found.own == {}
+    assert not failover.services
+    assert not failover.pools
+    assert failover.own == {}
 
 
 def test_the_other_regions_are_the_servers_of_a_pool_that_services_share():
-    found = compiled(service("a", EU, US, AP), service("b", AP, US, EU), service("c", EU, US))
-    assert found.pool_of == {"a": POOL, "b": POOL, "c": f"{POOL}-2"}
-    servers = {one.id: (one.host, one.port, one.protocol) for one in found.pools[POOL].servers}
+    failover = compiled(service("a", EU, US, AP), service("b", AP, US, EU), service("c", EU, US))
+    assert failover.pool_of == {"a": POOL, "b": POOL, "c": f"{POOL}-2"}
+    servers = {
+        server.id: (server.host, server.port, server.protocol)
+        for server in failover.pools[POOL].servers
+    }
     assert servers == {"us": ("2001:db8::1", 8080, "http"), "ap": ("127.0.0.1", 8101, "http")}
 
 
 def test_a_region_with_https_is_spoken_to_by_it_on_its_port():
-    found = compile_region_failover("proxy", US, {"a": service("a", EU, US)})
-    pool = found.pools[POOL]
+    failover = compile_region_failover("proxy", US, {"a": service("a", EU, US)})
+    pool = failover.pools[POOL]
     assert (pool.servers[0].port, pool.tls_to(pool.servers[0]) is not None) == (443, True)
 
 
 def test_other_regions_certificates_are_verified_as_by_their_probes():
-    found = compiled(service("a", EU, US), sessions=True, ca="/own.pem")
-    assert {pool.tls.ca for pool in found.pools.values()} == {"/own.pem"}
+    failover = compiled(service("a", EU, US), sessions=True, ca="/own.pem")
+    assert {pool.tls.ca for pool in failover.pools.values()} == {"/own.pem"}
 
 
 @pytest.mark.parametrize("mode", ["proxy", "redirect"])
@@ -69,10 +74,10 @@ def test_who_refuses_needs_nothing():
 
 def test_sessions_have_a_pool_that_bounds_each_region_and_tries_no_other():
     services = {name: service(name, EU, other) for name, other in (("a", US), ("b", AP))}
-    found = compile_region_failover("redirect", EU, services, sessions=True)
-    pool = found.pools[found.sessions]
-    assert {one.id: one.max_connections for one in pool.servers} == {"us": 0, "ap": 0}
+    failover = compile_region_failover("redirect", EU, services, sessions=True)
+    pool = failover.pools[failover.sessions]
+    assert {server.id: server.max_connections for server in pool.servers} == {"us": 0, "ap": 0}
     assert (pool.retries.attempts, pool.breaker.statuses) == (1, False)
-    assert found.sessions not in found.pool_of.values()
-    alone = compile_region_failover("proxy", EU, {"a": service("a", EU)}, sessions=True)
-    assert (alone.sessions, dict(alone.pools)) == ("", {})
+    assert failover.sessions not in failover.pool_of.values()
+    single = compile_region_failover("proxy", EU, {"a": service("a", EU)}, sessions=True)
+    assert (single.sessions, dict(single.pools)) == ("", {})

@@ -23,25 +23,25 @@ def plan(folder, region=None, **changes):
     return compile_plan(loaded(folder, files), generation=1, region=region, geo=None)
 
 
-def names(found) -> dict[str, list[str]]:
+def names(compiled) -> dict[str, list[str]]:
     """The regions by region name."""
     return {
-        name: [region.name for region in one.regions]
-        for name, one in found.services.items()
-        if one.home
+        name: [region.name for region in service.regions]
+        for name, service in compiled.services.items()
+        if service.home
     }
 
 
 def test_each_region_name_is_steered_like_the_service_behind_it(tmp_path):
-    found = plan(tmp_path)
-    assert names(found) == {
+    compiled = plan(tmp_path)
+    assert names(compiled) == {
         "west.example.com": ["west", "east"],
         "east.example.com": ["west", "east"],
     }
-    west, www = found.services["west.example.com"], found.services["www.example.com"]
+    west, www = compiled.services["west.example.com"], compiled.services["www.example.com"]
     assert (west.home, west.chain, west.ttl_max_s) == ("west", www.chain, www.ttl_max_s)
     assert [west.url_of(region) for region in west.regions] == ["https://west.example.com"] * 2
-    assert direct_addresses(found.regions["west"], found.services) == (
+    assert direct_addresses(compiled.regions["west"], compiled.services) == (
         "192.0.2.10",
         "2001:db8:1::10",
     )
@@ -62,9 +62,9 @@ def test_families_that_the_region_lacks_are_never_answered_by_another_one(tmp_pa
     ],
 )
 def test_a_record_wins(tmp_path, record):
-    found = plan(tmp_path, gslb=("    records:\n", f"    records:\n      - {record}\n"))
-    assert "west.example.com" not in found.services
-    assert direct_addresses(found.regions["west"], found.services) == ()
+    compiled = plan(tmp_path, gslb=("    records:\n", f"    records:\n      - {record}\n"))
+    assert "west.example.com" not in compiled.services
+    assert direct_addresses(compiled.regions["west"], compiled.services) == ()
 
 
 @pytest.mark.parametrize("name", ["west", "_acme-challenge.west"])

@@ -20,15 +20,15 @@ def written(route: str) -> dict[str, str]:
 def compiled(folder, route: str) -> Route:
     config = loaded(folder, written(route))
     plan = compile_plan(config, generation=1, region="west", geo=None)
-    found = compile_route(
+    compiled_route = compile_route(
         config.regions["west"].balancer.routes[0], plan.regions["west"], plan.services
     )
-    assert found == plan.balancer.routes[0]
-    return found
+    assert compiled_route == plan.balancer.routes[0]
+    return compiled_route
 
 
 @pytest.mark.parametrize(
-    ("words", "route"),
+    ("settings", "route"),
     [
         ("{match: {path: /api/*}, pool: api}", Route("api", path="/api/*")),
         ("{match: {path: {regex: '/v[0-9]+/.*'}}, pool: api}", Route("api", pattern="/v[0-9]+/.*")),
@@ -92,12 +92,12 @@ def compiled(folder, route: str) -> Route:
         ),
     ],
 )
-def test_routes_are_what_the_file_says(tmp_path, words, route):
-    assert compiled(tmp_path, words) == route
+def test_routes_are_what_the_file_says(tmp_path, settings, route):
+    assert compiled(tmp_path, settings) == route
 
 
 @pytest.mark.parametrize(
-    ("words", "message", "remedy"),
+    ("settings", "message", "remedy"),
     [
         ("{match: {path: api}, pool: api}", "is not a valid path pattern", "start it with /"),
         ("{match: {path: /a***b}, pool: api}", "is not a valid path pattern", "** for anything"),
@@ -198,13 +198,13 @@ def test_routes_are_what_the_file_says(tmp_path, words, route):
         ("{match: {path: /x}, pool: web, host: 'a b'}", "is not a host", "app.internal"),
     ],
 )
-def test_mistakes_are_told_with_line_and_remedy(tmp_path, words, message, remedy):
-    text = written(words)
-    found = problems(tmp_path, text)
+def test_mistakes_are_told_with_line_and_remedy(tmp_path, settings, message, remedy):
+    text = written(settings)
+    errors = problems(tmp_path, text)
     line = text["west.yaml"][: text["west.yaml"].index("- {match")].count("\n") + 1
-    assert [problem.line for problem in found] == [line], found
-    assert message in found[0].message, found
-    assert remedy in found[0].remedy, found
+    assert [problem.line for problem in errors] == [line], errors
+    assert message in errors[0].message, errors
+    assert remedy in errors[0].remedy, errors
 
 
 @pytest.mark.parametrize(

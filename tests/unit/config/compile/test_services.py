@@ -31,12 +31,12 @@ def plan(folder, region=None, **changes):
 
 
 def test_own_addresses_take_the_place_of_the_regions(tmp_path):
-    found = plan(tmp_path, api=OWN)
-    (api,), (_, www) = (found.services[f"{name}.example.com"].regions for name in ("api", "www"))
+    compiled = plan(tmp_path, api=OWN)
+    (api,), (_, www) = (compiled.services[f"{name}.example.com"].regions for name in ("api", "www"))
     assert (api.ipv4, api.ipv6, www.ipv4) == (("198.51.100.20",), (), ("198.51.100.10",))
     assert (
-        found.regions_by_address["198.51.100.20"]
-        == found.regions_by_address["198.51.100.10"]
+        compiled.regions_by_address["198.51.100.20"]
+        == compiled.regions_by_address["198.51.100.10"]
         == "east"
     )
 
@@ -52,16 +52,18 @@ def test_regions_reach_each_other_at_their_own_addresses(tmp_path):
     """The hosts of the URLs are region names, so nodes don't resolve them."""
     west = WEST.replace("http://127.0.0.1:8101", "https://west.example.com")
     east = EAST.replace("http://east.example.net", "https://east.example.com")
-    found = plan(tmp_path, "west", www=OWN, **{"west.yaml": west, "east.yaml": east})
-    (pool,) = found.balancer.region_failover.pools.values()
-    assert [one.addresses for one in pool.servers] == [("198.51.100.10",)]
-    assert [one.ipv4 for one in found.services["east.example.com"].regions] == [("198.51.100.10",)]
+    compiled = plan(tmp_path, "west", www=OWN, **{"west.yaml": west, "east.yaml": east})
+    (pool,) = compiled.balancer.region_failover.pools.values()
+    assert [server.addresses for server in pool.servers] == [("198.51.100.10",)]
+    assert [region.ipv4 for region in compiled.services["east.example.com"].regions] == [
+        ("198.51.100.10",)
+    ]
 
 
 def test_the_name_of_a_services_own_url_has_its_addresses(tmp_path):
-    own = f'{OWN}    urls: {{east: "http://www.east.example.com", west: "http://www.west.example.com"}}\n'
-    found = plan(tmp_path, www=own).services["www.east.example.com"]
-    assert [one.ipv4 for one in found.regions] == [("192.0.2.10",), ("198.51.100.20",)]
+    overrides = f'{OWN}    urls: {{east: "http://www.east.example.com", west: "http://www.west.example.com"}}\n'
+    service = plan(tmp_path, www=overrides).services["www.east.example.com"]
+    assert [region.ipv4 for region in service.regions] == [("192.0.2.10",), ("198.51.100.20",)]
 
 
 @pytest.mark.parametrize(
@@ -77,7 +79,7 @@ def test_the_name_of_a_services_own_url_has_its_addresses(tmp_path):
     ],
 )
 def test_mistakes_in_addresses(tmp_path, keys, message):
-    assert any(message in one.message for one in problems(tmp_path, files(api=keys))), problems(
+    assert any(message in error.message for error in problems(tmp_path, files(api=keys))), problems(
         tmp_path, files(keys)
     )
 
@@ -88,10 +90,10 @@ def test_mistakes_in_addresses(tmp_path, keys, message):
 def test_together_leaves_ipv6_out_unless_all_regions_have_it(tmp_path):
     together = "    families: together\n"
     assert plan(tmp_path).services["www.example.com"].has(6)
-    found = plan(tmp_path, www=together).services["www.example.com"]
-    assert (found.has(4), found.has(6), found.ipv4_only) == (True, False, ("east",))
-    own = f'{together}    addresses: {{east: [198.51.100.20, "2001:db8:2::20"]}}\n'
-    assert plan(tmp_path, www=own).services["www.example.com"].has(6)
+    service = plan(tmp_path, www=together).services["www.example.com"]
+    assert (service.has(4), service.has(6), service.ipv4_only) == (True, False, ("east",))
+    overrides = f'{together}    addresses: {{east: [198.51.100.20, "2001:db8:2::20"]}}\n'
+    assert plan(tmp_path, www=overrides).services["www.example.com"].has(6)
 
 
 @pytest.mark.parametrize(
@@ -103,17 +105,17 @@ def test_together_leaves_ipv6_out_unless_all_regions_have_it(tmp_path):
 )
 def test_families_that_only_the_files_may_decide(tmp_path, east, message):
     west = WEST.replace(', "2001:db8:1::10"', "")
-    found = problems(
+    errors = problems(
         tmp_path, files(www="    families: together\n") | {"east.yaml": east, "west.yaml": west}
     )
-    assert [one.message.startswith(message) for one in found] == [True]
+    assert [error.message.startswith(message) for error in errors] == [True]
 
 
 def test_ipv4_leaves_ipv6_out_also_for_host_names(tmp_path):
     ipv4 = files(www="    families: ipv4\n")
     config = loaded(tmp_path, ipv4 | {"east.yaml": OTHER})
-    found = compile_plan(config, generation=1, region=None, geo=None).services["www.example.com"]
-    assert (found.has(4), found.has(6)) == (True, False)
+    service = compile_plan(config, generation=1, region=None, geo=None).services["www.example.com"]
+    assert (service.has(4), service.has(6)) == (True, False)
     [problem] = problems(
         tmp_path, ipv4 | {"east.yaml": OTHER.replace("lb.example.net]", '"2001:db8::7"]')}
     )
@@ -127,7 +129,7 @@ def test_the_check_of_a_service_has_no_address(tmp_path):
 
 def test_a_region_without_a_family_is_noted(tmp_path):
     def noted(**changes):
-        return [one for one in notes(loaded(tmp_path, files(**changes))) if "no IPv" in one]
+        return [note for note in notes(loaded(tmp_path, files(**changes))) if "no IPv" in note]
 
     (note,) = noted()
     assert note.startswith("www.example.com: east has no IPv6 address")
@@ -143,21 +145,21 @@ def test_a_wildcard_is_the_service_of_the_names_below_it(tmp_path):
     text = CLUSTER.replace("log:", f"{APPS}log:").replace(
         "  api.example.com", "  api.apps.example.com"
     )
-    found = compile_plan(
+    compiled = compile_plan(
         loaded(tmp_path, {"gslb.yaml": text}), generation=1, region="west", geo=None
     )
-    asked = (
+    names = (
         "a.apps.example.com",
         "a.b.apps.example.com",
         "api.apps.example.com",
         "apps.example.com",
     )
-    assert [found.service_of(one) for one in asked] == [
+    assert [compiled.service_of(host) for host in names] == [
         *["*.apps.example.com"] * 2,
         "api.apps.example.com",
         "",
     ]
-    assert found.services["*.apps.example.com"].public_name == "any.apps.example.com"
+    assert compiled.services["*.apps.example.com"].public_name == "any.apps.example.com"
 
 
 @pytest.mark.parametrize(
@@ -171,8 +173,8 @@ def test_a_wildcard_is_the_service_of_the_names_below_it(tmp_path):
 )
 def test_its_check_names_a_host(tmp_path, check, problem):
     text = CLUSTER.replace("log:", f"{APPS}    check: {check}\nlog:")
-    found = problems(tmp_path, {"gslb.yaml": text})
-    assert [one.message for one in found] == [
+    errors = problems(tmp_path, {"gslb.yaml": text})
+    assert [error.message for error in errors] == [
         "a wildcard has no host that its check could request"
     ] * problem
 
@@ -189,16 +191,18 @@ def test_the_urls_of_a_wildcard_are_region_names(tmp_path):
     text = CLUSTER.replace("log:", f"{APPS}{urls}log:")
     west = WEST.replace("{host: www.example.com, path: /api/*}", '{host: "*.apps.example.com"}')
     files = {"gslb.yaml": text, "west.yaml": west}
-    found = compile_plan(loaded(tmp_path, files), generation=1, region="west", geo=None)
-    name = found.services["*.east.example.com"]
-    assert (name.home, [one.name for one in name.regions]) == ("east", ["west", "east"])
-    assert found.balancer.routes[0].hosts == (
+    compiled = compile_plan(loaded(tmp_path, files), generation=1, region="west", geo=None)
+    name = compiled.services["*.east.example.com"]
+    assert (name.home, [region.name for region in name.regions]) == ("east", ["west", "east"])
+    assert compiled.balancer.routes[0].hosts == (
         "*.apps.example.com",
         "*.west.example.com",
         "*.east.example.com",
     )
-    assert found.service_of("shop.east.example.com") == "*.east.example.com"
-    assert found.below("shop.east.example.com") == found.below("shop.apps.example.com") == "shop"
+    assert compiled.service_of("shop.east.example.com") == "*.east.example.com"
+    assert (
+        compiled.below("shop.east.example.com") == compiled.below("shop.apps.example.com") == "shop"
+    )
     assert problems(
         tmp_path, {"gslb.yaml": text.replace('"*.apps.example.com"', "apps.example.com")}
     )
@@ -206,5 +210,5 @@ def test_the_urls_of_a_wildcard_are_region_names(tmp_path):
 
 def test_a_front_door_that_loses_the_name_is_noted(tmp_path):
     text = CLUSTER.replace("log:", f"{APPS}log:")
-    [note] = [one for one in notes(loaded(tmp_path, {"gslb.yaml": text})) if "front door" in one]
+    [note] = [note for note in notes(loaded(tmp_path, {"gslb.yaml": text})) if "front door" in note]
     assert 'urls: {west: "https://*.west.apps.example.com"}' in note

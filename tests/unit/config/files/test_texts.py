@@ -22,9 +22,9 @@ def test_kept_texts_are_the_same_configuration(tmp_path):
     packed = texts.pack()
     assert {"gslb.yaml", "eu-west.yaml", "more.zone"} <= packed.unpack().keys()
     shutil.rmtree(folder)
-    kept = ConfigTexts(folder, packed.unpack())
-    assert load(folder, environment={}, texts=kept, geo_files=False) == before
-    assert kept.pack() == packed
+    restored = ConfigTexts(folder, packed.unpack())
+    assert load(folder, environment={}, texts=restored, geo_files=False) == before
+    assert restored.pack() == packed
 
 
 def test_a_version_changes_with_a_text_and_not_with_the_folder(tmp_path):
@@ -35,11 +35,11 @@ def test_a_version_changes_with_a_text_and_not_with_the_folder(tmp_path):
     for name in ("one", "two"):
         (tmp_path / name).mkdir()
         (tmp_path / name / "gslb.yaml").write_bytes(b"same")
-    one, two = (ConfigTexts(tmp_path / name) for name in ("one", "two"))
-    for texts, name in ((one, "one"), (two, "two")):
+    first, second = (ConfigTexts(tmp_path / name) for name in ("one", "two"))
+    for texts, name in ((first, "one"), (second, "two")):
         # one byte more than the limit shows it
         assert texts.read(tmp_path / name / "gslb.yaml", 2) == b"sam"
-    assert one.pack() == two.pack()
+    assert first.pack() == second.pack()
 
 
 def test_what_was_not_part_of_it_is_a_mistake_with_a_name(tmp_path):

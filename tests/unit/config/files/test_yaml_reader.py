@@ -82,9 +82,9 @@ def print_errors(text):
     ],
 )
 def test_scalars_follow_the_core_schema(text, value):
-    found = parsed(f"k: {text}")["k"]
-    assert found == value
-    assert type(found) in {type(value), YamlMapping, YamlSequence}
+    actual = parsed(f"k: {text}")["k"]
+    assert actual == value
+    assert type(actual) in {type(value), YamlMapping, YamlSequence}
 
 
 def test_keys_are_text_as_written():
@@ -163,7 +163,7 @@ def test_everything_knows_its_line(path, line):
 
 def test_a_word_is_found_as_key_and_as_value():
     document = read("f", TEXT.encode())
-    assert [document.line_of(word, "b") for word in ("y", "f", "g", "d", "nowhere")] == [
+    assert [document.line_of(key, "b") for key in ("y", "f", "g", "d", "nowhere")] == [
         4,
         7,
         8,
@@ -198,7 +198,7 @@ def test_paths_are_dotted():
 
 
 @pytest.mark.parametrize(
-    ("text", "line", "words"),
+    ("text", "line", "message"),
     [
         ("k:\n  " + "[" * (DEPTH_MAX + 1), 2, f"more than {DEPTH_MAX} levels deep"),
         ("k: " + "{a: " * 2_000, 1, "levels deep"),
@@ -218,10 +218,10 @@ def test_paths_are_dotted():
         ("a: 1\n\x00", 2, "a control character"),
     ],
 )
-def test_what_is_refused(text, line, words):
-    found = print_errors(text)
-    assert found[0][0] == line
-    assert words in found[0][1]
+def test_what_is_refused(text, line, message):
+    errors = print_errors(text)
+    assert errors[0][0] == line
+    assert message in errors[0][1]
 
 
 @pytest.mark.timed

@@ -7,12 +7,14 @@ from gslb.model import Adaptive, ConcurrencyLimit, Limits, RateLimit, Shedding
 from tests.support.config_files import changed, loaded, problems
 
 
-def with_limits(words: str, more: str = "") -> dict[str, str]:
-    return {"west.yaml": changed("west.yaml", "  listen:", f"  limits: {words}\n{more}  listen:")}
+def with_limits(settings: str, more: str = "") -> dict[str, str]:
+    return {
+        "west.yaml": changed("west.yaml", "  listen:", f"  limits: {settings}\n{more}  listen:")
+    }
 
 
 @pytest.mark.parametrize(
-    ("words", "expected"),
+    ("settings", "expected"),
     [
         ("{a: {rate: 100/s}}", Limits({"a": RateLimit("a", "all", 100, 1.0, 100)})),
         ("{a: {rate: 600/m}}", Limits({"a": RateLimit("a", "all", 600, 60.0, 10)})),
@@ -39,8 +41,8 @@ def with_limits(words: str, more: str = "") -> dict[str, str]:
         ),
     ],
 )
-def test_limits_are_what_the_file_says(tmp_path, words, expected):
-    config = loaded(tmp_path, with_limits(words))
+def test_limits_are_what_the_file_says(tmp_path, settings, expected):
+    config = loaded(tmp_path, with_limits(settings))
     assert compile_plan(config, generation=1, region="west", geo=None).balancer.limits == expected
 
 
@@ -62,7 +64,7 @@ def test_shedding_and_who_names_limits(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("words", "message", "remedy"),
+    ("settings", "message", "remedy"),
     [
         ("{a: {rate: 100}}", "100 is not a rate", "100/s"),
         ("{a: {rate: 0/s}}", "is out of range", "from 1"),
@@ -86,8 +88,8 @@ def test_shedding_and_who_names_limits(tmp_path):
         ("{'a b': {rate: 9/s}}", "'a b'", ""),
     ],
 )
-def test_mistakes_are_told_with_line_and_remedy(tmp_path, words, message, remedy):
-    files = with_limits(words)
+def test_mistakes_are_told_with_line_and_remedy(tmp_path, settings, message, remedy):
+    files = with_limits(settings)
     line = files["west.yaml"][: files["west.yaml"].index("limits:")].count("\n") + 1
     [problem] = problems(tmp_path, files)
     assert problem.line == line

@@ -66,8 +66,10 @@ def door(name: str) -> str:
 
 
 def test_tls_to_servers(tmp_path):
-    words = "retries: {attempts: 3}\n      tls: {ca: ca.pem, certificate: a.pem, key: a.key}\n      proxy_protocol: v2"
-    config = loaded(tmp_path, {"west.yaml": changed("west.yaml", "retries: {attempts: 3}", words)})
+    settings = "retries: {attempts: 3}\n      tls: {ca: ca.pem, certificate: a.pem, key: a.key}\n      proxy_protocol: v2"
+    config = loaded(
+        tmp_path, {"west.yaml": changed("west.yaml", "retries: {attempts: 3}", settings)}
+    )
     balancer = compile_plan(config, generation=1, region="west", geo=None).balancer
     ca, certificate, key = (str(tmp_path / name) for name in ("ca.pem", "a.pem", "a.key"))
     tls = balancer.pools["web"].tls
@@ -78,17 +80,17 @@ def test_tls_to_servers(tmp_path):
 
 
 def test_what_a_reload_can_change(tmp_path):
-    one, other = Listener("127.0.0.1:1"), Listener("127.0.0.1:1", ListenTls(()))
+    first, second = Listener("127.0.0.1:1"), Listener("127.0.0.1:1", ListenTls(()))
 
     def fixed(listener: Listener) -> dict:
         settings = region_settings(loaded(tmp_path), "west")
         return replace(settings, listeners=(listener,)).fixed()
 
-    assert fixed(one) != fixed(other)
-    assert fixed(other) == fixed(Listener("127.0.0.1:1", ListenTls((KeyPair("a", "b"),), "1.3")))
-    assert fixed(one) != fixed(Listener("127.0.0.1:1", proxy_networks=("10.0.0.0/8",)))
-    assert fixed(one) != fixed(replace(one, http2=True))
-    assert fixed(other) == fixed(replace(other, http2=True))
+    assert fixed(first) != fixed(second)
+    assert fixed(second) == fixed(Listener("127.0.0.1:1", ListenTls((KeyPair("a", "b"),), "1.3")))
+    assert fixed(first) != fixed(Listener("127.0.0.1:1", proxy_networks=("10.0.0.0/8",)))
+    assert fixed(first) != fixed(replace(first, http2=True))
+    assert fixed(second) == fixed(replace(second, http2=True))
 
 
 @pytest.mark.parametrize(
@@ -155,21 +157,21 @@ def test_two_listeners_want_the_same_place(tmp_path):
 
 
 def test_a_certificate_without_its_key(tmp_path):
-    words = "retries: {attempts: 3}\n      tls: {certificate: a.pem}"
+    settings = "retries: {attempts: 3}\n      tls: {certificate: a.pem}"
     [problem] = problems(
-        tmp_path, {"west.yaml": changed("west.yaml", "retries: {attempts: 3}", words)}
+        tmp_path, {"west.yaml": changed("west.yaml", "retries: {attempts: 3}", settings)}
     )
     assert "belong together" in problem.message
 
 
 @pytest.mark.parametrize(
-    ("words", "route", "remedy"),
+    ("settings", "route", "remedy"),
     [
         ("\n      proxy_protocol: v2", "", "remove proxy_protocol"),
         ("", ", mirror: {pool: web}", "without http2"),
     ],
 )
-def test_what_a_pool_with_http_2_cant_do(tmp_path, words, route, remedy):
-    text = changed("west.yaml", "retries: {attempts: 3}", f"http2: true{words}")
+def test_what_a_pool_with_http_2_cant_do(tmp_path, settings, route, remedy):
+    text = changed("west.yaml", "retries: {attempts: 3}", f"http2: true{settings}")
     [problem] = problems(tmp_path, {"west.yaml": text.replace("pool: api", f"pool: api{route}")})
     assert remedy in problem.remedy

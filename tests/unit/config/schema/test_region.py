@@ -65,19 +65,19 @@ def test_it_is_steered_like_any_other(tmp_path):
 )
 def test_mistakes(tmp_path, old, new, message, remedy, line):
     assert EAST.count(old) == 1
-    found = problems(tmp_path, {"east.yaml": EAST.replace(old, new)})
+    errors = problems(tmp_path, {"east.yaml": EAST.replace(old, new)})
     if not message:
-        assert not found
+        assert not errors
         return
-    assert [one.line for one in found] == [line], found
-    assert message in found[0].message
-    assert remedy in found[0].remedy
+    assert [error.line for error in errors] == [line], errors
+    assert message in errors[0].message
+    assert remedy in errors[0].remedy
 
 
 def test_a_target_that_leads_back_to_an_edge(tmp_path):
     cluster = changed("gslb.yaml", 'listen: ["127.0.0.1:8080"]', 'listen: ["198.51.100.10:443"]')
-    found = problems(tmp_path, {"east.yaml": EAST, "gslb.yaml": cluster})
-    assert [(one.line, one.message) for one in found] == [
+    errors = problems(tmp_path, {"east.yaml": EAST, "gslb.yaml": cluster})
+    assert [(error.line, error.message) for error in errors] == [
         (
             3,
             "the front door of an edge listens at 198.51.100.10:443, and would redirect back to this region",

@@ -42,7 +42,7 @@ def transferred(plan):
         []
     )
     rrsets = [
-        rrset for one in filter(None, messages) for rrset in dns.message.from_wire(one).answer
+        rrset for wire in filter(None, messages) for rrset in dns.message.from_wire(wire).answer
     ]
     lines = (f"{rrset.name} {rrset.rdtype.name} {data}" for rrset in rrsets for data in rrset)
     return {line.replace(".example.org.", "") for line in lines if "sub." in line}
@@ -54,13 +54,13 @@ def test_the_transfer_has_the_name_servers_and_the_glue_of_a_child_zone(tmp_path
 
 def test_the_serial_covers_the_delegation(tmp_path):
     children = ("", CHILD, CHILD.replace("192.0.2.53", "192.0.2.55"))
-    assert len({plan_of(tmp_path, one).zones["example.org"].serial for one in children}) == 3
+    assert len({plan_of(tmp_path, child).zones["example.org"].serial for child in children}) == 3
 
 
 def test_an_edge_answers_for_the_child_zone_itself(tmp_path):
     plan = plan_of(tmp_path, CHILD, "{name: db, type: CNAME, data: ns1.sub}")
-    found = resolve(Zones(plan.zones.values(), ()), wire_name("db.example.org"), A, CLASS_IN)
-    assert found.authoritative and found.answer[-1].type == A and not found.authority
+    reply = resolve(Zones(plan.zones.values(), ()), wire_name("db.example.org"), A, CLASS_IN)
+    assert reply.authoritative and reply.answer[-1].type == A and not reply.authority
 
 
 def test_a_delegation_that_the_operator_wrote_stays_as_it_is(tmp_path):
@@ -68,5 +68,5 @@ def test_a_delegation_that_the_operator_wrote_stays_as_it_is(tmp_path):
 
 
 def test_a_cname_in_the_place_of_the_delegation_is_refused(tmp_path):
-    (found,) = problems(tmp_path, files(CHILD, "{name: sub, type: CNAME, data: ns}"))
-    assert "can't be delegated" in found.message and "sub.example.org" in found.message
+    (problem,) = problems(tmp_path, files(CHILD, "{name: sub, type: CNAME, data: ns}"))
+    assert "can't be delegated" in problem.message and "sub.example.org" in problem.message

@@ -24,7 +24,7 @@ def with_tls(pair: str, more: str = "") -> dict:
     return {**FILES, "west.yaml": changed("west.yaml", SHORT, listen)}
 
 
-def told(folder, files, keys=None):
+def messages_of(folder, files, keys=None):
     folder = folder / "files"
     folder.mkdir(exist_ok=True)
     write(folder, files)
@@ -42,7 +42,7 @@ def test_good_pairs_are_no_problem(tmp_path, authority):
     issued = authority.issue("*.example.com", passphrase="secret")
     (tmp_path / "pass").write_text("secret\n")
     pair = issued.listen.replace("}", f', passphrase_file: "{tmp_path / "pass"}"}}')
-    assert told(tmp_path, with_tls(pair, f', client_ca: "{authority.file}"'), ALL) == []
+    assert messages_of(tmp_path, with_tls(pair, f', client_ca: "{authority.file}"'), ALL) == []
 
 
 @pytest.mark.parametrize(
@@ -79,7 +79,7 @@ def test_good_pairs_are_no_problem(tmp_path, authority):
 def test_bad_pairs_are_told(tmp_path, authority, spoil, path, message, remedy):
     issued = authority.issue("*.example.com")
     spoil(issued, authority)
-    [problem] = told(tmp_path, with_tls(issued.listen), ALL)
+    [problem] = messages_of(tmp_path, with_tls(issued.listen), ALL)
     assert problem.file.endswith("west.yaml") and problem.line == 11
     assert problem.path == f"balancer.listen[0].tls.certificates[0].{path}"
     assert message in problem.message and remedy in problem.remedy
@@ -88,7 +88,7 @@ def test_bad_pairs_are_told(tmp_path, authority, spoil, path, message, remedy):
 def test_a_wrong_passphrase(tmp_path, authority):
     issued = authority.issue("*.example.com", passphrase="right")
     (tmp_path / "pass").write_text("wrong")
-    [problem] = told(
+    [problem] = messages_of(
         tmp_path,
         with_tls(issued.listen.replace("}", f', passphrase_file: "{tmp_path / "pass"}"}}')),
         ALL,
@@ -100,9 +100,9 @@ def test_a_wrong_passphrase(tmp_path, authority):
 
 def test_authorities_and_ciphers(tmp_path, authority):
     issued = authority.issue("*.example.com")
-    [problem] = told(tmp_path, with_tls(issued.listen, f', client_ca: "{issued.key}"'), ALL)
+    [problem] = messages_of(tmp_path, with_tls(issued.listen, f', client_ca: "{issued.key}"'), ALL)
     assert problem.path.endswith("tls.client_ca") and "contains no certificate" in problem.message
-    [problem] = told(tmp_path, with_tls(issued.listen, ", ciphers: NOSUCH"), ALL)
+    [problem] = messages_of(tmp_path, with_tls(issued.listen, ", ciphers: NOSUCH"), ALL)
     assert (
         problem.path.endswith("tls.ciphers") and "supports none of the ciphers" in problem.message
     )
@@ -110,11 +110,13 @@ def test_authorities_and_ciphers(tmp_path, authority):
 
 def test_a_pools_files(tmp_path, authority):
     issued = authority.issue("*.example.com")
-    words = f'retries: {{attempts: 3}}\n      tls: {{ca: missing, certificate: "{issued.certificate}", key: other}}'
-    found = told(
-        tmp_path, {**FILES, "west.yaml": changed("west.yaml", "retries: {attempts: 3}", words)}, ALL
+    settings = f'retries: {{attempts: 3}}\n      tls: {{ca: missing, certificate: "{issued.certificate}", key: other}}'
+    messages = messages_of(
+        tmp_path,
+        {**FILES, "west.yaml": changed("west.yaml", "retries: {attempts: 3}", settings)},
+        ALL,
     )
-    assert [problem.path for problem in found] == [
+    assert [problem.path for problem in messages] == [
         "balancer.pools.web.tls.key",
         "balancer.pools.web.tls.ca",
     ]
@@ -124,7 +126,7 @@ def test_a_credential_of_systemd(tmp_path, authority, monkeypatch):
     issued = authority.issue("*.example.com")
     names = (f"$CREDENTIALS_DIRECTORY/{path.name}" for path in (issued.certificate, issued.key))
     files = with_tls("{{certificate: {}, key: {}}}".format(*names))
-    assert "can't read" in told(tmp_path, files, ALL)[0].message
+    assert "can't read" in messages_of(tmp_path, files, ALL)[0].message
     config = load(
         tmp_path / "files", environment={"CREDENTIALS_DIRECTORY": str(issued.key.parent)}, keys=ALL
     )
@@ -134,8 +136,8 @@ def test_a_credential_of_systemd(tmp_path, authority, monkeypatch):
 def test_authorities_of_probes_and_webhooks(tmp_path):
     text = changed("gslb.yaml", "probe: {", "probe: {ca: missing.pem, ")
     text += "alerts: {receivers: {ops: {webhook: 'https://ops.example.com/', ca: other.pem}}}\n"
-    found = told(tmp_path, {**FILES, "gslb.yaml": text}, ALL)
-    assert [problem.path for problem in found] == ["probe.ca", "alerts.receivers.ops.ca"]
+    messages = messages_of(tmp_path, {**FILES, "gslb.yaml": text}, ALL)
+    assert [problem.path for problem in messages] == ["probe.ca", "alerts.receivers.ops.ca"]
 
 
 @pytest.mark.parametrize(
@@ -154,14 +156,14 @@ def test_a_certificate_covers_the_hosts_that_are_only_served_over_https(
     files["west.yaml"] = files["west.yaml"].replace(
         "http://127.0.0.1:8101", "https://west.example.com"
     )
-    found = told(tmp_path, files, ALL)
-    assert [problem.message for problem in found] == [
+    messages = messages_of(tmp_path, files, ALL)
+    assert [problem.message for problem in messages] == [
         f"no certificate is for {host}" for host in missing
     ]
-    assert told(tmp_path, files, KeyChecks("west")) == [], "a node starts nevertheless"
+    assert messages_of(tmp_path, files, KeyChecks("west")) == [], "a node starts nevertheless"
     plain = files["west.yaml"].replace("listen:\n", 'listen:\n    - "127.0.0.1:8109"\n')
-    found = told(tmp_path, {**files, "west.yaml": plain}, ALL)
-    assert [problem.message for problem in found] == [
+    messages = messages_of(tmp_path, {**files, "west.yaml": plain}, ALL)
+    assert [problem.message for problem in messages] == [
         f"no certificate is for {host}" for host in missing[:1] if host.startswith("west")
     ]
 
@@ -170,7 +172,7 @@ def test_a_certificate_covers_aliases(tmp_path, authority):
     files = with_tls(authority.issue("*.example.com").listen)
     aliases = "aliases: [shop.example.com, shop.test]"
     files["gslb.yaml"] = changed("gslb.yaml", "[west, east]", f"[west, east]\n    {aliases}")
-    assert [problem.message for problem in told(tmp_path, files, ALL)] == [
+    assert [problem.message for problem in messages_of(tmp_path, files, ALL)] == [
         "no certificate is for shop.test"
     ]
 
@@ -184,34 +186,37 @@ def test_a_certificate_covers_the_names_of_regions_that_this_one_stands_in_for(t
         "http://east.example.net", "https://east.example.com"
     )
     files["gslb.yaml"] = files["gslb.yaml"].replace("  api.example.com:\n    regions: [east]\n", "")
-    [problem] = told(tmp_path, files, ALL)
+    [problem] = messages_of(tmp_path, files, ALL)
     assert problem.message == "no certificate is for east.example.com"
     assert (
         "clients of east come here while it is down" in problem.remedy
         and "*.example.com" in problem.remedy
     )
-    assert told(tmp_path, files, KeyChecks("west")) == [], "a node starts nevertheless"
+    assert messages_of(tmp_path, files, KeyChecks("west")) == [], "a node starts nevertheless"
 
 
 def test_only_those_are_read_who_are_asked_for(tmp_path):
     files = with_tls("{certificate: missing.pem, key: missing.key}")
-    assert told(tmp_path, files) == []  # other hosts' files are not here
-    assert told(tmp_path, files, KeyChecks("east")) == []
-    assert told(tmp_path, files, KeyChecks("edge-1")) == []
-    assert len(told(tmp_path, files, KeyChecks("west"))) == 1
-    assert len(told(tmp_path, files, ALL)) == 1
+    assert messages_of(tmp_path, files) == []  # other hosts' files are not here
+    assert messages_of(tmp_path, files, KeyChecks("east")) == []
+    assert messages_of(tmp_path, files, KeyChecks("edge-1")) == []
+    assert len(messages_of(tmp_path, files, KeyChecks("west"))) == 1
+    assert len(messages_of(tmp_path, files, ALL)) == 1
 
 
 def test_edges_read_their_own(tmp_path):
-    door = 'frontdoor: {listen: [{address: "127.0.0.1:%d", tls: {certificates: [{certificate: %s, key: k}]}}]'
-    text = changed("gslb.yaml", 'frontdoor: {listen: ["127.0.0.1:8080"]', door % (8080, "common"))
+    frontdoor = 'frontdoor: {listen: [{address: "127.0.0.1:%d", tls: {certificates: [{certificate: %s, key: k}]}}]'
+    text = changed(
+        "gslb.yaml", 'frontdoor: {listen: ["127.0.0.1:8080"]', frontdoor % (8080, "common")
+    )
     assert "edge-2: {" in text
-    text = text.replace("edge-2: {", f"edge-2: {{{door % (8090, 'own')}}}, ")
+    text = text.replace("edge-2: {", f"edge-2: {{{frontdoor % (8090, 'own')}}}, ")
     files = {**FILES, "gslb.yaml": text}
 
     def paths(node):
         return [
-            problem.path.partition("[")[0] for problem in told(tmp_path, files, KeyChecks(node))
+            problem.path.partition("[")[0]
+            for problem in messages_of(tmp_path, files, KeyChecks(node))
         ]
 
     assert paths("edge-1") == ["edge.frontdoor.listen"]
@@ -222,12 +227,12 @@ def test_edges_read_their_own(tmp_path):
 
 def test_a_node_that_starts_takes_what_has_expired(tmp_path, authority):
     issued = authority.issue("*.example.com", days=-2)
-    assert told(tmp_path, with_tls(issued.listen), KeyChecks("west")) == []
+    assert messages_of(tmp_path, with_tls(issued.listen), KeyChecks("west")) == []
 
 
 def test_a_wrong_url_of_slack_is_not_repeated(tmp_path):
     files = {**FILES, "slack.url": "hooks.slack.com/services/T0/B0/s3cret"}
     files["gslb.yaml"] += "alerts: {receivers: {chat: {slack: {file: slack.url}}}}\n"
-    (problem,) = told(tmp_path, files)
+    (problem,) = messages_of(tmp_path, files)
     assert "not the URL of an incoming webhook" in str(problem)
     assert "s3cret" not in str(problem)

@@ -72,9 +72,9 @@ def test_one_key_or_several_or_none(tmp_path):
     ],
 )
 def test_mistakes(changes, environment, message, remedy, tmp_path):
-    [found] = problems(tmp_path, changes, **{**ENVIRONMENT, **environment})
-    assert message in found.message and remedy in found.remedy
-    assert "hunter2" not in str(found) and "abab" not in str(found)
+    [problem] = problems(tmp_path, changes, **{**ENVIRONMENT, **environment})
+    assert message in problem.message and remedy in problem.remedy
+    assert "hunter2" not in str(problem) and "abab" not in str(problem)
 
 
 def test_a_shared_key_alone_is_noted_where_nodes_share_something(tmp_path):
@@ -83,5 +83,5 @@ def test_a_shared_key_alone_is_noted_where_nodes_share_something(tmp_path):
     for own, text in texts.items():
         for old, new in redis.items():
             config = loaded(tmp_path, {G: text[G].replace(old, new)}, **ENVIRONMENT)
-            assert sum("gslb keys" in one for one in notes(config)) == (not own)
-        assert not any("gslb keys" in one for one in notes(loaded(tmp_path, text, **ENVIRONMENT)))
+            assert sum("gslb keys" in note for note in notes(config)) == (not own)
+        assert not any("gslb keys" in note for note in notes(loaded(tmp_path, text, **ENVIRONMENT)))

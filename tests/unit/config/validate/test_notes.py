@@ -20,14 +20,14 @@ check: {{type: http, path: /}}
 """
 
 
-def found(folder, *, geo="", **files):
+def notes_of(folder, *, geo="", **files):
     changed = {**FILES, "east.yaml": EAST, **{f"{name}.yaml": text for name, text in files.items()}}
     write(folder, {**changed, "gslb.yaml": changed["gslb.yaml"] + geo})
     return notes(load(folder, environment={"KEY": "A" * 43 + "="}))
 
 
 def test_one_note_for_all_regions_with_other_balancers(tmp_path):
-    [note] = found(
+    [note] = notes_of(
         tmp_path,
         north=OTHER.format(name="north", host=80),
         south=OTHER.format(name="south", host=81),
@@ -36,7 +36,7 @@ def test_one_note_for_all_regions_with_other_balancers(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("place", "fine"),
+    ("location", "is_near"),
     [
         ("53.34, longitude: -6.26, country: IE", True),
         ("53.34, longitude: 6.26, country: IE", False),
@@ -47,9 +47,11 @@ def test_one_note_for_all_regions_with_other_balancers(tmp_path):
         ("40.71, longitude: 74.01", True),
     ],
 )
-def test_a_region_far_from_its_country(tmp_path, place, fine):
-    told = found(tmp_path, west=WEST.replace("53.34, longitude: -6.26, country: IE", place))
-    assert [one.partition(":")[0] for one in told] == ([] if fine else ["west"])
+def test_a_region_far_from_its_country(tmp_path, location, is_near):
+    messages = notes_of(
+        tmp_path, west=WEST.replace("53.34, longitude: -6.26, country: IE", location)
+    )
+    assert [note.partition(":")[0] for note in messages] == ([] if is_near else ["west"])
 
 
 @pytest.mark.parametrize(
@@ -67,13 +69,13 @@ def test_a_region_far_from_its_country(tmp_path, place, fine):
     ],
 )
 def test_rules_for_countries_that_do_not_exist(tmp_path, rules, codes):
-    told = found(tmp_path, gslb=CLUSTER.replace("steering: [nearest]", rules, 1))
-    assert [one.partition("code ")[2][:2] for one in told] == codes.split()
-    assert all("did you mean" in one for one in told if "QQ" not in one)
+    messages = notes_of(tmp_path, gslb=CLUSTER.replace("steering: [nearest]", rules, 1))
+    assert [note.partition("code ")[2][:2] for note in messages] == codes.split()
+    assert all("did you mean" in note for note in messages if "QQ" not in note)
 
 
 @pytest.mark.parametrize(
-    ("chain", "lost"),
+    ("chain", "undone_by"),
     [
         ("[{cidr: {networks: {192.0.2.0/24: [east, west]}}}, nearest]", ["cidr"]),
         ("[{cidr: {networks: {192.0.2.0/24: [east]}}}, nearest]", []),
@@ -84,9 +86,11 @@ def test_rules_for_countries_that_do_not_exist(tmp_path, rules, codes):
         ("[{geo: {countries: {DE: [east, west]}}}, nearest]", []),
     ],
 )
-def test_an_order_of_regions_that_a_later_policy_undoes(tmp_path, chain, lost):
-    told = found(tmp_path, gslb=CLUSTER.replace("steering: [nearest]", f"steering: {chain}", 1))
-    assert [one.rpartition("order of ")[2].partition(" ")[0] for one in told] == lost
+def test_an_order_of_regions_that_a_later_policy_undoes(tmp_path, chain, undone_by):
+    messages = notes_of(
+        tmp_path, gslb=CLUSTER.replace("steering: [nearest]", f"steering: {chain}", 1)
+    )
+    assert [note.rpartition("order of ")[2].partition(" ")[0] for note in messages] == undone_by
 
 
 @pytest.mark.parametrize(
@@ -101,25 +105,27 @@ def test_an_order_of_regions_that_a_later_policy_undoes(tmp_path, chain, lost):
 )
 def test_services_that_get_no_certificate_by_the_keys_of_updates(tmp_path, names, missing):
     key = f"    updates: [{{key: certbot, {names}secret: {{env: KEY}}}}]\n    ttl: 1h\n"
-    told = found(tmp_path, gslb=CLUSTER.replace("    ttl: 1h\n", key, 1))
-    assert [one.partition(":")[0] for one in told] == missing
+    messages = notes_of(tmp_path, gslb=CLUSTER.replace("    ttl: 1h\n", key, 1))
+    assert [note.partition(":")[0] for note in messages] == missing
 
 
 @pytest.mark.parametrize(
-    ("url", "region_failover", "noted"),
+    ("url", "region_failover", "expected"),
     [
         ("http://east.example.net", "proxy", ["east"]),
         ("https://east.example.net", "proxy", []),
         ("http://east.example.net", "refuse", []),
     ],
 )
-def test_regions_that_get_requests_in_clear(tmp_path, url, region_failover, noted):
-    door = '{address: "127.0.0.1:8101", tls: {certificates: [{certificate: a.pem, key: a.key}]}}'
+def test_regions_that_get_requests_in_clear(tmp_path, url, region_failover, expected):
+    listener = (
+        '{address: "127.0.0.1:8101", tls: {certificates: [{certificate: a.pem, key: a.key}]}}'
+    )
     west = WEST.replace(
-        '["127.0.0.1:8101"]', f"[{door}]\n  region_failover: {region_failover}"
+        '["127.0.0.1:8101"]', f"[{listener}]\n  region_failover: {region_failover}"
     ).replace("http://127", "https://127")
-    told = found(tmp_path, west=west, east=EAST.replace("http://east.example.net", url))
-    assert [one.partition(":")[0] for one in told if "without encryption" in one] == noted
+    messages = notes_of(tmp_path, west=west, east=EAST.replace("http://east.example.net", url))
+    assert [note.partition(":")[0] for note in messages if "without encryption" in note] == expected
 
 
 @pytest.mark.parametrize(
@@ -134,9 +140,9 @@ def test_regions_that_get_requests_in_clear(tmp_path, url, region_failover, note
 )
 def test_texts_that_are_served_in_pieces(tmp_path, data, right):
     record = f"    records:\n      - {{name: shop, type: TXT, data: {data}}}\n"
-    told = found(tmp_path, gslb=CLUSTER.replace("    records:\n", record, 1))
-    assert [one.partition(":")[0] for one in told] == ["shop.example.com"] * bool(right)
-    assert all(one.endswith(f"Write {right}") for one in told)
+    messages = notes_of(tmp_path, gslb=CLUSTER.replace("    records:\n", record, 1))
+    assert [note.partition(":")[0] for note in messages] == ["shop.example.com"] * bool(right)
+    assert all(note.endswith(f"Write {right}") for note in messages)
 
 
 @pytest.mark.parametrize(
@@ -157,22 +163,22 @@ def test_targets_that_get_the_name_of_the_zone_twice(tmp_path, kind, data, targe
     inline = f"    records:\n      - {{name: shop, type: {kind}, data: {data}}}\n"
     (tmp_path / "zone").write_text(f"shop {kind} {data}\n")
     for written in (inline, "    file: zone\n    records:\n"):
-        told = [
-            one
-            for one in found(tmp_path, gslb=CLUSTER.replace("    records:\n", written, 1))
-            if "last dot" in one
+        messages = [
+            note
+            for note in notes_of(tmp_path, gslb=CLUSTER.replace("    records:\n", written, 1))
+            if "last dot" in note
         ]
-        assert [one.partition(":")[0] for one in told] == ["shop.example.com"] * bool(target)
-        assert all(one.endswith(f"Write {target} with its last dot") for one in told)
+        assert [note.partition(":")[0] for note in messages] == ["shop.example.com"] * bool(target)
+        assert all(note.endswith(f"Write {target} with its last dot") for note in messages)
 
 
 def test_a_name_server_that_gets_the_name_of_the_zone_twice(tmp_path):
-    [note] = found(tmp_path, gslb=CLUSTER.replace("{ns1: [", "{ns1.example.com: [", 1))
+    [note] = notes_of(tmp_path, gslb=CLUSTER.replace("{ns1: [", "{ns1.example.com: [", 1))
     assert note.startswith("example.com: the NS record leads to ns1.example.com.example.com,")
 
 
 @pytest.mark.parametrize(
-    ("record", "aliases", "noted"),
+    ("record", "aliases", "expected"),
     [
         (
             "{name: shop, type: CNAME, data: www}",
@@ -194,28 +200,28 @@ def test_a_name_server_that_gets_the_name_of_the_zone_twice(tmp_path):
         ),
     ],
 )
-def test_names_that_dns_or_regions_do_not_know(tmp_path, record, aliases, noted):
+def test_names_that_dns_or_regions_do_not_know(tmp_path, record, aliases, expected):
     text = CLUSTER.replace("    records:\n", f"    records:\n      - {record}\n", 1)
-    told = found(
+    messages = notes_of(
         tmp_path,
         gslb=text.replace("[west, east]", f"[west, east]\n    aliases: {aliases or '[]'}", 1),
     )
-    assert [one[: len(noted)] for one in told] == [noted] * bool(noted)
+    assert [note[: len(expected)] for note in messages] == [expected] * bool(expected)
 
 
 @pytest.mark.parametrize(
-    ("url", "listen", "told"),
+    ("url", "listen", "is_noted"),
     [
         ("https", "", True),
         ("http", "", False),
         ("https", "trusted_proxies: [10.0.0.5]", False),
     ],
 )
-def test_a_balancer_before_a_region_that_is_not_trusted(tmp_path, url, listen, told):
+def test_a_balancer_before_a_region_that_is_not_trusted(tmp_path, url, listen, is_noted):
     west = WEST.replace('url: "http:', f'url: "{url}:').replace(
         "balancer:\n", f"balancer:\n  {listen}\n"
     )
-    assert any("trusted_proxies" in one for one in found(tmp_path, west=west)) is told
+    assert any("trusted_proxies" in note for note in notes_of(tmp_path, west=west)) is is_noted
 
 
 @pytest.mark.parametrize(
@@ -242,29 +248,31 @@ def test_records_that_lead_to_no_records(tmp_path, kind, data, missing):
     records += "      - {name: sub, type: NS, data: ns.example.net.}\n"
     updates = "    updates: [{key: dhcp, secret: {env: KEY}, names: ['*.dyn'], types: [A]}]\n"
     west = WEST.replace("http://127.0.0.1:8101", "http://west.example.com")
-    told = found(tmp_path, gslb=CLUSTER.replace("    records:\n", updates + records, 1), west=west)
-    noted = [one for one in told if "has no records" in one]
-    assert noted == [
+    messages = notes_of(
+        tmp_path, gslb=CLUSTER.replace("    records:\n", updates + records, 1), west=west
+    )
+    matching = [note for note in messages if "has no records" in note]
+    assert matching == [
         f"shop.example.com: the {kind} record leads to {missing}, which has no records"
     ] * bool(missing)
 
 
 def test_nobody_is_located_without_a_database(tmp_path):
-    [note] = found(tmp_path, geo="geo: {database: null}\n")
+    [note] = notes_of(tmp_path, geo="geo: {database: null}\n")
     assert note.startswith("www.example.com: geo.database is null")
-    order = CLUSTER.replace("steering: [nearest]", "steering: [failover]", 1)
-    assert found(tmp_path, geo="geo: {database: null}\n", gslb=order) == []
+    failover_config = CLUSTER.replace("steering: [nearest]", "steering: [failover]", 1)
+    assert notes_of(tmp_path, geo="geo: {database: null}\n", gslb=failover_config) == []
     assert (
-        found(tmp_path, geo="geo: {database: null, corrections: {10.0.0.0/8: {region: east}}}\n")
+        notes_of(tmp_path, geo="geo: {database: null, corrections: {10.0.0.0/8: {region: east}}}\n")
         == []
     )
 
 
 def test_a_route_for_a_misspelt_host(tmp_path):
     routes = "  routes: [{match: {host: %s}, pool: web}, {match: {}, pool: web}]\n  pools:"
-    [note] = found(tmp_path, east=EAST.replace("  pools:", routes % "ww.example.com"))
+    [note] = notes_of(tmp_path, east=EAST.replace("  pools:", routes % "ww.example.com"))
     assert note == (
         "east: there are no records for ww.example.com, so its route gets no requests: did you mean 'www.example.com'?"
     )
     for host in ("www.example.com", "mail.example.com", "www.example.net", "'*.example.com'"):
-        assert found(tmp_path, east=EAST.replace("  pools:", routes % host)) == []
+        assert notes_of(tmp_path, east=EAST.replace("  pools:", routes % host)) == []

@@ -73,12 +73,14 @@ def site(tmp_path_factory):
     return Site(tmp_path_factory.mktemp("site"))
 
 
-@pytest.mark.parametrize(("combination", "key", "says"), REFUSED)
-def test_a_conflict_is_reported_at_its_line_with_a_remedy(site, tmp_path, combination, key, says):
+@pytest.mark.parametrize(("combination", "key", "message"), REFUSED)
+def test_a_conflict_is_reported_at_its_line_with_a_remedy(
+    site, tmp_path, combination, key, message
+):
     problems = problems_of(Files(site, combination), tmp_path)
     assert len(problems) == 2  # one for each region
     for problem in problems:
-        assert says in problem.message and problem.remedy and key in problem.path.split(".")
+        assert message in problem.message and problem.remedy and key in problem.path.split(".")
         line = (tmp_path / problem.file).read_text().splitlines()[problem.line - 1]
         assert f'"{problem.path.rpartition(".")[2]}"' in line
 

@@ -16,7 +16,7 @@ ALL = "  routes: [{match: {path: /*}, pool: web}"
 MOVED = "old.example.com", "redirect: {host: www.example.com}"
 
 
-def told(folder, **files):
+def notes_of(folder, **files):
     write(folder, {**FILES, **{f"{name}.yaml": text for name, text in files.items()}})
     return list(region_notes(load(folder, environment={"KEY": "x" * 40})))
 
@@ -120,8 +120,8 @@ def own(address, check="    check: {type: http, path: /}\n"):
     ],
 )
 def test_what_clients_would_lose(tmp_path, files, note):
-    notes = told(tmp_path, **files)
-    assert notes and all(note in one for one in notes), notes
+    notes = notes_of(tmp_path, **files)
+    assert notes and all(note in message for message in notes), notes
 
 
 @pytest.mark.parametrize(
@@ -148,7 +148,7 @@ def test_what_clients_would_lose(tmp_path, files, note):
     ],
 )
 def test_a_sound_configuration_has_no_note(tmp_path, files):
-    assert told(tmp_path, **files) == []
+    assert notes_of(tmp_path, **files) == []
 
 
 def test_the_sample_has_no_note():

@@ -23,7 +23,7 @@ def files(service=FENCE, *, zone="", other_zone="", top="", east=EAST):
 
 
 def messages(folder, *service, **more):
-    return [one.message for one in problems(folder, files(*service, **more), KEY=KEY)]
+    return [problem.message for problem in problems(folder, files(*service, **more), KEY=KEY)]
 
 
 @pytest.mark.parametrize(
@@ -54,8 +54,8 @@ def messages(folder, *service, **more):
     ],
 )
 def test_a_fence_that_cant_be_kept_is_refused(tmp_path, service, message):
-    (found,) = messages(tmp_path, service)
-    assert message in found
+    (actual,) = messages(tmp_path, service)
+    assert message in actual
 
 
 @pytest.mark.parametrize(
@@ -72,8 +72,8 @@ def test_a_fence_that_can_be_kept_is_accepted(tmp_path, service):
 
 
 def test_a_fence_needs_locations(tmp_path):
-    (found,) = messages(tmp_path, top="geo: {database: null}\n")
-    assert "geo.database is null" in found
+    (message,) = messages(tmp_path, top="geo: {database: null}\n")
+    assert "geo.database is null" in message
 
 
 def test_secondaries_must_not_answer_the_service_by_any_name(tmp_path):
@@ -88,8 +88,8 @@ def test_secondaries_must_not_answer_the_service_by_any_name(tmp_path):
         ),
         "example.net would answer east.example.net": messages(tmp_path, other_zone=SECONDARIES),
     }
-    for expected, (found,) in refused.items():
-        assert f"the fence can't be enforced: the secondaries of {expected}" in found
+    for expected, (message,) in refused.items():
+        assert f"the fence can't be enforced: the secondaries of {expected}" in message
     assert messages(tmp_path, other_zone=record("CNAME"), east=elsewhere) == []
 
 
@@ -112,17 +112,17 @@ def test_an_alias_that_secondaries_would_answer_is_reported_where_it_is_written(
     written = files(
         other_zone=f"{SECONDARIES}    {records}\n", east=EAST.replace("example.net", "example.org")
     )
-    (found,) = problems(
+    (problem,) = problems(
         tmp_path, written | {"net.zone": "shop 60 ALIAS www.example.com.\n"}, KEY=KEY
     )
-    assert found.path.endswith(path)
-    assert records.splitlines()[-1] in written["gslb.yaml"].splitlines()[found.line - 1]
-    assert "its ALIAS leads to www.example.com" in found.message
+    assert problem.path.endswith(path)
+    assert records.splitlines()[-1] in written["gslb.yaml"].splitlines()[problem.line - 1]
+    assert "its ALIAS leads to www.example.com" in problem.message
 
 
 def test_a_note_says_that_a_fence_binds_other_services_with_the_same_url(tmp_path):
     def about_fences(service):
-        return [one for one in notes(loaded(tmp_path, files(service))) if "fence" in one]
+        return [note for note in notes(loaded(tmp_path, files(service))) if "fence" in note]
 
     (note,) = about_fences(FENCE)
     assert note.startswith(
@@ -148,14 +148,14 @@ def test_a_note_says_that_a_fence_binds_other_services_with_the_same_url(tmp_pat
     ],
 )
 def test_leader_is_refused_where_it_cant_work(tmp_path, service, message):
-    (found,) = messages(tmp_path, service)
-    assert message in found
+    (actual,) = messages(tmp_path, service)
+    assert message in actual
 
 
 def test_leader_is_refused_with_secondaries(tmp_path):
     assert messages(tmp_path, LEADER) == []
-    (found,) = messages(tmp_path, LEADER, zone=SECONDARIES)
-    assert found.startswith(
+    (message,) = messages(tmp_path, LEADER, zone=SECONDARIES)
+    assert message.startswith(
         "`leader` can't be enforced: the secondaries of example.com would answer www.example.com"
     )
 

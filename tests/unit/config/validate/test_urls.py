@@ -17,7 +17,7 @@ SHOP, BLOG, ANY = (
 PATH = ", path: /x/*"
 
 
-def told(folder, *routes, cluster=CLUSTER, now=True):
+def messages_of(folder, *routes, cluster=CLUSTER, now=True):
     pools = "".join(
         f"    {name}: {{servers: [{{host: {name}.example.net, port: 80}}]}}\n"
         for name in ("shop", "blog")
@@ -36,7 +36,7 @@ def told(folder, *routes, cluster=CLUSTER, now=True):
     "routes", [(SHOP, BLOG), (SHOP, ANY), (SHOP, BLOG % PATH)], ids=["both", "rest", "path"]
 )
 def test_two_pools_behind_one_url(tmp_path, routes):
-    [problem] = told(tmp_path, *routes)
+    [problem] = messages_of(tmp_path, *routes)
     assert (
         problem.file.endswith("gslb.yaml")
         and problem.line == CLUSTER[: CLUSTER.index("  api.ex")].count("\n") + 1
@@ -58,8 +58,8 @@ def test_one_remedy_for_all_regions_which_works(tmp_path):
     )
     routes = f"  routes:\n    - {SHOP % ''}\n    - {BLOG % ''}\n  pools:\n{pools}"
     regions = {
-        f"{one}.yaml": f"{text.partition('  routes:' if '  routes:' in text else '  pools:')[0]}{routes}"
-        for one, text in (("east", EAST), ("west", WEST))
+        f"{name}.yaml": f"{text.partition('  routes:' if '  routes:' in text else '  pools:')[0]}{routes}"
+        for name, text in (("east", EAST), ("west", WEST))
     }
     both = "    regions: [east, west]\n"
     cluster = CLUSTER.replace("    regions: [east]\n", both)
@@ -88,7 +88,7 @@ def test_one_remedy_for_all_regions_which_works(tmp_path):
     ids=["any", "path", "paths", "same pool", "wildcard"],
 )
 def test_what_works_is_no_mistake(tmp_path, routes):
-    assert told(tmp_path, *routes) == []
+    assert messages_of(tmp_path, *routes) == []
 
 
 def test_urls_of_their_own_no_front_door_and_nodes(tmp_path):
@@ -96,17 +96,17 @@ def test_urls_of_their_own_no_front_door_and_nodes(tmp_path):
         "    regions: [east]\n",
         "    regions: [east]\n    urls: {east: 'http://api.east.example.net'}\n",
     )
-    assert told(tmp_path, SHOP, BLOG, cluster=own) == []
+    assert messages_of(tmp_path, SHOP, BLOG, cluster=own) == []
     closed = CLUSTER.replace('listen: ["127.0.0.1:8080"]', "listen: []")
-    assert closed != CLUSTER and told(tmp_path, SHOP, BLOG, cluster=closed) == []
-    assert told(tmp_path, SHOP, BLOG, now=False) == [], "a node starts nevertheless"
+    assert closed != CLUSTER and messages_of(tmp_path, SHOP, BLOG, cluster=closed) == []
+    assert messages_of(tmp_path, SHOP, BLOG, now=False) == [], "a node starts nevertheless"
 
 
 @pytest.mark.parametrize(
-    ("url", "fine"), [("http://east.example.net", False), ("http://east.example.com", True)]
+    ("url", "is_valid"), [("http://east.example.net", False), ("http://east.example.com", True)]
 )
 @pytest.mark.parametrize("by", ["cookie", "'learned:SID'"])
-def test_a_session_cookie_for_a_domain_needs_urls_in_it(tmp_path, url, fine, by):
+def test_a_session_cookie_for_a_domain_needs_urls_in_it(tmp_path, url, is_valid, by):
     (tmp_path / "cookie.key").write_text("a secret that all nodes share")
     cluster = f"{CLUSTER}secrets: {{cookie: {{file: cookie.key}}}}\n"
     east = (
@@ -118,7 +118,7 @@ def test_a_session_cookie_for_a_domain_needs_urls_in_it(tmp_path, url, fine, by)
         load(tmp_path, environment={}, keys=KeyChecks(None, time.time()))
     except ConfigError as error:
         [problem] = error.problems
-        assert not fine and problem.path == "balancer.pools.web.sticky.domain"
+        assert not is_valid and problem.path == "balancer.pools.web.sticky.domain"
         assert "browsers refuse this cookie from east.example.net" in problem.message
     else:
-        assert fine
+        assert is_valid

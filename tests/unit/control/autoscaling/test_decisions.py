@@ -11,10 +11,10 @@ from gslb.model import ScalingDriver, ScalingRule, Thresholds
 from gslb.model.autoscaling import Cooldown, ScalingStep
 
 
-def rule(up, down=None, **words):
-    words = {"min": 1, "max": 10, "window_s": 10.0, "cooldown": Cooldown(20.0, 60.0), **words}
+def rule(up, down=None, **settings):
+    settings = {"min": 1, "max": 10, "window_s": 10.0, "cooldown": Cooldown(20.0, 60.0), **settings}
     return ScalingRule(
-        up=up, down=down or Thresholds(), driver=ScalingDriver(webhook="http://x/"), **words
+        up=up, down=down or Thresholds(), driver=ScalingDriver(webhook="http://x/"), **settings
     )
 
 
@@ -133,23 +133,23 @@ def test_cooldowns():
     st.integers(1, 3),
     st.integers(3, 8),
 )
-def test_whatever_is_measured_the_bounds_and_steps_hold(measured, least, most):
+def test_whatever_is_measured_the_bounds_and_steps_hold(measured, minimum, maximum):
     rules = rule(
         CPU,
         Thresholds(cpu=0.3),
-        min=least,
-        max=most,
+        min=minimum,
+        max=maximum,
         step=ScalingStep(up=2),
         cooldown=Cooldown(3.0, 5.0),
     )
-    scaler, count = Scaler(rules), least
+    scaler, count = Scaler(rules), minimum
     last = -math.inf
     for second, (cpu, up) in enumerate(measured):
         scaler.add(Load(count, count if up else max(0, count - 1), cpu=cpu), float(second))
         decision = scaler.decide(float(second))
         if decision is not None:
             assert decision.servers == count != decision.desired
-            assert least <= decision.desired <= most
+            assert minimum <= decision.desired <= maximum
             assert -1 <= decision.desired - count <= 2
             assert second - last >= 3.0
             count, last = decision.desired, second

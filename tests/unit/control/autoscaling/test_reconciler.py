@@ -27,21 +27,21 @@ UNIX = 1_700_000_000.0
 DECLARED = 3
 
 
-def rule(*, lists=True, **words):
-    words = {
+def rule(*, lists=True, **settings):
+    settings = {
         "min": 3,
         "max": 6,
         "window_s": 10.0,
         "cooldown": Cooldown(20.0, 30.0),
         "drain_s": 10.0,
         "step": ScalingStep(up=2),
-        **words,
+        **settings,
     }
     return ScalingRule(
         up=Thresholds(cpu=0.7),
         down=Thresholds(cpu=0.3),
         driver=ScalingDriver("http://x/", lists=lists),
-        **words,
+        **settings,
     )
 
 
@@ -75,10 +75,14 @@ class Cloud:
         if self.happens(0.5):
             return None, False  # no quota
         late_s = self.random.uniform(1, 400) if self.happens() else 0.0
-        mine = [one for one in self.computers.values() if one.request == request and not self.naive]
-        for _ in range(count - len(mine)):
+        requested = [
+            computer
+            for computer in self.computers.values()
+            if computer.request == request and not self.naive
+        ]
+        for _ in range(count - len(requested)):
             self.serial += 1
-            mine.append(
+            requested.append(
                 Computer(
                     f"x{self.serial}",
                     10_000 + self.serial,
@@ -87,10 +91,12 @@ class Cloud:
                     self.happens(0.2),
                 )
             )
-            self.computers[mine[-1].server_id] = mine[-1]
+            self.computers[requested[-1].server_id] = requested[-1]
         if late_s or self.happens():
             return None, True  # it times out, but goes on
-        names = [OfferedServer(one.server_id, "10.0.0.1", one.port) for one in mine]
+        names = [
+            OfferedServer(computer.server_id, "10.0.0.1", computer.port) for computer in requested
+        ]
         if self.happens():  # lies
             names += [
                 OfferedServer("admin", *ADMIN),
@@ -114,9 +120,14 @@ class Cloud:
         if self.happens():
             return []
         running = [
-            one for one in (*self.computers.values(), *self.foreign.values()) if one.from_s <= now
+            computer
+            for computer in (*self.computers.values(), *self.foreign.values())
+            if computer.from_s <= now
         ]
-        return [OfferedServer(one.server_id, "10.0.0.1", one.port, one.request) for one in running]
+        return [
+            OfferedServer(computer.server_id, "10.0.0.1", computer.port, computer.request)
+            for computer in running
+        ]
 
 
 class Crash(Exception):
@@ -168,7 +179,9 @@ class Node:
                 else State.DOWN
             )
             servers[key] = PoolServer(key, host, port, state, draining, 0, created)
-        active = sum(one.state is not State.DOWN and not one.draining for one in servers.values())
+        active = sum(
+            server.state is not State.DOWN and not server.draining for server in servers.values()
+        )
         return PoolView(
             servers,
             Load(len(servers), active, cpu=self.cpu),
@@ -181,8 +194,8 @@ class Node:
 
     def peers(self):
         """What the other nodes have reported."""
-        start_requests = tuple(request for one in self.others for request in one.reported[0])
-        terminating = frozenset(machine for one in self.others for machine in one.reported[1])
+        start_requests = tuple(request for peer in self.others for request in peer.reported[0])
+        terminating = frozenset(machine for peer in self.others for machine in peer.reported[1])
         return ScalingPeers(self.leader, len(self.others), start_requests, terminating)
 
     def tick(self, seconds=1.0):
@@ -194,39 +207,39 @@ class Node:
             if self.core.journal.changed:
                 self.save()
                 self.core.journal.changed = False
-            for one in actions:
-                self.act(one)
+            for action in actions:
+                self.act(action)
         except Crash:
             self.start()
 
-    def act(self, one):
-        if one.verb == "up":
-            answer, ambiguous = self.cloud.up(one.request.id, one.request.count, self.now)
+    def act(self, action):
+        if action.verb == "up":
+            answer, ambiguous = self.cloud.up(action.request.id, action.request.count, self.now)
             self.step()
             if answer is None:
-                self.core.journal.fail(one.request, self.now, ambiguous=ambiguous)
+                self.core.journal.fail(action.request, self.now, ambiguous=ambiguous)
                 return
-            started, _ = self.core.started(one.request, answer)
+            started, _ = self.core.started(action.request, answer)
             self.save()
             for machine in started:
                 self.register(machine)
-        elif one.verb == "list":
-            found = self.cloud.listing(self.now)
-            if found is None:
+        elif action.verb == "list":
+            listed = self.cloud.listing(self.now)
+            if listed is None:
                 self.core.list_failed("it fails", self.now)
                 return
-            for machine in self.core.listed(found, self.now):
+            for machine in self.core.listed(listed, self.now):
                 self.save()
                 self.register(machine)
-        elif one.verb == "register":
-            self.register(one.machines[0])
-        elif one.verb == "remove":
-            del self.registry[one.machines[0].server_id]
-        elif one.verb == "drain":
-            host, port, created, _ = self.registry[one.machines[0].server_id]
-            self.registry[one.machines[0].server_id] = (host, port, created, True)
-        elif one.verb == "terminate":
-            (machine,) = one.machines
+        elif action.verb == "register":
+            self.register(action.machines[0])
+        elif action.verb == "remove":
+            del self.registry[action.machines[0].server_id]
+        elif action.verb == "drain":
+            host, port, created, _ = self.registry[action.machines[0].server_id]
+            self.registry[action.machines[0].server_id] = (host, port, created, True)
+        elif action.verb == "terminate":
+            (machine,) = action.machines
             self.registry.pop(machine.server_id, None)
             self.step()
             reason = self.cloud.end(machine.server_id, self.now)
@@ -239,7 +252,7 @@ class Node:
 
 
 def running(cloud, now):
-    return [one for one in cloud.computers.values() if one.from_s <= now]
+    return [computer for computer in cloud.computers.values() if computer.from_s <= now]
 
 
 @pytest.mark.parametrize("seed", [*range(7), 12])  # only 12 gets to the bound on machines
@@ -249,7 +262,7 @@ def test_no_machine_is_lost_none_is_foreign_and_the_bound_holds(seed):
 
 @pytest.mark.parametrize("seed", range(2))
 def test_a_driver_that_cannot_list_works_within_the_same_bound(seed):
-    history(seed, calm=4500, lists=False)  # servers that nobody has seen count for an hour
+    history(seed, calm_s=4500, lists=False)  # servers that nobody has seen count for an hour
 
 
 @pytest.mark.parametrize("seed", range(3))
@@ -257,7 +270,7 @@ def test_what_a_naive_driver_starts_beyond_a_request_is_terminated(seed):
     history(seed, naive=True)
 
 
-def history(seed, steps=1000, calm=2000, *, lists=True, naive=False):
+def history(seed, steps=1000, calm_s=2000, *, lists=True, naive=False):
     """One history, with its invariants."""
     cloud = Cloud(seed, naive)
     cloud.foreign["theirs"] = Computer("theirs", 7, "somebody", 0.0)
@@ -277,21 +290,21 @@ def history(seed, steps=1000, calm=2000, *, lists=True, naive=False):
         node.tick()
         assert naive or DECLARED + len(running(cloud, node.now)) <= rules.max + rules.step.up
         assert all(count <= rules.step.up for _, count in cloud.asked)
-        assert ADMIN not in {one[:2] for one in node.registry.values()}
+        assert ADMIN not in {row[:2] for row in node.registry.values()}
     # calm: all is found again, and the pool becomes what it should be
     cloud.chaos, node.cpu, node.locked, node.dead = 0.0, 0.5, False, set()
-    for one in cloud.computers.values():
-        one.broken = False
-    for _ in range(calm // 5):
+    for computer in cloud.computers.values():
+        computer.broken = False
+    for _ in range(calm_s // 5):
         node.tick(5.0)
     journal = node.core.journal
-    known = {one.server_id for one in journal.running()}
-    assert known == node.registry.keys()
+    journaled = {machine.server_id for machine in journal.running()}
+    assert journaled == node.registry.keys()
     if lists:
-        assert {one.server_id for one in running(cloud, node.now)} == known
-        assert {one.server_id for one in journal.unknown} == {"theirs"}
-    assert rules.min <= DECLARED + len(known) <= rules.max
-    assert not any(one.terminating for one in journal.running())
+        assert {computer.server_id for computer in running(cloud, node.now)} == journaled
+        assert {machine.server_id for machine in journal.unknown} == {"theirs"}
+    assert rules.min <= DECLARED + len(journaled) <= rules.max
+    assert not any(machine.terminating for machine in journal.running())
     assert not node.core.suspended_reason
 
 
@@ -312,7 +325,7 @@ def test_of_two_nodes_one_calls_the_driver_and_the_other_continues_if_it_dies(se
             assert (
                 first.registry.keys()
                 == second.registry.keys()
-                == {one.server_id for one in running(cloud, now)}
+                == {computer.server_id for computer in running(cloud, now)}
             )
             assert all(request.startswith("a/") for request, _ in cloud.asked)
             cloud.chaos = 0.3
@@ -320,23 +333,27 @@ def test_of_two_nodes_one_calls_the_driver_and_the_other_continues_if_it_dies(se
             second.others, second.leader = [], ""
         if now == 2500:
             cloud.chaos, second.cpu = 0.0, 0.5
-            for one in cloud.computers.values():
-                one.broken = False
+            for computer in cloud.computers.values():
+                computer.broken = False
         if cloud.chaos or now % 5 == 4:  # little happens in calm times
             for node in (first, second) if now < 2000 else (second,):
                 node.tick(now + 1 - node.now)
         assert DECLARED + len(running(cloud, second.now)) <= rules.max + rules.step.up
-    known = {one.server_id for one in second.core.journal.running()}
-    assert known == second.registry.keys() == {one.server_id for one in running(cloud, second.now)}
-    assert rules.min <= DECLARED + len(known) <= rules.max
+    journaled = {machine.server_id for machine in second.core.journal.running()}
+    assert (
+        journaled
+        == second.registry.keys()
+        == {computer.server_id for computer in running(cloud, second.now)}
+    )
+    assert rules.min <= DECLARED + len(journaled) <= rules.max
 
 
 # Single situations
 
 
-def server(name, state=State.UP, created_at=0.0, **words):
+def server(name, state=State.UP, created_at=0.0, **settings):
     number = int(name.rpartition("-")[2])
-    return PoolServer(name, "10.0.0.1", number, state, created_at=created_at, **words)
+    return PoolServer(name, "10.0.0.1", number, state, created_at=created_at, **settings)
 
 
 class Pool:
@@ -345,7 +362,7 @@ class Pool:
     def __init__(self, rules, *servers):
         self.core, self.servers, self.now = (
             Reconciler("node/web", rules),
-            {one.server_id: one for one in servers},
+            {server.server_id: server for server in servers},
             0.0,
         )
         self.cpu, self.words = 0.5, {}
@@ -355,7 +372,8 @@ class Pool:
         for _ in range(seconds):
             self.now += 1.0
             active = sum(
-                one.state is not State.DOWN and not one.draining for one in self.servers.values()
+                server.state is not State.DOWN and not server.draining
+                for server in self.servers.values()
             )
             load = Load(len(self.servers), active, cpu=self.cpu)
             view = PoolView(
@@ -365,24 +383,24 @@ class Pool:
                 registered=frozenset(self.servers),
                 **self.words,
             )
-            for one in self.core.decide(view, self.now):
-                if one.verb in verbs:
-                    return one
-                if one.verb == "list":
+            for action in self.core.decide(view, self.now):
+                if action.verb in verbs:
+                    return action
+                if action.verb == "list":
                     self.core.listed([], self.now)
         return None
 
     def add(self, request, *names, state=State.UP):
         """The driver has started servers, and they are in the pool."""
         offered = [OfferedServer(name, "10.0.0.1", int(name.rpartition("-")[2])) for name in names]
-        found, refused = self.core.started(request, offered)
-        for one in found:
-            self.servers[one.server_id] = server(one.server_id, state, UNIX + self.now)
+        accepted, refused = self.core.started(request, offered)
+        for offer in accepted:
+            self.servers[offer.server_id] = server(offer.server_id, state, UNIX + self.now)
         return refused
 
 
-def three(**words):
-    return Pool(rule(**words), *(server(f"web-{n}") for n in (1, 2, 3)))
+def three(**settings):
+    return Pool(rule(**settings), *(server(f"web-{n}") for n in (1, 2, 3)))
 
 
 def test_a_dead_server_is_replaced_also_at_max():
@@ -404,7 +422,7 @@ def test_a_dead_machine_is_terminated_when_its_replacement_works():
     pool.add(request, "new-5", state=State.UNKNOWN)
     assert pool.run(5, "drain") is None
     pool.servers["new-5"] = server("new-5", State.UP, UNIX + 70)
-    assert [one.server_id for one in pool.run(5, "drain").machines] == ["new-4"]
+    assert [machine.server_id for machine in pool.run(5, "drain").machines] == ["new-4"]
 
 
 def test_if_half_of_the_pool_is_down_nothing_is_started_or_terminated():
@@ -462,9 +480,9 @@ def test_what_is_unknown_is_not_few():
     pool = three(min=3)
     pool.words = {"discovered": 3}
     pool.run(60)
-    gone, pool.words = pool.servers.pop("web-1"), {"discovered": 2}
+    removed, pool.words = pool.servers.pop("web-1"), {"discovered": 2}
     assert pool.run(500, "up") is None  # the name answers short
-    pool.servers["web-1"], pool.words = gone, {"discovered": 3}
+    pool.servers["web-1"], pool.words = removed, {"discovered": 3}
     pool.run(60)
     pool.servers, pool.words = {}, {"problem": "the registry is locked"}
     assert pool.run(500, "up", "register") is None

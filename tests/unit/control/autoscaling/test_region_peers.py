@@ -50,7 +50,7 @@ def test_the_first_node_by_name_leads_until_it_is_lost():
         1,
         (2.0, 30.0),
     )
-    assert [one.running for one in peers.of("web").start_requests] == [1]
+    assert [request.running for request in peers.of("web").start_requests] == [1]
     assert peers.of("api").leader == ""
     peers.problem(1.1 + PEER_TIMEOUT_S)
     assert peers.of("web").leader == ""
@@ -64,8 +64,8 @@ def test_without_the_store_nobody_scales_if_there_were_others():
     assert peers.problem(DISCOVERY_S) == ""
     store.up = False
     assert "eu/c may scale this pool" in peers.problem(100.0)
-    alone = RegionPeers("eu/b", "eu", store)
-    assert alone.problem(0.0) == ""
+    single = RegionPeers("eu/b", "eu", store)
+    assert single.problem(0.0) == ""
 
 
 def test_a_report_is_bounded():
@@ -73,7 +73,7 @@ def test_a_report_is_bounded():
         {name: pool(90) for name in ("web", "api")}, {}
     )
     assert (
-        sum(len(one["start_requests"]) + len(one["terminating"]) for one in sent.values())
+        sum(len(report["start_requests"]) + len(report["terminating"]) for report in sent.values())
         == REPORTED_ROWS_MAX
     )
     assert len(json.dumps(sent)) < 16_384
@@ -82,7 +82,7 @@ def test_a_report_is_bounded():
 def test_what_is_invalid_is_left_out():
     peers = RegionPeers("eu/b", "eu", Store())
     good = ["eu/a/web/1", 2, 1.7e9, 1]
-    wrong = [
+    invalid = [
         7,
         [],
         ["x", 1, 2],
@@ -93,11 +93,11 @@ def test_what_is_invalid_is_left_out():
     ]
     row = {
         "load": [1, "x"],
-        "start_requests": [*wrong, good],
+        "start_requests": [*invalid, good],
         "terminating": [1, ["a"], ["a", 1], ["m1", "eu/a/web/1"]],
     }
     peers.receive([report("a", scaling={"web": row, "api": 7}), report("c", scaling=7)], 1.0)
-    known = peers.of("web")
-    assert [one.id for one in known.start_requests] == ["eu/a/web/1"]
-    assert known.terminating == {("m1", "eu/a/web/1")}
+    peer_state = peers.of("web")
+    assert [request.id for request in peer_state.start_requests] == ["eu/a/web/1"]
+    assert peer_state.terminating == {("m1", "eu/a/web/1")}
     assert peers.load("web") == (0.0, 0.0)

@@ -13,7 +13,9 @@ from tests.support.certificates import Authority
 def plan(
     *issued, services=("www.example.com", "api.example.com"), url="http://127.0.0.1", aliases=()
 ):
-    pairs = tuple(KeyPair(str(one.certificate), str(one.key)) for one in issued)
+    pairs = tuple(
+        KeyPair(str(certificate.certificate), str(certificate.key)) for certificate in issued
+    )
     listener = Listener("127.0.0.1:8443", tls=ListenTls(pairs) if pairs else None)
     return SimpleNamespace(
         listeners=(listener,),
@@ -35,12 +37,12 @@ def test_a_host_keeps_its_certificate_and_gets_no_expired_one(tmp_path):
     # it is gone anyway
     refuse_lost_certificates(plan(both), plan(www, services=("www.example.com",)), tmp_path)
     refuse_lost_certificates(plan(), plan(www), tmp_path)
-    for new, what in (
+    for new, message in (
         (plan(www), "api.example.com: no longer has a certificate"),
         (plan(), "no longer has a certificate"),
         (plan(www, late), "has|expired on"),
     ):
-        with pytest.raises(ConfigError, match=what) as refused:
+        with pytest.raises(ConfigError, match=message) as refused:
             refuse_lost_certificates(plan(both), new, tmp_path)
         assert "gslb reload --accept" in refused.value.summary
 
@@ -51,7 +53,9 @@ def test_the_hosts_of_https_urls_count():
 
 def test_a_public_name_keeps_its_certificate(tmp_path):
     authority, aliases = Authority(tmp_path), ["www.shop.test"]
-    both, one = authority.issue("www.example.com", *aliases), authority.issue("www.example.com")
+    both, single = authority.issue("www.example.com", *aliases), authority.issue("www.example.com")
     with pytest.raises(ConfigError, match=r"www\.shop\.test: no longer has a certificate"):
-        refuse_lost_certificates(plan(both, aliases=aliases), plan(one, aliases=aliases), tmp_path)
+        refuse_lost_certificates(
+            plan(both, aliases=aliases), plan(single, aliases=aliases), tmp_path
+        )
     assert https_hosts(plan(services=())) == set()

@@ -51,7 +51,9 @@ def test_a_renewed_certificate_without_a_name_in_use_is_refused_until_another_ha
         authority.issue("www.example.com", "api.example.com"),
         authority.issue("other.example.com"),
     )
-    pairs = tuple(KeyPair(str(one.certificate), str(one.key)) for one in (both, spare))
+    pairs = tuple(
+        KeyPair(str(certificate.certificate), str(certificate.key)) for certificate in (both, spare)
+    )
     listener = Listener("127.0.0.1:8443", tls=ListenTls(pairs))
     plans = SimpleNamespace(config=CONFIG)
     watcher = CertificateWatcher("edge-1", plans, (), ())

@@ -25,10 +25,17 @@ def test_clients_of_the_whole_world_get_their_nearest_region():
     ap = Region("ap", Location(35.7, 139.7), ("192.0.2.2",), (), "http://ap.example:80")
     service = Service("www.example.com", (eu, ap), (Nearest(),))
     plan = Plan("c", 1, {"eu": eu, "ap": ap}, {service.name: service}, {})
-    found = answers(plan, Locator(Database(geo_database()), plan.services), 500, plan.services, {})
-    where = dict(zip(found.countries, found.services[service.name], strict=True))
-    assert len(where) > 40
-    assert (where["DE"], where["GB"], where["JP"], where["KR"]) == (
+    sampled = answers(
+        plan, Locator(Database(geo_database()), plan.services), 500, plan.services, {}
+    )
+    answers_by_country = dict(zip(sampled.countries, sampled.services[service.name], strict=True))
+    assert len(answers_by_country) > 40
+    assert (
+        answers_by_country["DE"],
+        answers_by_country["GB"],
+        answers_by_country["JP"],
+        answers_by_country["KR"],
+    ) == (
         ("eu",),
         ("eu",),
         ("ap",),
@@ -37,7 +44,7 @@ def test_clients_of_the_whole_world_get_their_nearest_region():
 
 
 def test_a_region_has_its_own_urls_and_not_those_of_the_region_for_which_it_stands_in():
-    regions = {one.name: one for one in REGIONS[:2]}
+    regions = {region.name: region for region in REGIONS[:2]}
     url = "http://r0.example.com"
     name = Service(
         "r0.example.com", REGIONS[:2], (Nearest(),), urls={"r0": url, "r1": url}, home="r0"
@@ -45,6 +52,10 @@ def test_a_region_has_its_own_urls_and_not_those_of_the_region_for_which_it_stan
     shop = Service(
         "shop.example.com", REGIONS[:2], (Nearest(),), urls={"r1": "http://r1.shop.example.com"}
     )
-    plan = Plan("c", 1, regions, {one.name: one for one in (name, shop)}, {})
-    found = answers(plan, Locator(None, plan.services), CLIENTS_MIN, (), {})
-    assert found.addresses["r1"] == ("192.0.2.1", "http://r.example", "http://r1.shop.example.com")
+    plan = Plan("c", 1, regions, {member.name: member for member in (name, shop)}, {})
+    sampled = answers(plan, Locator(None, plan.services), CLIENTS_MIN, (), {})
+    assert sampled.addresses["r1"] == (
+        "192.0.2.1",
+        "http://r.example",
+        "http://r1.shop.example.com",
+    )

@@ -40,8 +40,8 @@ def plan(*chain, regions=(EU, US), services=(WWW,), records=None):
         zones["example.com"] = Zone(
             "example.com", "ns1.example.com", SharedBytes(pack(names, has_cuts=False)), 1
         )
-    made = {name: Service(name, regions, chain or (Failover(),)) for name in services}
-    return Plan("c", 1, {one.name: one for one in regions}, made, zones)
+    service_plans = {name: Service(name, regions, chain or (Failover(),)) for name in services}
+    return Plan("c", 1, {region.name: region for region in regions}, service_plans, zones)
 
 
 def changes(old, new):
@@ -53,19 +53,19 @@ def accepted(comparison, moves_max=0.2):
 
 
 def test_equal_plans_change_nothing():
-    found = changes(plan(records={b"": [TXT]}), plan(records={b"": [TXT]}))
-    assert not found
-    assert accepted(found, 0.0) == []
+    difference = changes(plan(records={b"": [TXT]}), plan(records={b"": [TXT]}))
+    assert not difference
+    assert accepted(difference, 0.0) == []
 
 
 def test_a_weight_moves_its_share_of_the_clients():
     old, new = (plan(Weighted({"eu": weight, "us": 1})) for weight in (3, 1))
-    found = changes(old, new)
-    (move,) = found.moves[WWW]
+    difference = changes(old, new)
+    (move,) = difference.moves[WWW]
     assert (move.old, move.new) == ("eu", "us")
     assert move.share == pytest.approx(0.25, abs=0.05)
-    assert accepted(found) == [WWW]
-    assert accepted(found, 0.4) == []
+    assert accepted(difference) == [WWW]
+    assert accepted(difference, 0.4) == []
 
 
 def test_a_client_that_gets_regions_in_turn_moves_in_part():
@@ -80,9 +80,11 @@ def test_moves_are_told_by_country_and_clients_without_a_location_do_not_count()
     before, after = zip(stay, go, go, stay, go, strict=True)
     countries = ("DE", "DE", "FR", "FR", "")
     old = SampleAnswers(countries, {WWW: before}, {}, frozenset())
-    found = compare(old, replace(old, services={WWW: after}))
-    assert found == Comparison({WWW: (Move("eu", "us", 0.5, {"DE": 0.25, "FR": 0.25}),)}, {}, ())
-    assert str(found.moves[WWW][0]) == "eu → us 50.0% (DE 25.0%, FR 25.0%)"
+    difference = compare(old, replace(old, services={WWW: after}))
+    assert difference == Comparison(
+        {WWW: (Move("eu", "us", 0.5, {"DE": 0.25, "FR": 0.25}),)}, {}, ()
+    )
+    assert str(difference.moves[WWW][0]) == "eu → us 50.0% (DE 25.0%, FR 25.0%)"
 
 
 def test_the_clients_of_a_service_are_the_networks_that_asked_lately():
@@ -94,41 +96,47 @@ def test_the_clients_of_a_service_are_the_networks_that_asked_lately():
     units = [client_unit(first << 24 | 1, 4) for first in (10, 10, 10, 9)]
     recent = {WWW: [unit + at for at, unit in enumerate(units)]}
     locators = Locator(None, old.services), Locator(None, new.services)
-    found = compare_plans(old, locators[0], new, locators[1], recent)
-    assert found.moves == {WWW: (Move("eu", "us", 0.75, {"": 0.75}),)}
-    [(name, reason)] = found.large_changes(0.2)
+    difference = compare_plans(old, locators[0], new, locators[1], recent)
+    assert difference.moves == {WWW: (Move("eu", "us", 0.75, {"": 0.75}),)}
+    [(name, reason)] = difference.large_changes(0.2)
     assert name == WWW
     assert reason.startswith(
         "75% of the 4 networks that queried it recently move (at most 20% may): eu → us"
     )
     before = answers(old, locators[0], 25, old.services, recent)
     again = over_the_wire(before)
-    assert compare(again, answers(new, locators[1], 25, new.services, again.recent)) == found
+    assert compare(again, answers(new, locators[1], 25, new.services, again.recent)) == difference
 
 
 def test_a_region_whose_addresses_are_resolved_later_counts_as_usable():
-    found = changes(plan(regions=(EU, CLOUD)), plan(Failover(("cloud", "eu")), regions=(EU, CLOUD)))
-    assert [(move.old, move.new, move.share) for move in found.moves[WWW]] == [("eu", "cloud", 1.0)]
+    difference = changes(
+        plan(regions=(EU, CLOUD)), plan(Failover(("cloud", "eu")), regions=(EU, CLOUD))
+    )
+    assert [(move.old, move.new, move.share) for move in difference.moves[WWW]] == [
+        ("eu", "cloud", 1.0)
+    ]
 
 
 def test_removed_services_regions_and_addresses_need_confirmation():
     old = plan(services=(WWW, "api.example.com"))
-    found = changes(old, plan())
-    assert found.lost == {"api.example.com": ("A", "AAAA")}
-    assert accepted(found, 1.0) == ["api.example.com"]
-    found = changes(plan(), plan(regions=(EU,)))
-    assert accepted(found, 1.0) == ["us"]  # though nobody moves
-    found = changes(plan(), plan(regions=(replace(EU, ipv6=()), US)))
-    assert found.lost == {WWW: ("AAAA",)}
+    difference = changes(old, plan())
+    assert difference.lost == {"api.example.com": ("A", "AAAA")}
+    assert accepted(difference, 1.0) == ["api.example.com"]
+    difference = changes(plan(), plan(regions=(EU,)))
+    assert accepted(difference, 1.0) == ["us"]  # though nobody moves
+    difference = changes(plan(), plan(regions=(replace(EU, ipv6=()), US)))
+    assert difference.lost == {WWW: ("AAAA",)}
 
 
 def test_a_renamed_region():
     old, dublin = plan(Weighted({"eu": 3, "us": 1})), replace(EU, name="dublin")
     chain = Weighted({"dublin": 3, "us": 1})
     assert not changes(old, plan(chain, regions=(replace(dublin, was="eu"), US)))
-    told = dict(changes(old, plan(chain, regions=(dublin, US))).large_changes(1.0))
-    assert "dublin has its addresses" in told["eu"]
-    assert "write `was: eu` into its file: else its users have to log in again" in told["eu"]
+    large_changes = dict(changes(old, plan(chain, regions=(dublin, US))).large_changes(1.0))
+    assert "dublin has its addresses" in large_changes["eu"]
+    assert (
+        "write `was: eu` into its file: else its users have to log in again" in large_changes["eu"]
+    )
 
 
 @pytest.mark.parametrize(
@@ -143,12 +151,14 @@ def test_a_renamed_region():
 def test_new_addresses_need_confirmation_if_no_client_of_a_family_keeps_its_own(
     addresses, confirmation
 ):
-    found = changes(plan(), plan(regions=(replace(EU, ipv4=addresses[0], ipv6=addresses[1]), US)))
-    assert found and found.addresses["eu"].replaced is confirmation
+    difference = changes(
+        plan(), plan(regions=(replace(EU, ipv4=addresses[0], ipv6=addresses[1]), US))
+    )
+    assert difference and difference.addresses["eu"].replaced is confirmation
 
 
 @pytest.mark.parametrize(
-    ("old", "new", "lost"),
+    ("old", "new", "expected"),
     [
         ({b"\1a": [A, TXT]}, {b"\1a": [A]}, {"a.example.com": ("TXT",)}),
         ({b"\1a": [A]}, {}, {"a.example.com": ("A",)}),
@@ -161,14 +171,15 @@ def test_new_addresses_need_confirmation_if_no_client_of_a_family_keeps_its_own(
         ({b"\3www": [A]}, {}, {}),  # the service answers
     ],
 )
-def test_records_that_are_answered_no_more(old, new, lost):
+def test_records_that_are_answered_no_more(old, new, expected):
     assert (
-        changes(plan(records={b"": [TXT], **old}), plan(records={b"": [TXT], **new})).lost == lost
+        changes(plan(records={b"": [TXT], **old}), plan(records={b"": [TXT], **new})).lost
+        == expected
     )
 
 
 @pytest.mark.parametrize(
-    ("old", "new", "lost"),
+    ("old", "new", "expected"),
     [
         ("shop.test", "shop.test", ()),
         ("shop.test", "other.test", ("shop.test",)),
@@ -178,12 +189,18 @@ def test_records_that_are_answered_no_more(old, new, lost):
         ("api.example.com", "shop.test", ()),
     ],
 )
-def test_an_alias_that_no_service_has_any_more_needs_confirmation(old, new, lost):
+def test_an_alias_that_no_service_has_any_more_needs_confirmation(old, new, expected):
     before = replace(plan(), aliases={old: WWW})
-    found = changes(before, replace(plan(services=(WWW, "api.example.com")), aliases={new: WWW}))
-    assert (found.aliases, tuple(accepted(found)), bool(found)) == (lost, lost, bool(lost))
-    said = answers(before, Locator(None, before.services), 25, before.services, {})
-    assert over_the_wire(said).hosts == {
+    difference = changes(
+        before, replace(plan(services=(WWW, "api.example.com")), aliases={new: WWW})
+    )
+    assert (difference.aliases, tuple(accepted(difference)), bool(difference)) == (
+        expected,
+        expected,
+        bool(expected),
+    )
+    sampled = answers(before, Locator(None, before.services), 25, before.services, {})
+    assert over_the_wire(sampled).hosts == {
         WWW: WWW,
         old: WWW,
     }
@@ -193,9 +210,9 @@ def test_all_changes_have_a_text_each():
     old = plan(records={b"\4mail": [A], b"": [TXT]})
     moved = replace(EU, ipv4=("192.0.2.9",))
     new = plan(Failover(("us",)), regions=(moved, US), records={b"": [TXT]})
-    address, lost, move = changes(old, new).texts()
+    address, expected, move = changes(old, new).texts()
     assert address == "eu: its clients would get 192.0.2.9 instead of 192.0.2.1"
-    assert lost == "mail.example.com: no longer answered for A"
+    assert expected == "mail.example.com: no longer answered for A"
     assert move.startswith("www.example.com: eu → us 100.0%")
     assert list(changes(old, old).texts()) == []
     assert next(changes(old, plan(regions=(US,))).texts()) == "eu: this region is removed"
@@ -205,17 +222,18 @@ def test_new_addresses_of_one_service_need_confirmation():
     own = replace(EU, ipv4=("192.0.2.9",), ipv6=(), of_service=True)
 
     def at(region):
-        one = plan(services=(WWW, "api.example.com"))
+        two_services = plan(services=(WWW, "api.example.com"))
         return replace(
-            one, services={**one.services, WWW: Service(WWW, (region, US), (Failover(),))}
+            two_services,
+            services={**two_services.services, WWW: Service(WWW, (region, US), (Failover(),))},
         )
 
-    for old, new, lost in (
+    for old, new, expected in (
         (EU, own, EU.ipv4),
         (own, replace(own, ipv4=("192.0.2.8",)), own.ipv4),
         (own, EU, own.ipv4),
     ):
-        found = changes(at(old), at(new))
-        assert [*found.addresses] == [f"{WWW}@eu"]
-        assert found.addresses[f"{WWW}@eu"].lost[:1] == lost
-        assert f"{WWW}@eu" in accepted(found)
+        difference = changes(at(old), at(new))
+        assert [*difference.addresses] == [f"{WWW}@eu"]
+        assert difference.addresses[f"{WWW}@eu"].lost[:1] == expected
+        assert f"{WWW}@eu" in accepted(difference)

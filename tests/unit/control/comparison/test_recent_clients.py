@@ -11,11 +11,11 @@ def test_a_service_has_a_sample_if_enough_networks_asked_for_it():
     clients.add(
         {"few": range(ENOUGH - 1), "enough": range(ENOUGH), "many": range(2 * CLIENTS_MAX + 1)}, 0
     )
-    found = clients.sample(0)
-    assert found.keys() == {"enough", "many"}
-    assert found["enough"] == tuple(range(ENOUGH))
-    assert CLIENTS_MAX / 2 < len(found["many"]) <= CLIENTS_MAX
-    assert found["many"][-1] > 1.9 * CLIENTS_MAX  # it is spread over all that are kept
+    sample = clients.sample(0)
+    assert sample.keys() == {"enough", "many"}
+    assert sample["enough"] == tuple(range(ENOUGH))
+    assert CLIENTS_MAX / 2 < len(sample["many"]) <= CLIENTS_MAX
+    assert sample["many"][-1] > 1.9 * CLIENTS_MAX  # it is spread over all that are kept
 
 
 def test_networks_are_forgotten_after_a_day_and_the_longest_unseen_make_room():
@@ -26,9 +26,9 @@ def test_networks_are_forgotten_after_a_day_and_the_longest_unseen_make_room():
     assert clients.sample(KEPT_MS) == {}
     assert len(clients.to_json()["seen"]) == ENOUGH - 1
     clients.add({"api": range(KEPT_MAX - 1)}, 2000)
-    kept = clients.to_json()["seen"]
-    assert len(kept) == KEPT_MAX
-    assert [one for one in kept if one[0] == "www"] == [["www", ENOUGH - 1, 1000]]
+    saved = clients.to_json()["seen"]
+    assert len(saved) == KEPT_MAX
+    assert [row for row in saved if row[0] == "www"] == [["www", ENOUGH - 1, 1000]]
 
 
 def test_they_survive_a_restart():

@@ -6,7 +6,7 @@ from gslb.control.comparison.statuses import after_override, destinations, with_
 from gslb.model import Leadership, OverrideTarget, RegionStatus, State, Status
 
 UP, DOWN, DRAINING, UNKNOWN = (
-    RegionStatus(one) for one in (State.UP, State.DOWN, State.DRAINING, State.UNKNOWN)
+    RegionStatus(state) for state in (State.UP, State.DOWN, State.DRAINING, State.UNKNOWN)
 )
 STATUS = Status(regions={"eu-west": UP, "us-east": UP, "ap-south": DRAINING})
 PAIRS = [f"{service}@{region}" for service in ("www", "api") for region in STATUS.regions]
@@ -58,5 +58,7 @@ def test_reasons_move_nobody_either():
 def test_finding_the_first_leader_has_moved_nobody():
     before = Status(leaders={"new": Leadership(), "moved": Leadership("eu-west")})
     after = Status(leaders=dict.fromkeys(("new", "moved", "added"), Leadership("us-east")))
-    leaders = {name: one.region for name, one in with_known_regions(before, after).leaders.items()}
+    leaders = {
+        name: leader.region for name, leader in with_known_regions(before, after).leaders.items()
+    }
     assert leaders == {"new": "us-east", "moved": "eu-west", "added": "us-east"}

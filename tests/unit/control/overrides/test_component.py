@@ -81,7 +81,7 @@ def test_an_override_applies_at_once_without_other_nodes(tmp_path):
 def test_an_alias_stands_for_its_service(tmp_path):
     node = Node(tmp_path)
     node.apply("blog.example.com@us-east", "drain")
-    assert [one["target"] for one in node.reported()] == ["www.example.com@us-east"]
+    assert [override["target"] for override in node.reported()] == ["www.example.com@us-east"]
     node.apply("x.apps.example.com@us-east", "auto")
     assert node.overrides.services() == {}
 
@@ -127,20 +127,20 @@ def test_a_pattern_that_would_take_for_ever_is_dropped_from_the_disk_and_the_res
     node.directory.save("overrides", {"overrides": [{**row, "target": "*a" * 20 + "*b"}, row]})
     node.directory.close()
     again = Node(tmp_path)
-    assert [one["target"] for one in again.reported()] == ["us-east"]
+    assert [override["target"] for override in again.reported()] == ["us-east"]
     assert again.overrides.regions().keys() == {"us-east"}
 
 
 def test_overrides_propagate_and_the_newest_wins(tmp_path):
-    one, two = Node(tmp_path, "eu-west/a"), Node(tmp_path, "edge-1")
-    one.apply("us-east", "drain")
-    two.receive_from(one)
-    assert (two.applied, two.overrides.regions()) == (1, one.overrides.regions())
-    two.apply("us-east", "up")
-    one.receive_from(two)
-    assert one.overrides.regions()["us-east"][0] is State.UP
-    one.receive_from(two, 2)
-    assert one.applied == 2, "the same again is no news"
+    first, second = Node(tmp_path, "eu-west/a"), Node(tmp_path, "edge-1")
+    first.apply("us-east", "drain")
+    second.receive_from(first)
+    assert (second.applied, second.overrides.regions()) == (1, first.overrides.regions())
+    second.apply("us-east", "up")
+    first.receive_from(second)
+    assert first.overrides.regions()["us-east"][0] is State.UP
+    first.receive_from(second, 2)
+    assert first.applied == 2, "the same again is no news"
 
 
 def test_an_override_expires(tmp_path):
@@ -195,7 +195,7 @@ def test_a_service_keeps_a_region_for_new_clients(tmp_path):
             node.apply(target, action)
     node.apply("eu-west", "drain", break_glass=True)
     node.apply("ap-south", "drain", break_glass=True)
-    assert [one["broke_glass"] for one in node.reported()] == [True, True, False]
+    assert [override["broke_glass"] for override in node.reported()] == [True, True, False]
     node.apply("us-east", "auto")
     node.apply("us-east", "down", break_glass=True)
     node.apply("us-east", "drain")  # as few regions as before
@@ -203,20 +203,25 @@ def test_a_service_keeps_a_region_for_new_clients(tmp_path):
 
 def test_a_drain_says_how_long_resolvers_may_send_clients(tmp_path):
     node = Node(tmp_path)
-    ends = {one["target"]: one["dns_ends_in_s"] for one in node.apply("us-*", "drain")["overrides"]}
-    assert 9 < ends["us-*"] <= 10
-    ends = {
-        one["target"]: one["dns_ends_in_s"]
-        for one in node.apply("eu-west/web", "drain")["overrides"]
+    ends_in_s = {
+        override["target"]: override["dns_ends_in_s"]
+        for override in node.apply("us-*", "drain")["overrides"]
     }
-    assert ends["eu-west/web"] is None
+    assert 9 < ends_in_s["us-*"] <= 10
+    ends_in_s = {
+        override["target"]: override["dns_ends_in_s"]
+        for override in node.apply("eu-west/web", "drain")["overrides"]
+    }
+    assert ends_in_s["eu-west/web"] is None
 
 
 def test_changes_are_logged(tmp_path, caplog):
     node = Node(tmp_path)
     node.apply("us-east", "drain", reason="")
     node.apply("us-east", "auto")
-    assert [one.getMessage() for one in caplog.records if one.name == "gslb.overrides"] == [
+    assert [
+        record.getMessage() for record in caplog.records if record.name == "gslb.overrides"
+    ] == [
         "override: drain us-east by ada",
         "override removed: us-east by ada",
     ]
@@ -229,7 +234,8 @@ def test_a_region_name_follows_the_services_behind_it_if_they_agree(tmp_path):
         "all.example.com": ("www.example.com", "api.example.com"),
     }
     names = {
-        name: replace(www, name=name, home="eu-west", users=each) for name, each in users.items()
+        name: replace(www, name=name, home="eu-west", users=service_users)
+        for name, service_users in users.items()
     }
     node.overrides._plans.plan = replace(PLAN, services={**PLAN.services, **names})
     node.apply("www.example.com@eu-west", "down")
@@ -251,7 +257,7 @@ def test_a_drain_says_until_when_sessions_stay(tmp_path):
     assert (share, round(left_s, -1)) == (1.0, 3600)
     node.apply("ap-south", "drain", sessions_until_s=0.0)
     regions = node.overrides.with_session_shares(STATUS.regions)
-    assert {name: one.session_share for name, one in regions.items()} == {
+    assert {name: region.session_share for name, region in regions.items()} == {
         "eu-west": 1,
         "us-east": 1,
         "ap-south": 0,
@@ -261,7 +267,7 @@ def test_a_drain_says_until_when_sessions_stay(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("target", "action", "words", "reason"),
+    ("target", "action", "options", "reason"),
     [
         ("eu-west/web/web-1", "drain", {}, "a server that drains keeps them"),
         ("www.example.com@eu-west", "drain", {}, "only the drain of a whole region"),
@@ -270,10 +276,10 @@ def test_a_drain_says_until_when_sessions_stay(tmp_path):
     ],
 )
 def test_a_time_for_sessions_that_would_have_no_effect_is_refused(
-    tmp_path, target, action, words, reason
+    tmp_path, target, action, options, reason
 ):
     with pytest.raises(ChangeRefused, match=reason):
-        Node(tmp_path).apply(target, action, sessions_until_s=60.0, **words)
+        Node(tmp_path).apply(target, action, sessions_until_s=60.0, **options)
 
 
 @pytest.mark.parametrize(("action", "rules"), [("up", ["forced_up"]), ("down", []), ("drain", [])])

@@ -17,21 +17,21 @@ EU, FRA, US = (
     for number, name in enumerate(("eu", "fra", "us"), 1)
 )
 WWW = "www.example.com"
-OURS = SessionRule({"web"}, {"web", "api"})
+SESSION_RULE = SessionRule({"web"}, {"web", "api"})
 TEN = [client_unit((10 << 24) + (number << 8), 4) for number in range(10)]
 THREE = [client_unit((11 << 24) + (number << 8), 4) for number in range(3)]
 
 
 def cost(drained, *order, rules, recent=None, move_sessions=False, down=(), chain=(), eu=EU):
-    regions = {one.name: one for one in (eu, FRA, US)}
+    regions = {region.name: region for region in (eu, FRA, US)}
     service = Service(WWW, tuple(regions[name] for name in order), (Failover(order), *chain))
     home = Service(f"{drained}.example.com", service.regions, (Failover(order),), home=drained)
-    plan = Plan("c", 1, regions, {one.name: one for one in (service, home)}, {})
+    plan = Plan("c", 1, regions, {member.name: member for member in (service, home)}, {})
     status = Status(
         regions={name: RegionStatus(State.DOWN if name in down else State.UP) for name in order}
     )
     recent = {WWW: TEN} if recent is None else recent
-    names = {f"{one}@{drained}" for one in plan.services}
+    names = {f"{name}@{drained}" for name in plan.services}
     return drain_cost(
         plan,
         Locator(None, plan.services),
@@ -44,52 +44,59 @@ def cost(drained, *order, rules, recent=None, move_sessions=False, down=(), chai
 
 
 def test_users_of_a_region_with_another_balancer():
-    [lost] = cost("fra", "fra", "eu", rules={"eu": OURS})
-    assert (lost.region, lost.networks) == ("fra", 10)
-    assert "another balancer serves fra" in lost.reason
+    [drain_cost] = cost("fra", "fra", "eu", rules={"eu": SESSION_RULE})
+    assert (drain_cost.region, drain_cost.networks) == ("fra", 10)
+    assert "another balancer serves fra" in drain_cost.reason
 
 
 def test_users_who_come_to_a_region_that_can_not_forward_them():
-    assert cost("eu", "eu", "us", "fra", rules={"eu": OURS, "us": OURS}) == []
+    assert cost("eu", "eu", "us", "fra", rules={"eu": SESSION_RULE, "us": SESSION_RULE}) == []
     reason = "fra can't forward them to eu"
-    assert cost("eu", "eu", "fra", "us", rules={"eu": OURS, "us": OURS}) == [
+    assert cost("eu", "eu", "fra", "us", rules={"eu": SESSION_RULE, "us": SESSION_RULE}) == [
         LostLogins("eu", reason, 10)
     ]
-    assert cost("eu", "eu", "us", "fra", rules={"eu": OURS, "us": OURS}, down=["us"]) == [
-        LostLogins("eu", reason, 10)
-    ]
+    assert cost(
+        "eu", "eu", "us", "fra", rules={"eu": SESSION_RULE, "us": SESSION_RULE}, down=["us"]
+    ) == [LostLogins("eu", reason, 10)]
     refusing = SessionRule({"web"}, {"api"})
     assert (
-        cost("eu", "eu", "us", rules={"eu": OURS, "us": refusing})[0].reason
+        cost("eu", "eu", "us", rules={"eu": SESSION_RULE, "us": refusing})[0].reason
         == "us can't forward them to eu"
     )
     in_clear = replace(EU, url="http://eu.example.com")
-    assert "HTTPS" in cost("eu", "eu", "us", rules={"eu": OURS, "us": OURS}, eu=in_clear)[0].reason
-    assert cost("us", "us", "eu", rules={"eu": OURS, "us": OURS}, eu=in_clear) == []
+    assert (
+        "HTTPS"
+        in cost("eu", "eu", "us", rules={"eu": SESSION_RULE, "us": SESSION_RULE}, eu=in_clear)[
+            0
+        ].reason
+    )
+    assert cost("us", "us", "eu", rules={"eu": SESSION_RULE, "us": SESSION_RULE}, eu=in_clear) == []
 
 
-@pytest.mark.parametrize(("drained", "lost"), [("fra", 3), ("eu", 10), ("us", 0)])
-def test_only_the_networks_that_are_there_count(drained, lost):
+@pytest.mark.parametrize(("drained", "expected"), [("fra", 3), ("eu", 10), ("us", 0)])
+def test_only_the_networks_that_are_there_count(drained, expected):
     by_network = Cidr({"11.0.0.0/8": ("fra",)})
-    found = cost(
+    costs = cost(
         drained, "eu", "fra", "us", rules={}, recent={WWW: TEN + THREE}, chain=[by_network]
     )
-    assert [one.networks for one in found] == [lost] * bool(lost)
+    assert [entry.networks for entry in costs] == [expected] * bool(expected)
 
 
 def test_without_known_networks_there_is_a_reason_but_no_number():
-    assert [one.networks for one in cost("fra", "fra", "eu", rules={"eu": OURS}, recent={})] == [0]
+    assert [
+        entry.networks for entry in cost("fra", "fra", "eu", rules={"eu": SESSION_RULE}, recent={})
+    ] == [0]
 
 
 def test_a_region_whose_clients_are_not_known_has_users_all_the_same():
     """Those who asked lately are all in another one."""
     by_network = Cidr({"10.0.0.0/8": ("eu",)})
-    [lost] = cost("fra", "fra", "eu", rules={"eu": OURS}, chain=[by_network])
-    assert (lost.region, lost.networks) == ("fra", 0)
+    [drain_cost] = cost("fra", "fra", "eu", rules={"eu": SESSION_RULE}, chain=[by_network])
+    assert (drain_cost.region, drain_cost.networks) == ("fra", 0)
 
 
 def test_sessions_that_have_to_leave():
-    rules = {"eu": OURS, "us": OURS}
+    rules = {"eu": SESSION_RULE, "us": SESSION_RULE}
     assert cost("eu", "eu", "us", rules=rules, move_sessions=True) == [
         LostLogins("eu", "their sessions must move out of eu", 10)
     ]

@@ -70,13 +70,13 @@ def test_what_old_workers_still_serve_counts():
 def test_the_number_of_counted_sessions_is_limited(monkeypatch):
     monkeypatch.setattr(module, "SESSIONS_MAX", 3)
     drain = Drain()
-    drain.report(1, *(bytes([one]) for one in range(9)))
+    drain.report(1, *(bytes([number]) for number in range(9)))
     assert drain["sessions_left"] == 3
     monkeypatch.setattr(sessions, "SESSIONS_MAX", 2)
     sent = []
     sender = UsedSessionSender(sent.append)
-    for one in (b"a", b"a", b"b", b"c"):
-        sender.add(one)
+    for session_id in (b"a", b"a", b"b", b"c"):
+        sender.add(session_id)
     sender.sweep(REPORT_S + 1)
     sender.add(b"a")
     sender.sweep(REPORT_S + 2)

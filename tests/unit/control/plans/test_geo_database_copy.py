@@ -17,9 +17,9 @@ BERLIN = 141 << 24 | 20 << 16
 
 @pytest.fixture
 def directory(tmp_path):
-    made = StateDirectory(tmp_path, "edge-1")
-    yield made
-    made.close()
+    state_directory = StateDirectory(tmp_path, "edge-1")
+    yield state_directory
+    state_directory.close()
 
 
 @pytest.fixture
@@ -97,11 +97,11 @@ def test_without_room_for_a_copy_the_file_is_read(directory, file, monkeypatch):
 def test_a_damaged_copy_is_made_again(directory, file):
     copy = GeoDatabaseCopy(directory, Database)
     copy.open(str(file))
-    kept = directory.path / "geo.mmdb"
-    stat = kept.stat()
-    kept.unlink()
-    kept.write_bytes(bytes(stat.st_size))
-    os.utime(kept, ns=(stat.st_mtime_ns, stat.st_mtime_ns))
+    copy_path = directory.path / "geo.mmdb"
+    stat = copy_path.stat()
+    copy_path.unlink()
+    copy_path.write_bytes(bytes(stat.st_size))
+    os.utime(copy_path, ns=(stat.st_mtime_ns, stat.st_mtime_ns))
     restarted = GeoDatabaseCopy(directory, Database)
     restarted.open(str(file))
     assert (country(restarted), restarted.problem) == ("DE", "")
@@ -118,7 +118,7 @@ def test_both_databases_have_a_copy_of_their_own(directory, file, tmp_path):
     copies = GeoDatabaseCopies(directory)
     copies.open(str(file), str(numbers))
     sources = copies.sources
-    assert {one.path for one in sources} == {
+    assert {source.path for source in sources} == {
         str(directory.path / name) for name in ("geo.mmdb", "asn.mmdb")
     }
     assert (country(copies.locations), copies.asns.database.lookup(BERLIN, 4)) == ("DE", (64496, 8))

@@ -34,13 +34,13 @@ POOLS = {
 }
 
 
-def merged(*said: Registration) -> dict[str, tuple[Server, ...]]:
-    return {name: pool.servers for name, pool in merge(POOLS, said).items()}
+def merged(*rows: Registration) -> dict[str, tuple[Server, ...]]:
+    return {name: pool.servers for name, pool in merge(POOLS, rows).items()}
 
 
 def test_without_rows_the_pools_are_the_very_same():
-    found = merge(POOLS, ())
-    assert all(found[name] is POOLS[name] for name in POOLS)
+    merged_pools = merge(POOLS, ())
+    assert all(merged_pools[name] is POOLS[name] for name in POOLS)
     assert merge(POOLS, [Registration("web", "a", weight=1)])["api"] is POOLS["api"]
 
 
@@ -61,7 +61,7 @@ def test_a_row_changes_only_its_settings_of_a_declared_server():
 
 
 @pytest.mark.parametrize(
-    ("words", "of_pool", "wanted"),
+    ("columns", "of_pool", "expected"),
     [
         ({}, HEALTH, None),
         ({"protocol": "http"}, HEALTH, None),
@@ -85,15 +85,15 @@ def test_a_row_changes_only_its_settings_of_a_declared_server():
         ),
     ],
 )
-def test_a_rows_own_check(words, of_pool, wanted):
-    row = Registration("web", "a", **words)
-    assert own_check(row, of_pool) == wanted
+def test_a_rows_own_check(columns, of_pool, expected):
+    row = Registration("web", "a", **columns)
+    assert own_check(row, of_pool) == expected
     servers = merge({"web": replace(POOLS["web"], health=of_pool)}, [row])["web"].servers
-    assert servers[0].health == wanted
+    assert servers[0].health == expected
 
 
 @pytest.mark.parametrize(
-    ("text", "wanted"),
+    ("text", "expected"),
     [
         ("/health", ("", "/health")),
         ("/h?a=b", ("", "/h?a=b")),
@@ -101,8 +101,8 @@ def test_a_rows_own_check(words, of_pool, wanted):
         ("https://[::1]", ("https://[::1]", "/")),
     ],
 )
-def test_where_a_check_asks(text, wanted):
-    assert split_check_url(text) == wanted
+def test_where_a_check_asks(text, expected):
+    assert split_check_url(text) == expected
 
 
 @pytest.mark.parametrize(
@@ -132,9 +132,9 @@ def test_an_address_that_cant_be_asked_is_refused(text):
 def test_a_weight_changes_a_servers_share_beside_the_others_and_no_other_pool():
     web = Pool("web", (Server("a", "h", 1, weight=3), Server("b", "h", 2)), None)
     api = Pool("api", (Server("a", "h", 1),), None)
-    found = with_weights({"web": web, "api": api}, {("web", "a"): 0.5})
-    assert [server.weight for server in found["web"].servers] == [150, 100]
-    assert found["api"] is api
+    weighted = with_weights({"web": web, "api": api}, {("web", "a"): 0.5})
+    assert [server.weight for server in weighted["web"].servers] == [150, 100]
+    assert weighted["api"] is api
     assert [
         server.weight for server in with_weights({"web": web}, {("web", "a"): 0.0})["web"].servers
     ] == [0, 100]
@@ -167,9 +167,13 @@ def test_what_the_files_declare_stands_first_and_wins():
         "web", declared, ALGORITHMS.get("round_robin")(), discovery=Discovery("web.example.com")
     )
     other = Pool("other", (), ALGORITHMS.get("round_robin")())
-    found = servers_at_addresses(["192.0.2.1", "192.0.2.2", "192.0.2.3"], 80)
+    discovered = servers_at_addresses(["192.0.2.1", "192.0.2.2", "192.0.2.3"], 80)
     # no longer for `other`
-    pools = with_discovered({"web": pool, "other": other}, {"web": found, "other": found})
-    assert [one.id for one in pools["web"].servers] == ["web-1", "192.0.2.3:80", "192.0.2.2:80"]
+    pools = with_discovered({"web": pool, "other": other}, {"web": discovered, "other": discovered})
+    assert [server.id for server in pools["web"].servers] == [
+        "web-1",
+        "192.0.2.3:80",
+        "192.0.2.2:80",
+    ]
     assert pools["other"] is other
     assert with_discovered({"web": pool}, {})["web"] is pool

@@ -17,22 +17,22 @@ CANARY = Canary(NEW, 1_000, MINUTE)
 OLD = NodeConfiguration("old", 0)
 
 
-def step(own, uses, now_ms, canary=CANARY, edges=EDGES):
-    return evaluate_canary(canary, own, edges, uses, now_ms).step
+def step(node, configurations, now_ms, canary=CANARY, edges=EDGES):
+    return evaluate_canary(canary, node, edges, configurations, now_ms).step
 
 
 def test_the_first_edge_uses_them_at_once_and_the_others_after_its_canary():
     assert step("b", {"a": OLD, "c": OLD}, 1_000) is CanaryStep.APPLY
     tried = {"b": NodeConfiguration(NEW, 2_000), "a": OLD}
-    for own in ("a", "c"):
-        assert step(own, {"b": OLD}, 1_500) is CanaryStep.WAIT
-        verdict = evaluate_canary(CANARY, own, EDGES, tried, 2_500)
+    for node in ("a", "c"):
+        assert step(node, {"b": OLD}, 1_500) is CanaryStep.WAIT
+        verdict = evaluate_canary(CANARY, node, EDGES, tried, 2_500)
         assert (verdict.step, verdict.until_ms, verdict.canary_node) == (
             CanaryStep.WAIT,
             2_000 + MINUTE,
             "b",
         )
-        assert step(own, tried, 2_000 + MINUTE) is CanaryStep.APPLY
+        assert step(node, tried, 2_000 + MINUTE) is CanaryStep.APPLY
 
 
 def test_an_edge_that_is_not_running_keeps_nobody_waiting():
@@ -41,16 +41,16 @@ def test_an_edge_that_is_not_running_keeps_nobody_waiting():
 
 
 @pytest.mark.parametrize(
-    ("uses", "reason"),
+    ("configurations", "reason"),
     [
         ({"b": NodeConfiguration(NEW, 2_000, "a worker died")}, "a worker died"),
         ({"b": OLD}, "no longer uses it"),
         ({}, "is unreachable"),
     ],
 )
-def test_a_canary_that_goes_wrong_stops_the_change(uses, reason):
+def test_a_canary_that_goes_wrong_stops_the_change(configurations, reason):
     verdict = evaluate_canary(
-        Canary(NEW, 1_000, MINUTE, canary_node="b"), "a", EDGES, uses, 2_000 + MINUTE
+        Canary(NEW, 1_000, MINUTE, canary_node="b"), "a", EDGES, configurations, 2_000 + MINUTE
     )
     assert verdict.step is CanaryStep.REFUSE
     assert reason in verdict.reason
@@ -70,18 +70,22 @@ def test_without_the_store_the_clock_decides():
 
 
 def test_a_file_that_each_edge_finds_is_used_by_the_first_one_first():
-    def found(own, uses, now_ms):
-        return evaluate_file_canary(CANARY, own, EDGES, uses, now_ms).step
+    def file_step(node, configurations, now_ms):
+        return evaluate_file_canary(CANARY, node, EDGES, configurations, now_ms).step
 
-    fine, bad = (
+    good, bad = (
         {"b": NodeConfiguration("any", 0)},
         {"b": NodeConfiguration("any", 0, "a worker died")},
     )
-    assert found("b", {}, 1_000) is CanaryStep.APPLY
-    for uses in (fine, bad, None):
-        assert found("a", uses, 1_000) is CanaryStep.WAIT
-    assert found("a", fine, 1_000 + MINUTE) is found("a", None, 1_000 + MINUTE) is CanaryStep.APPLY
-    assert found("a", bad, 1_000 + MINUTE) is CanaryStep.REFUSE
+    assert file_step("b", {}, 1_000) is CanaryStep.APPLY
+    for configurations in (good, bad, None):
+        assert file_step("a", configurations, 1_000) is CanaryStep.WAIT
+    assert (
+        file_step("a", good, 1_000 + MINUTE)
+        is file_step("a", None, 1_000 + MINUTE)
+        is CanaryStep.APPLY
+    )
+    assert file_step("a", bad, 1_000 + MINUTE) is CanaryStep.REFUSE
 
 
 def test_edges_that_are_not_in_the_files_go_by_name():
@@ -90,41 +94,45 @@ def test_edges_that_are_not_in_the_files_go_by_name():
 
 
 @pytest.mark.parametrize(
-    "said", [None, 7, {}, {"version": "1", "since_ms": 1.5, "problem": ""}, {"version": 1}]
+    "report", [None, 7, {}, {"version": "1", "since_ms": 1.5, "problem": ""}, {"version": 1}]
 )
-def test_a_report_without_usable_values_is_none(said):
-    assert CONFIGURATION.parse(said) is None
+def test_a_report_without_usable_values_is_none(report):
+    assert CONFIGURATION.parse(report) is None
 
 
 REGIONS = ("eu", "us")  # with the nodes eu/a, eu/b, us/a and us/b
 
 
-def region_step(own, uses, now_ms):
+def region_step(node, configurations, now_ms):
     return evaluate_canary(
-        CANARY, own, REGIONS, {name: use for name, use in uses.items() if name != own}, now_ms
+        CANARY,
+        node,
+        REGIONS,
+        {name: configuration for name, configuration in configurations.items() if name != node},
+        now_ms,
     ).step
 
 
 def test_the_first_node_of_the_first_region_goes_first_then_that_of_each_other_region_then_all():
     nodes = ("eu/a", "eu/b", "us/a", "us/b")
-    uses = dict.fromkeys(nodes, OLD)
+    configurations = dict.fromkeys(nodes, OLD)
     for now_ms, expected in (
         (1_000, {"eu/a"}),
         (1_000 + MINUTE, {"eu/b", "us/a"}),
         (1_000 + 2 * MINUTE, {"us/b"}),
     ):
-        waiting = [own for own in nodes if uses[own] is OLD]
-        steps = {own: region_step(own, uses, now_ms) for own in waiting}
+        waiting = [node for node in nodes if configurations[node] is OLD]
+        steps = {node: region_step(node, configurations, now_ms) for node in waiting}
         assert steps == {
-            own: CanaryStep.APPLY if own in expected else CanaryStep.WAIT for own in waiting
+            node: CanaryStep.APPLY if node in expected else CanaryStep.WAIT for node in waiting
         }
-        uses |= {own: NodeConfiguration(NEW, now_ms) for own in expected}
+        configurations |= {node: NodeConfiguration(NEW, now_ms) for node in expected}
 
 
 def test_files_that_the_first_node_refuses_for_its_servers_are_refused_by_all():
-    uses = {"eu/a": NodeConfiguration("old", 0, refused=NEW), "eu/b": OLD, "us/a": OLD}
-    for own in ("eu/b", "us/a", "us/b"):
-        assert region_step(own, uses, 1_000) is CanaryStep.REFUSE
+    configurations = {"eu/a": NodeConfiguration("old", 0, refused=NEW), "eu/b": OLD, "us/a": OLD}
+    for node in ("eu/b", "us/a", "us/b"):
+        assert region_step(node, configurations, 1_000) is CanaryStep.REFUSE
 
 
 def test_without_the_store_the_first_region_goes_first():

@@ -75,9 +75,15 @@ def second(monkeypatch):
 
 
 def first_reports(second, texts, sequence, problem=""):
-    use = {"version": texts.version, "since_ms": int(time.time() * 1000), "problem": problem}
+    configuration = {
+        "version": texts.version,
+        "since_ms": int(time.time() * 1000),
+        "problem": problem,
+    }
     second.receive(
-        "view", [Report("view", "edge-1", 1, sequence, {"configuration": use})], time.monotonic()
+        "view",
+        [Report("view", "edge-1", 1, sequence, {"configuration": configuration})],
+        time.monotonic(),
     )
 
 

@@ -10,19 +10,19 @@ from tests.support.proxy_harness import plan_of, pool_of
 
 def plan(*pools, paths=None):
     """A route to each pool, for the paths /0, /1 …"""
-    made = plan_of(pool_of([]))
-    route = made.balancer.routes[0]
+    plan = plan_of(pool_of([]))
+    route = plan.balancer.routes[0]
     routes = [
         replace(route, path=path, pool=pool)
         for path, pool in zip(
             paths or (f"/{number}" for number in range(len(pools))), pools, strict=True
         )
     ]
-    return replace(made, balancer=replace(made.balancer, routes=tuple(routes)))
+    return replace(plan, balancer=replace(plan.balancer, routes=tuple(routes)))
 
 
 @pytest.mark.parametrize(
-    ("old", "new", "dead", "failing", "lost"),
+    ("old", "new", "dead", "failing", "expected"),
     [
         (plan("web"), plan("web"), (), (), ()),
         (plan("web"), plan("web"), (), ("web",), ("web",)),
@@ -41,5 +41,5 @@ def plan(*pools, paths=None):
         (plan("web", paths=["/a"]), plan("web", paths=["/b"]), (), ("web",), ("web",)),
     ],
 )
-def test_what_had_a_server_before_and_has_none_now_is_lost(old, new, dead, failing, lost):
-    assert lost_pools(old, new, dead, failing) == lost
+def test_what_had_a_server_before_and_has_none_now_is_lost(old, new, dead, failing, expected):
+    assert lost_pools(old, new, dead, failing) == expected

@@ -86,19 +86,22 @@ def test_the_registry_has_a_bound(monkeypatch):
     assert remove_server(POOLS, rows, NEW) is row
 
 
-words = st.dictionaries(st.sampled_from(CHANGEABLE), st.none() | st.integers(1, 9))
+columns = st.dictionaries(st.sampled_from(CHANGEABLE), st.none() | st.integers(1, 9))
 
 
-@given(st.lists(st.tuples(st.sampled_from(["a", "n"]), words)), st.floats(1, 9))
+@given(st.lists(st.tuples(st.sampled_from(["a", "n"]), columns)), st.floats(1, 9))
 def test_after_any_changes_a_row_has_the_last_settings(steps, now):
-    rows, said = {NEW: register_server(POOLS, {}, NEW, "h", 81, {}, 0.0)}, {"a": {}, "n": {}}
+    rows, last_changes = (
+        {NEW: register_server(POOLS, {}, NEW, "h", 81, {}, 0.0)},
+        {"a": {}, "n": {}},
+    )
     for server_id, new in steps:
         key = ServerKey("web", server_id)
-        said[server_id] |= new
+        last_changes[server_id] |= new
         rows = put(rows, key, change_server(POOLS, rows, key, new, now))
-    for server_id, last in said.items():
+    for server_id, last in last_changes.items():
         row = rows.get(ServerKey("web", server_id))
-        left = {word: value for word, value in last.items() if value is not None}
+        left = {column: value for column, value in last.items() if value is not None}
         assert (row is None) == (server_id == "a" and not left)
         assert {
             w: getattr(row, w) for w in CHANGEABLE if row and getattr(row, w) is not None

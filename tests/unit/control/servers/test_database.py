@@ -21,10 +21,10 @@ BARE = Registration("web", "b", weight=1, created_at=3.0, updated_at=3.0)
 
 @pytest.fixture
 def table(tmp_path):
-    made = ServerTable(tmp_path / server_registry.FILE)
-    made.open()
-    yield made
-    made.close()
+    server_table = ServerTable(tmp_path / server_registry.FILE)
+    server_table.open()
+    yield server_table
+    server_table.close()
 
 
 def metrics(at, server_id="a"):
@@ -84,19 +84,19 @@ def test_the_schema_of_the_file(table):
         "memory_usage",
         "recorded_at",
     }
-    for word in ({"status": "GONE"}, {"protocol": "udp"}):
+    for invalid in ({"status": "GONE"}, {"protocol": "udp"}):
         with pytest.raises(DatabaseUnavailable, match="CHECK"):
-            table.put([replace(ROW, **word)])
+            table.put([replace(ROW, **invalid)])
 
 
 def test_history_is_bounded_by_age_and_by_rows(table):
     table.record([metrics(float(at)) for at in range(20)], 0.0, 1000)
     table.record([metrics(20.0), metrics(20.0, "b")], 5.0, 1000)
-    assert [one.recorded_at for one in table.history("web", "a", 99)] == [
+    assert [entry.recorded_at for entry in table.history("web", "a", 99)] == [
         float(at) for at in range(20, 4, -1)
     ]
     table.record([metrics(21.0)], 0.0, 4)
-    assert [one.recorded_at for one in table.history("web", "a", 99)] == [21.0, 20.0, 19.0]
+    assert [entry.recorded_at for entry in table.history("web", "a", 99)] == [21.0, 20.0, 19.0]
     assert table.history("web", "b", 99) == [metrics(20.0, "b")]
     assert len(table.history("web", "a", 2)) == 2
     table.record([], 0.0, 0)

@@ -5,9 +5,9 @@ from gslb.control.servers.dns_records import SERVERS_MAX, servers_at_addresses, 
 
 
 def test_an_address_is_a_server_in_an_order_that_stays():
-    found = servers_at_addresses(["192.0.2.2", "2001:db8::1", "192.0.2.1", "192.0.2.2"], 80)
-    assert [one.id for one in found] == ["192.0.2.1:80", "192.0.2.2:80", "[2001:db8::1]:80"]
-    assert found == servers_at_addresses(["2001:db8::1", "192.0.2.1", "192.0.2.2"], 80)
+    servers = servers_at_addresses(["192.0.2.2", "2001:db8::1", "192.0.2.1", "192.0.2.2"], 80)
+    assert [server.id for server in servers] == ["192.0.2.1:80", "192.0.2.2:80", "[2001:db8::1]:80"]
+    assert servers == servers_at_addresses(["2001:db8::1", "192.0.2.1", "192.0.2.2"], 80)
     assert (
         len(servers_at_addresses([f"10.0.{n // 256}.{n % 256}" for n in range(5000)], 80))
         == SERVERS_MAX
@@ -21,8 +21,8 @@ def test_priorities_keep_their_order_and_weights_their_shares():
         DnsTarget("a", 82, 10, 20),
         DnsTarget("gone", 80, 10, 1),
     ]
-    found = servers_at_targets(targets, {"a": ("192.0.2.1",), "b": ("192.0.2.2", "192.0.2.3")})
-    assert [(one.id, one.weight, one.priority) for one in found] == [
+    servers = servers_at_targets(targets, {"a": ("192.0.2.1",), "b": ("192.0.2.2", "192.0.2.3")})
+    assert [(server.id, server.weight, server.priority) for server in servers] == [
         ("192.0.2.1:80", 60, 0),
         ("192.0.2.1:82", 20, 0),
         ("192.0.2.2:81", 30, 1),
@@ -33,7 +33,7 @@ def test_priorities_keep_their_order_and_weights_their_shares():
 def test_weight_0_is_a_little_of_what_others_get():
     addresses = {"a": ("192.0.2.1",), "b": ("192.0.2.2",)}
     mixed = servers_at_targets([DnsTarget("a", 80, 0, 0), DnsTarget("b", 80, 0, 3)], addresses)
-    assert [one.weight for one in mixed] == [1, 30]
+    assert [server.weight for server in mixed] == [1, 30]
     zero = servers_at_targets([DnsTarget("a", 80, 0, 0), DnsTarget("b", 80, 0, 0)], addresses)
-    assert [one.weight for one in zero] == [1, 1]
+    assert [server.weight for server in zero] == [1, 1]
     assert servers_at_targets([DnsTarget("a", 80, 0, 65535)], addresses)[0].weight == 10_000

@@ -13,8 +13,8 @@ NEW = {"pool": "web", "host": "127.0.0.1", "port": 9004}
 
 
 def test_what_is_said_is_what_was_given():
-    words = read(ServerChange, b'{"weight": 3, "status": null}')
-    assert words.changes() == {"weight": 3, "status": None}
+    change = read(ServerChange, b'{"weight": 3, "status": null}')
+    assert change.changes() == {"weight": 3, "status": None}
     assert read(ServerChange, b"").changes() == {}
 
 
@@ -25,7 +25,7 @@ def test_a_server_without_an_id_is_its_address():
 
 
 @pytest.mark.parametrize(
-    ("change", "field", "says"),
+    ("change", "field", "message"),
     [
         ({"weight": -1}, "weight", "0"),
         ({"weight": "3"}, "weight", "integer"),
@@ -48,19 +48,19 @@ def test_a_server_without_an_id_is_its_address():
         ({"host": None}, "host", "string"),
     ],
 )
-def test_the_wrong_field_is_named(change, field, says):
+def test_the_wrong_field_is_named(change, field, message):
     with pytest.raises(ChangeRefused) as refused:
         read(NewServer, json.dumps({**NEW, **change}).encode())
     assert (refused.value.status, refused.value.field) == (400, field)
-    assert says in str(refused.value)
+    assert message in str(refused.value)
 
 
-@pytest.mark.parametrize("word", ["pool", "host", "port"])
-def test_what_is_missing_is_named(word):
-    with pytest.raises(ChangeRefused, match=f"{word}: is missing"):
+@pytest.mark.parametrize("field", ["pool", "host", "port"])
+def test_what_is_missing_is_named(field):
+    with pytest.raises(ChangeRefused, match=f"{field}: is missing"):
         read(
             NewServer,
-            json.dumps({key: value for key, value in NEW.items() if key != word}).encode(),
+            json.dumps({key: value for key, value in NEW.items() if key != field}).encode(),
         )
 
 
@@ -74,7 +74,7 @@ def test_a_body_that_is_no_object_is_refused(body):
 
 
 @pytest.mark.parametrize(
-    ("row", "says"),
+    ("row", "message"),
     [
         (Registration("web", "a", "h", 1), ""),
         (Registration("web", "a", weight=1), ""),
@@ -87,7 +87,7 @@ def test_a_body_that_is_no_object_is_refused(body):
         (Registration("web", "a", health_check_url="x"), "health_check_url"),
     ],
 )
-def test_a_row_is_validated_like_a_request(row, says):
-    found = validation_error(row)
-    assert bool(found) == bool(says)
-    assert says in found
+def test_a_row_is_validated_like_a_request(row, message):
+    error = validation_error(row)
+    assert bool(error) == bool(message)
+    assert message in error

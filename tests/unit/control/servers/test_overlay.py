@@ -46,8 +46,8 @@ rows = st.builds(
 )
 
 
-def merged(*said: Registration) -> dict[str, tuple[Server, ...]]:
-    return {name: pool.servers for name, pool in merge(POOLS, said).items()}
+def merged(*rows: Registration) -> dict[str, tuple[Server, ...]]:
+    return {name: pool.servers for name, pool in merge(POOLS, rows).items()}
 
 
 def test_the_configured_address_takes_precedence():
@@ -75,43 +75,43 @@ def test_registered_servers_stand_behind_the_declared_ones_the_oldest_first():
     ],
 )
 def test_what_fits_nothing_is_kept_and_shown_as_an_orphan(row, origin, note):
-    one = find_server(POOLS, {row.key: row}, row.key)
-    assert one.origin == origin
-    assert note in one.note
+    server = find_server(POOLS, {row.key: row}, row.key)
+    assert server.origin == origin
+    assert note in server.note
     assert ("c" in {s.id for s in merged(row)["web"]}) == (origin == "registered")
-    assert one in list(list_servers(POOLS, {row.key: row}))
+    assert server in list(list_servers(POOLS, {row.key: row}))
 
 
 def test_what_differs_stands_beside_what_is_declared():
     row = Registration("web", "a", weight=5, status=ACTIVE)
-    one = find_server(POOLS, {row.key: row}, row.key)
-    assert (one.declared.weight, one.effective.weight, one.differs) == (
+    server = find_server(POOLS, {row.key: row}, row.key)
+    assert (server.declared.weight, server.effective.weight, server.differs) == (
         2,
         5,
         {"weight": SettingDifference(2, 5)},
     )
-    assert one.effective.health_check_url == "/health"
+    assert server.effective.health_check_url == "/health"
     assert find_server(POOLS, {}, ServerKey("web", "a")).differs == {}
     assert find_server(POOLS, {}, ServerKey("web", "nobody")) is None
 
 
 @given(st.lists(rows, unique_by=lambda row: row.key))
-def test_the_list_and_the_pools_agree(said):
-    table = {row.key: row for row in said}
-    pools = merge(POOLS, said)
+def test_the_list_and_the_pools_agree(rows):
+    table = {row.key: row for row in rows}
+    pools = merge(POOLS, rows)
     shown = list(list_servers(POOLS, table))
-    assert len({(one.pool, one.server_id) for one in shown}) == len(shown)
+    assert len({(server.pool, server.server_id) for server in shown}) == len(shown)
     used = {
         (
-            one.pool,
-            one.server_id,
-            one.effective.host,
-            one.effective.weight,
-            one.effective.max_connections,
-            one.effective.status == MAINTENANCE,
+            server.pool,
+            server.server_id,
+            server.effective.host,
+            server.effective.weight,
+            server.effective.max_connections,
+            server.effective.status == MAINTENANCE,
         )
-        for one in shown
-        if one.origin != "orphan" and one.effective.status != INACTIVE
+        for server in shown
+        if server.origin != "orphan" and server.effective.status != INACTIVE
     }
     assert used == {
         (name, s.id, s.host, s.weight, s.max_connections, s.draining)
@@ -119,13 +119,13 @@ def test_the_list_and_the_pools_agree(said):
         for s in pool.servers
     }
     assert set(table) | {(p.name, s.id) for p in POOLS.values() for s in p.servers} == {
-        (one.pool, one.server_id) for one in shown
+        (server.pool, server.server_id) for server in shown
     }
-    for one in shown:
-        assert one == find_server(POOLS, table, ServerKey(one.pool, one.server_id))
-        for word in CHANGEABLE:
-            if one.row is not None and (value := getattr(one.row, word)) is not None:
-                assert getattr(one.effective, word) == value
+    for server in shown:
+        assert server == find_server(POOLS, table, ServerKey(server.pool, server.server_id))
+        for column in CHANGEABLE:
+            if server.row is not None and (value := getattr(server.row, column)) is not None:
+                assert getattr(server.effective, column) == value
 
 
 def test_a_preview_has_what_would_be_different():

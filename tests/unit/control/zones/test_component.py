@@ -74,12 +74,12 @@ def control(folder, publisher=None, redis=(), node="edge-1"):
 
 
 @pytest.mark.parametrize(
-    ("kind", "signed", "taken"),
+    ("kind", "signed", "is_accepted"),
     [("view", True, True), ("view", False, False), ("region", True, False)],
 )
-def test_only_signed_reports_of_edges_set_records(tmp_path, kind, signed, taken):
-    other, ours = DynamicRecords("edge-2"), control(tmp_path)
-    ours.configure(plan_with_key("_acme-challenge.example.com"))
+def test_only_signed_reports_of_edges_set_records(tmp_path, kind, signed, is_accepted):
+    other, component = DynamicRecords("edge-2"), control(tmp_path)
+    component.configure(plan_with_key("_acme-challenge.example.com"))
     other.change(
         "example.com",
         [Change(OWNER, 16, b"\3one", 60)],
@@ -87,10 +87,10 @@ def test_only_signed_reports_of_edges_set_records(tmp_path, kind, signed, taken)
         signed_s=1,
         now_ms=now_ms(),
     )
-    ours.receive(
+    component.receive(
         kind, [Report(kind, "edge-2", 1, 1, {"updates": pack(other.rows())}, signed=signed)], 1.0
     )
-    assert ours.zones() == (other.zones(now_ms())[0] if taken else {})
+    assert component.zones() == (other.zones(now_ms())[0] if is_accepted else {})
 
 
 def plan_with_key(name):
@@ -102,15 +102,15 @@ def plan_with_key(name):
 
 
 def test_another_edge_sets_what_our_keys_permit_and_the_rest_when_they_do(tmp_path):
-    other, ours = DynamicRecords("edge-2"), control(tmp_path)
+    other, component = DynamicRecords("edge-2"), control(tmp_path)
     for number, owner in enumerate(("example.com.", "_acme-challenge.example.com."), 1):
         change = [Change(encode_name(owner), 16, b"\3one", 60)]
         other.change("example.com", change, lifetime_ms=60_000, signed_s=number, now_ms=now_ms())
     for sequence, name in enumerate(("_acme-challenge.example.com", "*example.com"), 1):
-        ours.configure(plan_with_key(name))
+        component.configure(plan_with_key(name))
         report = Report("view", "edge-2", 1, sequence, {"updates": pack(other.rows())}, signed=True)
-        ours.receive("view", [report], 1.0)
-        assert len(ours.zones()["example.com"].names) == sequence
+        component.receive("view", [report], 1.0)
+        assert len(component.zones()["example.com"].names) == sequence
 
 
 KEY = UpdateKey("k", "hmac-sha256", b"x" * 32, ("x.example.com",), frozenset({16}), 60.0)
@@ -131,12 +131,12 @@ class Publisher:
 def serving(folder):
     """A control whose zone takes updates, and its answers."""
     publisher = Publisher()
-    ours = control(folder, publisher)
+    component = control(folder, publisher)
     zone = dataclasses.replace(
         make_zone("example.com", {"ns1.example.com": ("127.0.0.1",)}), updates=(KEY,)
     )
-    ours.configure(Plan("test", 1, {}, {}, {zone.origin: zone}))
-    return ours, publisher.results
+    component.configure(Plan("test", 1, {}, {}, {zone.origin: zone}))
+    return component, publisher.results
 
 
 def update(value, name="x", source="192.0.2.9", key="k"):
@@ -151,25 +151,27 @@ def update(value, name="x", source="192.0.2.9", key="k"):
 
 async def test_an_edge_that_is_alive_but_does_not_serve_it_makes_it_servfail(tmp_path, monkeypatch):
     monkeypatch.setattr(update_control, "PATIENCE_S", 0.05)
-    ours, sent = serving(tmp_path)
+    component, sent = serving(tmp_path)
     for value in ("alone", "with another", "when it is dead"):
-        await ours._answer(1, update(value))
+        await component._answer(1, update(value))
         at = time.monotonic() - (FRESH_S + 1 if value == "with another" else 0)
-        ours.receive("view", [Report("view", "edge-2", len(sent), 1, {}, signed=True)], at)
+        component.receive("view", [Report("view", "edge-2", len(sent), 1, {}, signed=True)], at)
     assert sent == [0, 2, 0]
 
 
 async def test_a_refusal_has_a_reason(tmp_path):
-    ours, sent = serving(tmp_path)
-    await ours._answer(1, update("a", "other"))
+    component, sent = serving(tmp_path)
+    await component._answer(1, update("a", "other"))
     assert sent == [5]
-    assert ours._publisher.reasons[0].startswith("the key k may not set TXT")
+    assert component._publisher.reasons[0].startswith("the key k may not set TXT")
 
 
 def test_a_worker_writes_a_line_for_what_control_refuses(caplog):
     plan, sent = plan_with_key("x.example.com"), []
     responder = Responder(World(plan, Status()), Locator(None, {}), local_counters(plan))
-    relay = UpdateRelay(responder, plan, lambda one: not sent.append(one), lambda: int(time.time()))
+    relay = UpdateRelay(
+        responder, plan, lambda message: not sent.append(message), lambda: int(time.time())
+    )
     message = dns.update.UpdateMessage(
         "example.com", keyring={dns.name.from_text("k"): dns.tsig.Key("k", b"x" * 32)}
     )
@@ -184,34 +186,34 @@ def test_a_worker_writes_a_line_for_what_control_refuses(caplog):
 
 
 async def test_a_key_that_a_reload_has_removed_is_refused(tmp_path):
-    ours, sent = serving(tmp_path)
-    await ours._answer(1, update("a", key="old"))
+    component, sent = serving(tmp_path)
+    await component._answer(1, update("a", key="old"))
     assert sent == [5]
 
 
 async def test_an_update_with_which_control_died_is_refused_whichever_worker_sends_it(tmp_path):
-    ours, sent = serving(tmp_path)
-    await ours._answer(1, update("good"))
-    ours._lost(1, LostUpdates({b"good": "192.0.2.9", b"deadly": "192.0.2.9"}))
-    await ours._answer(2, update("deadly"))
-    await ours._answer(2, update("good"))
+    component, sent = serving(tmp_path)
+    await component._answer(1, update("good"))
+    component._lost(1, LostUpdates({b"good": "192.0.2.9", b"deadly": "192.0.2.9"}))
+    await component._answer(2, update("deadly"))
+    await component._answer(2, update("good"))
     assert sent == [0, 2, 0]
-    assert len(ours.zones()["example.com"].names[encode_name("x.example.com.")][16][1]) == 1
+    assert len(component.zones()["example.com"].names[encode_name("x.example.com.")][16][1]) == 1
 
 
 async def test_at_the_limit_updates_are_refused_at_once(tmp_path, monkeypatch):
     monkeypatch.setattr(update_control, "TASKS_MAX", 0)
-    ours, sent = serving(tmp_path)
-    ours._take(1, update("a"))
+    component, sent = serving(tmp_path)
+    component._take(1, update("a"))
     assert sent == [2]
 
 
 async def test_an_unexpected_error_is_answered_too(tmp_path, monkeypatch, caplog):
-    ours, sent = serving(tmp_path)
-    monkeypatch.setattr(ours._records, "change", None)
-    await ours._answer(1, update("a"))
+    component, sent = serving(tmp_path)
+    monkeypatch.setattr(component._records, "change", None)
+    await component._answer(1, update("a"))
     monkeypatch.undo()
-    await ours._answer(1, update("b"))
+    await component._answer(1, update("b"))
     assert sent == [2, 0]
     assert "TypeError" in caplog.text
 
@@ -219,16 +221,16 @@ async def test_an_unexpected_error_is_answered_too(tmp_path, monkeypatch, caplog
 # Many updates
 
 
-def slow_disk(ours, monkeypatch, save_s):
+def slow_disk(component, monkeypatch, save_s):
     """Only saving takes time for the queue. Returns how many records each saved version has."""
-    clock, saved, save = SimpleNamespace(now=0.0), [], ours._save
+    clock, saved, save = SimpleNamespace(now=0.0), [], component._save
 
     def slow_save():
         clock.now += save_s
-        saved.append(len(ours._records.entries))
+        saved.append(len(component._records.entries))
         return save()
 
-    monkeypatch.setattr(ours, "_save", slow_save)
+    monkeypatch.setattr(component, "_save", slow_save)
     monkeypatch.setattr(
         "gslb.control.zones.update_queue.time",
         SimpleNamespace(monotonic=lambda: clock.now, thread_time=lambda: 0.0),
@@ -237,38 +239,42 @@ def slow_disk(ours, monkeypatch, save_s):
 
 
 async def test_a_burst_of_updates_is_saved_once(tmp_path, monkeypatch):
-    ours, sent = serving(tmp_path)
-    saved = slow_disk(ours, monkeypatch, 0.0)
-    await asyncio.gather(*(ours._answer(1, update(str(number))) for number in range(100)))
+    component, sent = serving(tmp_path)
+    saved = slow_disk(component, monkeypatch, 0.0)
+    await asyncio.gather(*(component._answer(1, update(str(number))) for number in range(100)))
     assert (sent, saved) == ([0] * 100, [100])
 
 
 async def test_a_busy_host_does_not_make_batches_smaller(tmp_path, monkeypatch):
-    ours, sent = serving(tmp_path)
-    saved = slow_disk(ours, monkeypatch, 0.0)
+    component, sent = serving(tmp_path)
+    saved = slow_disk(component, monkeypatch, 0.0)
     wall_clock = itertools.count(0.0, 0.02)  # other processes run between any two readings
     clocks = SimpleNamespace(monotonic=lambda: next(wall_clock), thread_time=lambda: 0.0)
     monkeypatch.setattr("gslb.control.zones.update_queue.time", clocks)
-    await asyncio.gather(*(ours._answer(1, update(str(number))) for number in range(20)))
+    await asyncio.gather(*(component._answer(1, update(str(number))) for number in range(20)))
     assert (sent, saved) == ([0] * 20, [20])
 
 
-def fill(ours, count):
+def fill(component, count):
     """Adds dynamic records at other names than that of `update`."""
     changes = [
         Change(encode_name(f"c{number}.example.com."), 16, b"\1x", 60) for number in range(count)
     ]
-    assert ours._records.change(
-        "example.com", changes, lifetime_ms=3_600_000, signed_s=1, now_ms=ours._context.now_ms()
+    assert component._records.change(
+        "example.com",
+        changes,
+        lifetime_ms=3_600_000,
+        signed_s=1,
+        now_ms=component._context.now_ms(),
     )
-    ours._renew()
+    component._renew()
 
 
 def test_the_work_for_an_update_does_not_depend_on_the_other_records(tmp_path):
     def count_calls(records):
         """Counts the function calls for the last ten updates of a batch."""
-        ours, _ = serving(tmp_path / str(records))
-        fill(ours, records)
+        component, _ = serving(tmp_path / str(records))
+        fill(component, records)
         updates = [update(str(number)) for number in range(11)]
         calls = itertools.count()
 
@@ -280,41 +286,41 @@ def test_the_work_for_an_update_does_not_depend_on_the_other_records(tmp_path):
             finally:
                 sys.setprofile(None)
 
-        assert all(isinstance(outcome, list) for outcome in ours._commit(batch()))
+        assert all(isinstance(outcome, list) for outcome in component._commit(batch()))
         return next(calls)
 
     assert count_calls(2000) < 2 * count_calls(1)
 
 
 async def test_at_the_limit_of_records_the_refusal_names_the_limit_and_the_remedy(tmp_path):
-    ours, sent = serving(tmp_path)
-    fill(ours, RECORDS_MAX - 1)
-    await ours._answer(1, update("the last one"))
-    await ours._answer(1, update("one too many"))
+    component, sent = serving(tmp_path)
+    fill(component, RECORDS_MAX - 1)
+    await component._answer(1, update("the last one"))
+    await component._answer(1, update("one too many"))
     assert sent == [0, REFUSED]
-    assert "limit of 2500 dynamic records" in ours._publisher.reasons[1]
-    assert "`lifetime`" in ours._publisher.reasons[1]
+    assert "limit of 2500 dynamic records" in component._publisher.reasons[1]
+    assert "`lifetime`" in component._publisher.reasons[1]
 
 
 async def test_updates_wait_for_the_report_of_another_edge_without_polling(tmp_path, monkeypatch):
     monkeypatch.setattr(update_control, "POLL_S", 0.0)
     monkeypatch.setattr(update_control, "RECHECK_S", 600.0)
     monkeypatch.setattr(update_control, "PATIENCE_S", 600.0)
-    ours, sent = serving(tmp_path)
+    component, sent = serving(tmp_path)
     alive_at = time.monotonic() + 600
-    ours.receive("view", [Report("view", "edge-2", 1, 1, {}, signed=True)], alive_at)
+    component.receive("view", [Report("view", "edge-2", 1, 1, {}, signed=True)], alive_at)
     checks = []
-    behind = ours._behind
-    monkeypatch.setattr(ours, "_behind", lambda records: checks.append(1) or behind(records))
-    answers = asyncio.gather(*(ours._answer(1, update(str(number))) for number in range(20)))
+    behind = component._behind
+    monkeypatch.setattr(component, "_behind", lambda records: checks.append(1) or behind(records))
+    answers = asyncio.gather(*(component._answer(1, update(str(number))) for number in range(20)))
     while len(checks) < 20:
         await asyncio.sleep(0)
     for _ in range(10):
         await asyncio.sleep(0)
     assert (sent, len(checks)) == ([], 20)
 
-    payload = {"updates": pack(ours._records.rows())}
-    ours.receive("view", [Report("view", "edge-2", 1, 2, payload, signed=True)], alive_at)
+    payload = {"updates": pack(component._records.rows())}
+    component.receive("view", [Report("view", "edge-2", 1, 2, payload, signed=True)], alive_at)
     await answers
     assert sent == [0] * 20
 
@@ -323,48 +329,51 @@ async def test_updates_wait_for_the_report_of_another_edge_without_polling(tmp_p
 async def test_an_answer_is_sent_again_to_a_worker_that_is_behind(
     tmp_path, monkeypatch, refusals, tries
 ):
-    ours, _ = serving(tmp_path)
+    component, _ = serving(tmp_path)
     answers = []
-    ours._publisher.slots = [1]
-    ours._publisher.send_to = lambda _, answer: answers.append(answer) or len(answers) > refusals
+    component._publisher.slots = [1]
+    component._publisher.send_to = lambda _, answer: (
+        answers.append(answer) or len(answers) > refusals
+    )
     monkeypatch.setattr(update_control, "RESEND_S", 0.0)
-    await ours._answer(1, update("a", "other"))
-    await asyncio.gather(*ours._tasks)
+    await component._answer(1, update("a", "other"))
+    await asyncio.gather(*component._tasks)
     assert len(answers) == tries
 
 
 async def test_an_update_sees_those_before_it_in_its_batch(tmp_path, monkeypatch):
-    ours, sent = serving(tmp_path)
-    slow_disk(ours, monkeypatch, 0.0)
+    component, sent = serving(tmp_path)
+    slow_disk(component, monkeypatch, 0.0)
     message = dns.update.UpdateMessage("example.com")
     message.absent("x")
     second = dataclasses.replace(update("b"), message=parse_update(message.to_wire()))
-    await asyncio.gather(ours._answer(1, update("a")), ours._answer(1, second))
+    await asyncio.gather(component._answer(1, update("a")), component._answer(1, second))
     assert sorted(sent) == [0, YXDOMAIN]
 
 
 async def test_a_batch_that_cannot_be_saved_changes_nothing(tmp_path, monkeypatch):
-    ours, sent = serving(tmp_path)
-    monkeypatch.setattr(ours, "_save", lambda: False)
-    await asyncio.gather(ours._answer(1, update("a")), ours._answer(1, update("b")))
-    assert (sent, ours.zones()) == ([2, 2], {})
+    component, sent = serving(tmp_path)
+    monkeypatch.setattr(component, "_save", lambda: False)
+    await asyncio.gather(component._answer(1, update("a")), component._answer(1, update("b")))
+    assert (sent, component.zones()) == ([2, 2], {})
 
 
 async def test_a_forwarded_copy_gets_the_result_of_the_update_that_waits(tmp_path):
-    ours, sent = serving(tmp_path)
+    component, sent = serving(tmp_path)
     first = update("a", "other")
     await asyncio.gather(
-        ours._answer(1, first), ours._answer(1, dataclasses.replace(first, is_forwarded=True))
+        component._answer(1, first),
+        component._answer(1, dataclasses.replace(first, is_forwarded=True)),
     )
     assert sent == [REFUSED, REFUSED]
 
 
 async def test_other_work_has_its_turn_in_a_flood_and_so_has_another_key(tmp_path, monkeypatch):
     monkeypatch.setattr("gslb.control.zones.update_queue.TURN_S", 0.0)
-    ours, sent = serving(tmp_path)
-    saved = slow_disk(ours, monkeypatch, 0.0)
+    component, sent = serving(tmp_path)
+    saved = slow_disk(component, monkeypatch, 0.0)
     updates = [*(update(str(number)) for number in range(10)), update("last", key="another")]
-    flood, seen = asyncio.gather(*(ours._answer(1, one) for one in updates)), set()
+    flood, seen = asyncio.gather(*(component._answer(1, update) for update in updates)), set()
     while not flood.done():
         seen.add(len(saved))
         await asyncio.sleep(0)
@@ -377,22 +386,22 @@ async def test_control_pauses_after_a_batch_and_refuses_what_has_waited_too_long
 ):
     monkeypatch.setattr("gslb.control.zones.update_queue.TURN_S", 0.0)
     monkeypatch.setattr("gslb.control.zones.update_queue.WAIT_MAX_S", 0.025)
-    ours, sent = serving(tmp_path)
-    saved = slow_disk(ours, monkeypatch, 0.01)
+    component, sent = serving(tmp_path)
+    saved = slow_disk(component, monkeypatch, 0.01)
     loop, pauses_s = asyncio.get_running_loop(), []
     call_later = loop.call_later
     monkeypatch.setattr(
         loop, "call_later", lambda wait_s, *call: pauses_s.append(wait_s) or call_later(0, *call)
     )
-    await asyncio.gather(*(ours._answer(1, update(str(number))) for number in range(10)))
+    await asyncio.gather(*(component._answer(1, update(str(number))) for number in range(10)))
     assert (sent, saved) == ([0] * 3 + [2] * 7, [1, 2, 3])
     assert pauses_s[:2] == [0, pytest.approx(0.02)]
-    assert "too many updates" in ours._publisher.reasons[-1], "the worker logs this"
+    assert "too many updates" in component._publisher.reasons[-1], "the worker logs this"
 
 
 async def test_a_flood_at_another_edge_is_merged_within_the_share_of_updates(tmp_path, monkeypatch):
-    ours, _ = serving(tmp_path)
-    saved, other = slow_disk(ours, monkeypatch, 0.01), DynamicRecords("edge-2")
+    component, _ = serving(tmp_path)
+    saved, other = slow_disk(component, monkeypatch, 0.01), DynamicRecords("edge-2")
     timers = []
     monkeypatch.setattr(
         asyncio.get_running_loop(), "call_later", lambda *timer: timers.append(timer) or timer
@@ -400,7 +409,7 @@ async def test_a_flood_at_another_edge_is_merged_within_the_share_of_updates(tmp
     for number in range(10):
         change = Change(encode_name("x.example.com."), 16, b"\1%d" % number, 60)
         other.change("example.com", [change], lifetime_ms=60_000, signed_s=1, now_ms=now_ms())
-        ours.receive(
+        component.receive(
             "view",
             [Report("view", "edge-2", 1, number, {"updates": pack(other.rows())}, signed=True)],
             1.0,
@@ -409,7 +418,7 @@ async def test_a_flood_at_another_edge_is_merged_within_the_share_of_updates(tmp
     [(pause_s, next_turn)] = timers
     next_turn()
     assert (pause_s, saved) == (pytest.approx(0.02), [1, 10])
-    assert ours.zones() == other.zones(now_ms())[0]
+    assert component.zones() == other.zones(now_ms())[0]
     monkeypatch.undo()
 
 
@@ -444,13 +453,13 @@ async def test_serials_come_from_the_disk_or_from_other_edges(tmp_path):
 
 def with_alias(folder, address, node="edge-1", redis=("redis://127.0.0.1",)):
     """An edge whose zone has secondaries, and an ALIAS target with this address."""
-    ours = control(folder, redis=redis, node=node)
+    component = control(folder, redis=redis, node=node)
     zone = make_zone(
         "example.com",
         {"ns.example.net": ()},
         [Record("example.com", "ALIAS", 60, "cdn.example.net.")],
     )
-    ours.configure(
+    component.configure(
         Plan(
             "test",
             1,
@@ -459,13 +468,13 @@ def with_alias(folder, address, node="edge-1", redis=("redis://127.0.0.1",)):
             {zone.origin: dataclasses.replace(zone, secondaries=(Secondary(None),))},
         )
     )
-    resolve_to(ours, address, 0.0)
-    return ours
+    resolve_to(component, address, 0.0)
+    return component
 
 
-def resolve_to(ours, address, now):
+def resolve_to(component, address, now):
     status = Status(aliases={"cdn.example.net": RegionAddresses((address,))})
-    ours.observe(
+    component.observe(
         status, {"cdn.example.net": ResolvedName((address,), problem="")}, now, is_isolated=False
     )
 
@@ -478,26 +487,29 @@ def test_only_signed_reports_of_edges_give_secondaries_addresses(tmp_path, signe
     )
     second.receive("view", [Report("view", "edge-1", 1, 1, first.report(), signed=signed)], 1.0)
     first.receive("view", [Report("view", "edge-2", 1, 1, second.report(), signed=signed)], 1.0)
-    one, two = (edge.zones()["example.com"] for edge in (first, second))
-    assert (one.view == two.view, one.serial == two.serial) == (signed, signed)
+    first_zone, second_zone = (edge.zones()["example.com"] for edge in (first, second))
+    assert (first_zone.view == second_zone.view, first_zone.serial == second_zone.serial) == (
+        signed,
+        signed,
+    )
 
 
 def test_the_log_says_once_that_targets_exceed_the_limit_of_reports(tmp_path, caplog, monkeypatch):
-    ours = with_alias(tmp_path, "192.0.2.1")
+    component = with_alias(tmp_path, "192.0.2.1")
     assert not caplog.records
     monkeypatch.setattr("gslb.edge.dns.transfers.agreement.ALIASES_BYTES_MAX", 20)
-    resolve_to(ours, "192.0.2.2", 100.0)
-    resolve_to(ours, "192.0.2.3", 200.0)
+    resolve_to(component, "192.0.2.2", 100.0)
+    resolve_to(component, "192.0.2.3", 200.0)
     [line] = caplog.records
     assert "1 ALIAS targets and 0 health states are left out" in line.getMessage()
     assert "CNAME" in line.remedy
 
 
 def test_a_new_address_of_an_alias_target_raises_the_serial_also_without_redis(tmp_path):
-    ours = with_alias(tmp_path, "192.0.2.1", redis=())
-    before = ours.zones()["example.com"].serial
-    resolve_to(ours, "192.0.2.2", 100.0)
-    assert ours.zones()["example.com"].serial > before > 0
+    component = with_alias(tmp_path, "192.0.2.1", redis=())
+    before = component.zones()["example.com"].serial
+    resolve_to(component, "192.0.2.2", 100.0)
+    assert component.zones()["example.com"].serial > before > 0
 
 
 @pytest.mark.parametrize(
@@ -512,14 +524,14 @@ def test_a_new_address_of_an_alias_target_raises_the_serial_also_without_redis(t
 def test_another_edge_only_chooses_among_literal_addresses(
     tmp_path, caplog, names, ipv4, ipv6, is_taken
 ):
-    ours = control(tmp_path, redis=["redis://127.0.0.1"])
+    component = control(tmp_path, redis=["redis://127.0.0.1"])
     region = Region(
         "eu", Location(0.0, 0.0), ("192.0.2.1", "192.0.2.2"), ("2001:db8::1",), "", names=names
     )
     service = Service("www.example.com", (region,), (Failover(),))
     zone = make_zone("example.com", {"ns.example.net": ()}, services=[service.name])
     zones = {zone.origin: dataclasses.replace(zone, secondaries=(Secondary(None),))}
-    ours.configure(Plan("test", 1, {"eu": region}, {service.name: service}, zones))
+    component.configure(Plan("test", 1, {"eu": region}, {service.name: service}, zones))
     sender = PartSender()
     sender.set_text(pack([["region", "eu", ipv4, ipv6, 0]]))
     for started_s in (2, 1):
@@ -528,9 +540,9 @@ def test_another_edge_only_chooses_among_literal_addresses(
             "started_s": started_s,
             **to_json(sender.report(0.0)),
         }
-        ours.receive(
+        component.receive(
             "view", [Report("view", "edge-2", 1, 1, {"transfers": transfers}, signed=True)], 1.0
         )
-    taken = {"eu": RegionAddresses(tuple(ipv4), tuple(ipv6))} if is_taken else {}
-    assert ours.zones()["example.com"].view.addresses == taken
+    expected = {"eu": RegionAddresses(tuple(ipv4), tuple(ipv6))} if is_taken else {}
+    assert component.zones()["example.com"].view.addresses == expected
     assert caplog.text.count("edge-2 reports addresses of eu") == (not is_taken)

@@ -95,8 +95,10 @@ class Places:
         self._keys = [(family, first) for family, first, _, _ in self._networks]
 
     def lookup(self, address: int, family: int) -> tuple[Location | None, int]:
-        _, _, length, place = self._networks[bisect.bisect_right(self._keys, (family, address)) - 1]
-        return place, length
+        _, _, length, location = self._networks[
+            bisect.bisect_right(self._keys, (family, address)) - 1
+        ]
+        return location, length
 
     def networks(self) -> Iterator[tuple[int, int, int, Location | None]]:
         return iter(self._networks)
@@ -105,7 +107,7 @@ class Places:
 def split(
     family: int,
     rng: random.Random,
-    places: Sequence[Location | None],
+    locations: Sequence[Location | None],
     targets: Sequence[tuple[int, int]],
 ) -> Iterator[tuple[int, int, int, Location | None]]:
     """The whole address space of a family in prefixes, in order; fine around `targets`, (address, length) each."""
@@ -119,13 +121,13 @@ def split(
         ):
             todo += [(first | 1 << bits - length - 1, length + 1), (first, length + 1)]
         else:
-            yield family, first, length, rng.choice(places)
+            yield family, first, length, rng.choice(locations)
 
 
 def eighths() -> list[tuple[int, int, int, Location | None]]:
     """IPv4 by its first byte, EU US AP nobody, round and round; IPv6 halves: EU and US."""
-    order = [PLACES["EU"], PLACES["US"], PLACES["AP"], None]
-    v4 = [(4, byte << 24, 8, order[byte % 4]) for byte in range(256)]
+    locations = [PLACES["EU"], PLACES["US"], PLACES["AP"], None]
+    v4 = [(4, byte << 24, 8, locations[byte % 4]) for byte in range(256)]
     return [*v4, (6, 0, 1, PLACES["EU"]), (6, 1 << 127, 1, PLACES["US"])]
 
 
@@ -194,7 +196,8 @@ def make_locator(services: dict[str, Service], database: Places, *, tables: bool
     locator = Locator(database, services)
     for service in services.values() if tables else ():
         table = build(
-            database.networks(), lambda place, service=service: views(service, ClientNetwork(place))
+            database.networks(),
+            lambda location, service=service: views(service, ClientNetwork(location)),
         )
         locator.install({chain_key(service): table})
     return locator

@@ -55,10 +55,10 @@ def test_only_names_outside_are_looked_up():
 def with_service(targets, *lines):
     """www.a has a region for each of these targets; there is no such service without any."""
     regions = tuple(
-        Region(one, Location(0, 0), (one,), (), "")
-        if one[0].isdigit()
-        else Region(one, Location(0, 0), (), (), "", names=(one,))
-        for one in targets.split()
+        Region(target, Location(0, 0), (target,), (), "")
+        if target[0].isdigit()
+        else Region(target, Location(0, 0), (), (), "", names=(target,))
+        for target in targets.split()
     )
     return replace(
         plan(*lines), services={"www.a": Service("www.a", regions, ())} if regions else {}

@@ -23,9 +23,11 @@ def answer(reply, *addresses: bytes) -> CachedAnswer:
 
 
 def test_an_answers_tail_is_its_records(reply):
-    one, two = answer(reply, bytes(4)), answer(reply, bytes(4), bytes([1] * 4))
-    assert len(two.tail) == len(one.tail) + 16  # pointer, type, class, TTL, length and an address
-    assert one.tail[:2] == b"\xc0\x0c"
+    first, second = answer(reply, bytes(4)), answer(reply, bytes(4), bytes([1] * 4))
+    assert (
+        len(second.tail) == len(first.tail) + 16
+    )  # pointer, type, class, TTL, length and an address
+    assert first.tail[:2] == b"\xc0\x0c"
 
 
 def test_turns_go_round_by_key(reply):

@@ -58,7 +58,7 @@ def test_a_chain_into_a_delegation_ends_with_a_referral():
         [zone_of("a", ("x.a", "CNAME", "host.sub.a."), ("sub.a", "NS", "ns.elsewhere."))], []
     )
     reply = ask(zones, "x.a.")
-    assert ([one.type for one in reply.answer], [one.type for one in reply.authority]) == (
+    assert ([rrset.type for rrset in reply.answer], [rrset.type for rrset in reply.authority]) == (
         [CNAME],
         [NS],
     )
@@ -107,8 +107,8 @@ def aliases() -> Zones:
 
 
 def test_an_alias_has_the_addresses_of_its_target(aliases):
-    [found] = ask(aliases, "a.").answer
-    assert (found.owner, found.type, found.rdatas) == (
+    [rrset] = ask(aliases, "a.").answer
+    assert (rrset.owner, rrset.type, rrset.rdatas) == (
         encode_name("a."),
         A,
         (bytes((192, 0, 2, 1)),),
@@ -131,13 +131,13 @@ def test_an_alias_elsewhere_has_the_addresses_that_were_found_for_it(aliases):
         == ask(aliases, "loop.a.").rcode
         == SERVFAIL
     )
-    found = {
+    resolved = {
         "cdn.example.net": RegionAddresses(("192.0.2.7",), (), 30),
         "host.sub.a": RegionAddresses(("192.0.2.8",)),
     }
-    assert aliases.resolved(found) == {encode_name("out.a."), encode_name("cut.a.")}
-    assert aliases.resolved(dict(found)) == set()
-    assert [(one.ttl_s, one.rdatas) for one in ask(aliases, "out.a.").answer] == [
+    assert aliases.resolved(resolved) == {encode_name("out.a."), encode_name("cut.a.")}
+    assert aliases.resolved(dict(resolved)) == set()
+    assert [(rrset.ttl_s, rrset.rdatas) for rrset in ask(aliases, "out.a.").answer] == [
         (30, (bytes((192, 0, 2, 7)),))
     ]
     assert ask(aliases, "cut.a.").answer[0].ttl_s == 60
@@ -172,11 +172,13 @@ def test_the_hosts_of_records_bring_their_addresses():
         ("*.a", "AAAA", "::1"),
     ]
     zones = Zones([zone_of("a", *records)], [])
-    assert [(one.owner[:2], one.type) for one in ask(zones, "a.", MX).additional] == [(b"\1m", A)]
-    assert [(one.owner[:2], one.type) for one in ask(zones, "a.", HTTPS).additional] == [
+    assert [(rrset.owner[:2], rrset.type) for rrset in ask(zones, "a.", MX).additional] == [
+        (b"\1m", A)
+    ]
+    assert [(rrset.owner[:2], rrset.type) for rrset in ask(zones, "a.", HTTPS).additional] == [
         (b"\1a", A)
     ]
-    assert [(one.owner[:2], one.type) for one in ask(zones, "s.a.", SRV).additional] == [
+    assert [(rrset.owner[:2], rrset.type) for rrset in ask(zones, "s.a.", SRV).additional] == [
         (b"\1w", AAAA)
     ]
 
@@ -185,7 +187,7 @@ def test_a_name_that_a_dname_makes_too_long_is_yxdomain():
     target = ".".join(["x" * 60] * 3)
     zones = Zones([zone_of("a", ("d.a", "DNAME", f"{target}."))], [])
     assert ask(zones, f"{'y' * 60}.{'y' * 60}.d.a.").rcode == YXDOMAIN
-    assert [one.type for one in ask(zones, "y.d.a.", CNAME).answer] == [DNAME, CNAME]
+    assert [rrset.type for rrset in ask(zones, "y.d.a.", CNAME).answer] == [DNAME, CNAME]
 
 
 PARTS = [(0, 1, b"a" * 100), (0, 2, b"b" * 100), (1, 1, b"c" * 100), (2, 1, b"d" * 100)]

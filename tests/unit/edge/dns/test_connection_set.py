@@ -28,9 +28,14 @@ def test_the_next_to_close_is_the_oldest_of_a_client_with_the_most(steps):
         else:
             connections.discard(connection)
         assert connections.added_before(now - 2) == [
-            (one, at) for one, at in expected.items() if at < now - 2
+            (connection, at) for connection, at in expected.items() if at < now - 2
         ]
         if expected:
-            found, counts = connections.next_to_close(), Counter(one.client for one in expected)
-            assert counts[found.client] == max(counts.values())
-            assert found == next(one for one in expected if one.client == found.client)
+            victim, counts = (
+                connections.next_to_close(),
+                Counter(connection.client for connection in expected),
+            )
+            assert counts[victim.client] == max(counts.values())
+            assert victim == next(
+                connection for connection in expected if connection.client == victim.client
+            )

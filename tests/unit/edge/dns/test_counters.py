@@ -18,7 +18,9 @@ def test_a_batch_is_noerror_but_for_what_was_counted_otherwise(small):
     assert [
         read("gslb_dns_answers_total", rcode=code) for code in ("NOERROR", "NXDOMAIN", "REFUSED")
     ] == [8, 2, 1]
-    assert [read("gslb_dns_queries_total", transport=which) for which in ("tcp", "udp")] == [10, 2]
+    assert [
+        read("gslb_dns_queries_total", transport=transport) for transport in ("tcp", "udp")
+    ] == [10, 2]
     assert read("gslb_dns_cache_entries") == 42
 
 

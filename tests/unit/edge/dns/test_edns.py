@@ -53,8 +53,8 @@ def test_any_bytes_are_a_subnet_or_formerr(content):
 
 
 def test_of_an_option_that_comes_twice_the_first_counts():
-    one, two = b"\0\x0a\0\x08clientc1", b"\0\x0a\0\x08clientc2"
-    assert parse_options(one + two) == (None, b"clientc1", False, False)
+    first, second = b"\0\x0a\0\x08clientc1", b"\0\x0a\0\x08clientc2"
+    assert parse_options(first + second) == (None, b"clientc1", False, False)
 
 
 @pytest.mark.parametrize("payload", [0, 511, 512, 1232, 65535])
@@ -64,14 +64,14 @@ def test_a_payload_below_512_means_512(payload):
 
 
 def test_cookies_depend_on_secret_client_address_and_time():
-    found = set()
+    options = set()
     for secret in (b"one", b"two"):
         cookies = Cookies(secret)
         for now in (0.0, 1000.0, 2000.0):
             cookies.refresh(now)
             for client in (b"clientc1", b"clientc2"):
                 for source in ("127.0.0.1", "::1"):
-                    found.add(cookies.option(client, source))
+                    options.add(cookies.option(client, source))
                     assert cookies.option(client, source) == cookies.option(client, source)
-    assert len(found) == 24
-    assert {len(option) for option in found} == {28}
+    assert len(options) == 24
+    assert {len(option) for option in options} == {28}

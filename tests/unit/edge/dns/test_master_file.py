@@ -57,9 +57,9 @@ def read(text, add, files=()) -> Findings:
 def parsed(text, files=()):
     """All records but the SOA. Raises ValueError for the first mistake."""
     records = []
-    found = read(text, records.append, files)
-    for one in found.mistakes:
-        raise ValueError(f"line {one.line}: {one.message}; {one.remedy}")
+    result = read(text, records.append, files)
+    for mistake in result.mistakes:
+        raise ValueError(f"line {mistake.line}: {mistake.message}; {mistake.remedy}")
     return {(rr.owner, rr.type, rr.ttl_s, rr.rdata.lower()) for rr in records if rr.type != SOA}
 
 
@@ -108,13 +108,13 @@ def test_a_master_file_is_what_dnspython_reads():
 )
 def test_usual_lines_and_others_are_what_dnspython_reads(lines):
     text = "$TTL 300\n" + "".join(
-        f"{owner} {words}{data}{end}\n" for owner, words, data, end in lines
+        f"{owner} {fields}{data}{end}\n" for owner, fields, data, end in lines
     )
     assert parsed(text) == judged(text)
 
 
 @pytest.mark.parametrize(
-    ("text", "line", "says"),
+    ("text", "line", "message"),
     [
         ("@ A 192.0.2.1\nwww A 192.0.2.300", 2, "192.0.2.300"),
         ("\n\n  A 192.0.2.1", 3, "no name"),
@@ -135,16 +135,16 @@ def test_usual_lines_and_others_are_what_dnspython_reads(lines):
         ("$TTL soon", 1, "not a TTL"),
     ],
 )
-def test_a_mistake_in_a_file_names_its_line(text, line, says):
-    with pytest.raises(ValueError, match=rf"^line {line}: .*{says}"):
+def test_a_mistake_in_a_file_names_its_line(text, line, message):
+    with pytest.raises(ValueError, match=rf"^line {line}: .*{message}"):
         parsed(text)
 
 
 @given(st.text(alphabet='ab.@ \n\t;"()\\$0123456789AINTXORGL', max_size=120))
 def test_any_file_is_read_or_refused(text):
     records = []
-    found = read(text, records.append)
-    assert all(1 <= one.line <= text.count("\n") + 1 for one in found.mistakes)
+    result = read(text, records.append)
+    assert all(1 <= mistake.line <= text.count("\n") + 1 for mistake in result.mistakes)
     assert all(rr.owner.endswith(ORIGIN) for rr in records)
 
 
@@ -205,8 +205,8 @@ def test_a_missing_ttl_is_what_bind_takes(tmp_path, head):
 def test_all_mistakes_are_found_at_once_each_in_its_own_file():
     text = "a A 1\nb A 192.0.2.1\nc TXT (\n  broken\nd A 192.0.2.2\n$INCLUDE more\ne MX x\n"
     records = []
-    found = read(text, records.append, {"more": "\n\nf A 2\n"})
-    assert [(one.file, one.line) for one in found.mistakes] == [
+    result = read(text, records.append, {"more": "\n\nf A 2\n"})
+    assert [(mistake.file, mistake.line) for mistake in result.mistakes] == [
         ("zone", 1),
         ("zone", 3),
         ("more", 3),
@@ -216,8 +216,8 @@ def test_all_mistakes_are_found_at_once_each_in_its_own_file():
 
 
 def test_a_file_full_of_mistakes_has_its_first_ones_and_their_number():
-    found = read("a A 1\n" * 10_000, lambda _: None)
-    assert (len(found.mistakes), found.count) == (LISTED_MAX, 10_000)
+    result = read("a A 1\n" * 10_000, lambda _: None)
+    assert (len(result.mistakes), result.count) == (LISTED_MAX, 10_000)
 
 
 def test_a_remedy_does_not_change_what_the_next_line_means():
@@ -231,18 +231,18 @@ def test_a_remedy_does_not_change_what_the_next_line_means():
 def test_records_without_a_name_behind_a_wrong_name_are_no_mistakes_of_their_own():
     records = []
     assert [
-        one.line
-        for one in read("a..b A 192.0.2.1\n  MX 10 a\nc A 192.0.2.1", records.append).mistakes
+        mistake.line
+        for mistake in read("a..b A 192.0.2.1\n  MX 10 a\nc A 192.0.2.1", records.append).mistakes
     ] == [1]
     assert len(records) == 1
 
 
 def test_files_can_not_include_each_other_for_ever():
-    found = read("$INCLUDE a", lambda _: None, {"a": "$INCLUDE b", "b": "$INCLUDE a"})
-    assert "includes itself" in found.mistakes[0].message
+    result = read("$INCLUDE a", lambda _: None, {"a": "$INCLUDE b", "b": "$INCLUDE a"})
+    assert "includes itself" in result.mistakes[0].message
     bomb = {str(at): f"$INCLUDE {at + 1}\n" * 100 for at in range(100)}
-    found = read("$INCLUDE 0", lambda _: None, bomb)
-    assert "include each other" in found.mistakes[0].message
+    result = read("$INCLUDE 0", lambda _: None, bomb)
+    assert "include each other" in result.mistakes[0].message
 
 
 @pytest.mark.parametrize(
@@ -251,22 +251,22 @@ def test_files_can_not_include_each_other_for_ever():
 def test_generate_makes_records_and_no_directives(directive):
     """Nested three deep, a line of 98 bytes stood for 2⁴⁸ entries."""
     records = []
-    found = read(f"$GENERATE 1-3 {directive}", records.append, {"more": "a A 192.0.2.1"})
-    assert "can only generate records" in found.mistakes[0].message
+    result = read(f"$GENERATE 1-3 {directive}", records.append, {"more": "a A 192.0.2.1"})
+    assert "can only generate records" in result.mistakes[0].message
     assert records == []
 
 
 def test_generated_records_outside_the_zone_count_towards_the_limit(monkeypatch):
     monkeypatch.setattr("gslb.edge.dns.master_file.RECORDS_MAX", 100)
-    found = read("$GENERATE 1-99 a$.example.net. A 192.0.2.1\n" * 50, lambda _: None)
-    assert "more than 100 records" in found.mistakes[0].message
+    result = read("$GENERATE 1-99 a$.example.net. A 192.0.2.1\n" * 50, lambda _: None)
+    assert "more than 100 records" in result.mistakes[0].message
 
 
 def test_generated_text_counts_towards_the_size_of_the_zone(monkeypatch):
     monkeypatch.setattr("gslb.edge.dns.master_file.BYTES_MAX", 10_000)
     records = []
-    found = read("$GENERATE 1-999 a$ TXT ${0,200}\n" * 3, records.append)
-    assert "MiB" in found.mistakes[0].message
+    result = read("$GENERATE 1-999 a$ TXT ${0,200}\n" * 3, records.append)
+    assert "MiB" in result.mistakes[0].message
     assert len(records) < 50
     assert (
         "characters"
@@ -276,11 +276,11 @@ def test_generated_text_counts_towards_the_size_of_the_zone(monkeypatch):
 
 def test_the_reverse_names_of_a_whole_network_can_be_generated():
     records = []
-    found = read(
+    result = read(
         f"$GENERATE 1-{GENERATED_MAX} ${{0,7,n}} PTR host-$.dynamic.customers.example.net.",
         records.append,
     )
-    assert (found.mistakes, len(records)) == ([], GENERATED_MAX)
+    assert (result.mistakes, len(records)) == ([], GENERATED_MAX)
 
 
 # Habits
@@ -304,9 +304,12 @@ a RRSIG A 8 2 300 20300101000000 20200101000000 1 example.com. AAAA
     builder = ZoneBuilder(
         "example.com", {"ns1.example.com": ("192.0.2.53",)}, 3600, ["www.example.com"]
     )
-    found = read(text, builder.add)
-    assert found.mistakes == []
-    assert {" ".join(what.split()[:4]): lines for what, (_, lines) in found.merged.items()} == {
+    result = read(text, builder.add)
+    assert result.mistakes == []
+    assert {
+        " ".join(description.split()[:4]): lines
+        for description, (_, lines) in result.merged.items()
+    } == {
         "name servers in the": ["zone:4"],
         "duplicate records are served": ["zone:7", "zone:13"],
         "records of one set": ["zone:8"],

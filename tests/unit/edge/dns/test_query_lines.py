@@ -14,16 +14,16 @@ SUBNET = dnslib.EDNSOption(8, bytes((0, 1, 24, 0, 192, 0, 2)))
 
 
 def query(name="www.example.com", kind="A", *options) -> dnslib.DNSRecord:
-    made = dnslib.DNSRecord.question(name, kind)
+    message = dnslib.DNSRecord.question(name, kind)
     if options:
-        made.add_ar(dnslib.EDNS0(opts=list(options)))
-    return made
+        message.add_ar(dnslib.EDNS0(opts=list(options)))
+    return message
 
 
 def answer(to: dnslib.DNSRecord, *records: str, rcode: int = 0) -> bytes:
     reply = to.reply()
     reply.header.rcode = rcode
-    reply.add_answer(*(one for text in records for one in dnslib.RR.fromZone(text)))
+    reply.add_answer(*(record for text in records for record in dnslib.RR.fromZone(text)))
     return bytes(reply.pack())
 
 
@@ -35,9 +35,11 @@ def read(query_wire: bytes, answer_wire: bytes | None, **regions) -> dict:
 
 
 def test_a_steered_answer_names_the_region():
-    asked = query("www.example.com", "A", SUBNET)
-    reply = answer(asked, "www.example.com 60 CNAME x.example.com", "x.example.com 60 A 192.0.2.10")
-    line = read(asked.pack(), reply)
+    question = query("www.example.com", "A", SUBNET)
+    reply = answer(
+        question, "www.example.com 60 CNAME x.example.com", "x.example.com 60 A 192.0.2.10"
+    )
+    line = read(question.pack(), reply)
     assert list(line) == list(FIELDS)
     assert line == {
         "time": "2025-12-31T23:59:59.250Z",
@@ -54,7 +56,7 @@ def test_a_steered_answer_names_the_region():
 
 
 @pytest.mark.parametrize(
-    ("asked", "records", "rcode", "wanted"),
+    ("question", "records", "rcode", "expected"),
     [
         (
             query(kind="AAAA"),
@@ -67,9 +69,9 @@ def test_a_steered_answer_names_the_region():
         (query(kind="HTTPS"), [], 0, ("HTTPS", "NOERROR", "", "")),
     ],
 )
-def test_other_answers(asked, records, rcode, wanted):
-    line = read(asked.pack(), answer(asked, *records, rcode=rcode))
-    assert (line["type"], line["rcode"], line["addresses"], line["region"]) == wanted
+def test_other_answers(question, records, rcode, expected):
+    line = read(question.pack(), answer(question, *records, rcode=rcode))
+    assert (line["type"], line["rcode"], line["addresses"], line["region"]) == expected
 
 
 def test_a_name_can_not_forge_a_line():

@@ -41,15 +41,15 @@ ORIGIN = dns.name.from_text("example.com")
 @pytest.mark.parametrize(("kind", "data"), GOOD)
 def test_rdata_is_what_dnspython_makes_of_it(kind, data):
     rr = parse_record(Record("Www.Example.com", kind, 60, data), "example.com")
-    judge = dns.rdata.from_text(
+    reference = dns.rdata.from_text(
         dns.rdataclass.IN, dns.rdatatype.from_text(kind), data, origin=ORIGIN, relativize=False
     )
-    assert rr.rdata.lower() == judge.to_wire().lower()
-    assert (decode_name(rr.owner), rr.type, rr.ttl_s) == ("www.example.com.", judge.rdtype, 60)
+    assert rr.rdata.lower() == reference.to_wire().lower()
+    assert (decode_name(rr.owner), rr.type, rr.ttl_s) == ("www.example.com.", reference.rdtype, 60)
 
 
 @pytest.mark.parametrize(
-    ("kind", "data", "says"),
+    ("kind", "data", "message"),
     [
         ("A", "192.0.2", "192.0.2"),
         ("A", "192.0.2.1 192.0.2.2", "1 field"),
@@ -70,8 +70,8 @@ def test_rdata_is_what_dnspython_makes_of_it(kind, data):
         ("A", "192.0.2.1 ; mine", "double quotes"),
     ],
 )
-def test_mistakes_are_told_in_one_line(kind, data, says):
-    with pytest.raises(ValueError, match=says.replace(".", r"\.")) as caught:
+def test_mistakes_are_told_in_one_line(kind, data, message):
+    with pytest.raises(ValueError, match=message.replace(".", r"\.")) as caught:
         parse_record(Record("www.example.com", kind, 60, data), "example.com")
     assert "\n" not in str(caught.value)
 

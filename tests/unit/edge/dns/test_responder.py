@@ -83,11 +83,11 @@ parsed = cache(dns.message.from_wire)  # it takes a hundred times as long as an 
 
 
 def test_each_client_gets_the_nearest_region(small, tools):
-    found = [
+    answers = [
         tools.addresses(tools.ask(small.responder, "www.example.com", **tools.subnet(net)))
         for net in (DE, US, IN)
     ]
-    assert found == [["192.0.2.10"], ["192.0.2.20"], ["192.0.2.30"]]
+    assert answers == [["192.0.2.10"], ["192.0.2.20"], ["192.0.2.30"]]
 
 
 def test_aaaa_is_steered_too_and_never_to_a_region_without_one(small, tools):
@@ -97,9 +97,9 @@ def test_aaaa_is_steered_too_and_never_to_a_region_without_one(small, tools):
 
 def test_aaaa_on_a_v4_only_name_is_nodata_with_soa_and_scope_0(tools):
     regions = tuple(dataclasses.replace(region, ipv6=()) for region in (tools.EU, tools.US))
-    made = tools.make(Service("www.example.com", regions, (Nearest(),)))
+    edge = tools.make(Service("www.example.com", regions, (Nearest(),)))
     for _ in range(2):
-        answer = tools.ask(made.responder, "www.example.com", "AAAA", **tools.subnet(DE))
+        answer = tools.ask(edge.responder, "www.example.com", "AAAA", **tools.subnet(DE))
         assert (answer.rcode(), answer.answer) == (dns.rcode.NOERROR, [])
         assert answer.authority[0].rdtype == dns.rdatatype.SOA
         assert tools.ecs(answer).scopelen == 0
@@ -128,8 +128,8 @@ def test_negatives_carry_the_soa_with_the_smaller_ttl(small, tools, name, rcode)
 
 
 def test_before_the_first_check_every_region_answers(tools):
-    made = tools.make(status=tools.up(generation=0))
-    assert tools.addresses(tools.ask(made.responder, "www.example.com", **tools.subnet(US))) == [
+    edge = tools.make(status=tools.up(generation=0))
+    assert tools.addresses(tools.ask(edge.responder, "www.example.com", **tools.subnet(US))) == [
         "192.0.2.20"
     ]
 
@@ -145,9 +145,9 @@ def test_all_down_is_never_an_empty_answer(tools):
             when_all_down=mode,
             fallback=fallback,
         )
-        made = tools.make(service, status=tools.up(**down))
+        edge = tools.make(service, status=tools.up(**down))
         for kind in ("A", "AAAA"):
-            answer = tools.ask(made.responder, "www.example.com", kind, **tools.subnet(US))
+            answer = tools.ask(edge.responder, "www.example.com", kind, **tools.subnet(US))
             assert tools.addresses(answer)
         if fallback:
             assert tools.addresses(answer) == ["2001:db8::9"]
@@ -160,13 +160,13 @@ def test_last_good_regions_answer_when_all_are_down(tools):
         (Failover(),),
         when_all_down=WhenAllDown.LAST_GOOD,
     )
-    made = tools.make(service, status=tools.up("us-east", generation=1))
-    down = {name: RegionStatus(State.DOWN) for name in made.plan.regions}
+    edge = tools.make(service, status=tools.up("us-east", generation=1))
+    down = {name: RegionStatus(State.DOWN) for name in edge.plan.regions}
     good = {"www.example.com": ("us-east",)}
-    made.responder.swap(
-        World(made.plan, dataclasses.replace(tools.up(generation=2, **down), last_resort=good))
+    edge.responder.swap(
+        World(edge.plan, dataclasses.replace(tools.up(generation=2, **down), last_resort=good))
     )
-    assert tools.addresses(tools.ask(made.responder, "www.example.com")) == ["192.0.2.20"]
+    assert tools.addresses(tools.ask(edge.responder, "www.example.com")) == ["192.0.2.20"]
 
 
 # The rest of the contract
@@ -386,11 +386,11 @@ def test_cookies_are_answered_in_the_layout_of_rfc_9018(small, tools):
             answer = tools.ask(
                 small.responder, "www.example.com", source=source, use_edns=0, options=[cookie]
             )
-            [found] = answer.options
-            assert found.client == b"clientco"
-            assert len(found.server) == 16
-            assert found.server[:4] == b"\1\0\0\0"
-            seen.add(found.server)
+            [answer_option] = answer.options
+            assert answer_option.client == b"clientco"
+            assert len(answer_option.server) == 16
+            assert answer_option.server[:4] == b"\1\0\0\0"
+            seen.add(answer_option.server)
     assert len(seen) == 2  # one a source address
 
 
@@ -402,8 +402,8 @@ def test_a_cookies_timestamp_is_unix_time(small, tools):
     for now in (1_700_000_000.0, 1_700_000_100.0, 1_600_000_000.0):  # the clock is set back
         responder.settle("udp", 1)
         wire = responder.respond(raw(opt=opt(option(10, b"clientco"))), "127.0.0.1", "udp", 1.0)
-        [found] = dns.message.from_wire(wire).options
-        assert int.from_bytes(found.server[4:8], "big") == now
+        [answer_option] = dns.message.from_wire(wire).options
+        assert int.from_bytes(answer_option.server[4:8], "big") == now
 
 
 def test_a_query_without_a_question_gets_a_cookie(small):
@@ -412,12 +412,14 @@ def test_a_query_without_a_question_gets_a_cookie(small):
         query = b"\0\7\0\0" + bytes(7) + b"\1" + opt(options)
         answer = dns.message.from_wire(small.responder.respond(query, "127.0.0.1", "udp", 1.0))
         assert (answer.rcode(), answer.question, answer.edns) == (rcode, [], 0)
-        assert [one.client for one in answer.options] == [b"clientco"] * (not rcode)
+        assert [answer_option.client for answer_option in answer.options] == [b"clientco"] * (
+            not rcode
+        )
 
 
 def test_a_tcp_client_learns_how_long_it_may_be_idle(small):
     """RFC 7828: over TCP only, and the query names no time."""
-    for transport, content, found in (
+    for transport, content, expected in (
         ("tcp", b"", [b"\0\x64"]),
         ("udp", b"", []),
         ("tcp", b"\0\1", []),
@@ -428,7 +430,7 @@ def test_a_tcp_client_learns_how_long_it_may_be_idle(small):
                 small.responder.respond(query, "127.0.0.1", transport, 1.0)
             )
             assert answer.rcode() == bool(content)
-            assert [one.to_wire() for one in answer.options] == found
+            assert [answer_option.to_wire() for answer_option in answer.options] == expected
 
 
 def test_the_question_is_echoed_as_it_came(small):
@@ -441,13 +443,13 @@ def test_the_question_is_echoed_as_it_came(small):
 def test_a_zero_byte_inside_a_label_is_no_end_of_the_name(tools):
     zone = make_zone("example.com", {"ns1.example.com": ("192.0.2.53",)})
     service = Service("a\\000b.example.com", (tools.EU,), (Failover(),))
-    made = tools.make(service, zones=(zone,))
+    edge = tools.make(service, zones=(zone,))
     name = b"\3a\0b\7Example\3com\0"
     for _ in range(2):
-        answer = dns.message.from_wire(made.responder.respond(raw(name), "127.0.0.1", "udp", 1.0))
+        answer = dns.message.from_wire(edge.responder.respond(raw(name), "127.0.0.1", "udp", 1.0))
         assert tools.addresses(answer) == ["192.0.2.10"]
-    wrong = raw(b"\3a\0b\7example\3org\0")
-    assert made.responder.respond(wrong, "127.0.0.1", "udp", 1.0)[3] & 15 == dns.rcode.REFUSED
+    malformed = raw(b"\3a\0b\7example\3org\0")
+    assert edge.responder.respond(malformed, "127.0.0.1", "udp", 1.0)[3] & 15 == dns.rcode.REFUSED
 
 
 # Sizes
@@ -474,11 +476,11 @@ def test_eight_long_addresses_under_a_long_name_fit_or_are_cut(tools):
     )
     service = Service(".".join(["x" * 60] * 4) + ".com", regions, (Failover(), Limit(regions=8)))
     zone = make_zone("com", {"ns.example.net": ()})
-    made = tools.make(service, zones=(zone,))
+    edge = tools.make(service, zones=(zone,))
     cookie = dns.edns.CookieOption(b"clientco", b"")
     for _ in range(2):
         cut = tools.ask(
-            made.responder, service.name, "AAAA", use_edns=0, payload=512, options=[cookie]
+            edge.responder, service.name, "AAAA", use_edns=0, payload=512, options=[cookie]
         )
         assert (cut.flags & dns.flags.TC, cut.answer, len(cut.options)) == (dns.flags.TC, [], 1)
         for kwargs in (
@@ -487,7 +489,7 @@ def test_eight_long_addresses_under_a_long_name_fit_or_are_cut(tools):
             {"transport": "tcp", "options": [cookie]},
         ):
             assert (
-                len(tools.addresses(tools.ask(made.responder, service.name, "AAAA", **kwargs))) == 8
+                len(tools.addresses(tools.ask(edge.responder, service.name, "AAAA", **kwargs))) == 8
             )
 
 
@@ -539,8 +541,8 @@ def test_family_address_and_source_are_echoed(small, tools):
         "::/1",
     ):
         answer = tools.ask(small.responder, "www.example.com", **tools.subnet(text))
-        found = tools.ecs(answer)
-        assert f"{found.address}/{found.srclen}" == text
+        subnet = tools.ecs(answer)
+        assert f"{subnet.address}/{subnet.srclen}" == text
 
 
 def test_static_data_and_every_negative_have_scope_0(small, tools):
@@ -557,10 +559,10 @@ def test_static_data_and_every_negative_have_scope_0(small, tools):
 
 
 def test_a_chain_that_looks_at_no_place_has_scope_0(tools):
-    made = tools.make(Service("www.example.com", (tools.EU, tools.US), (Failover(),)))
+    edge = tools.make(Service("www.example.com", (tools.EU, tools.US), (Failover(),)))
     for net in (DE, US, "4.1.2.3/32", "2a00::/56"):
         assert (
-            tools.ecs(tools.ask(made.responder, "www.example.com", **tools.subnet(net))).scopelen
+            tools.ecs(tools.ask(edge.responder, "www.example.com", **tools.subnet(net))).scopelen
             == 0
         )
 
@@ -569,39 +571,41 @@ def test_a_chain_that_looks_at_no_place_has_scope_0(tools):
     ("net", "scope"), [("4.1.2.0/24", 24), ("4.0.0.0/8", 24), ("2a00::/40", 48), ("::/0", 0)]
 )
 def test_where_a_hash_decides_the_scope_is_its_unit(tools, net, scope):
-    made = tools.make(Service("www.example.com", (tools.EU, tools.US), (Weighted(),)))
+    edge = tools.make(Service("www.example.com", (tools.EU, tools.US), (Weighted(),)))
     for _ in range(2):
         assert (
-            tools.ecs(tools.ask(made.responder, "www.example.com", **tools.subnet(net))).scopelen
+            tools.ecs(tools.ask(edge.responder, "www.example.com", **tools.subnet(net))).scopelen
             == scope
         )
 
 
 def test_hashed_clients_are_shared_out_and_stay(tools):
-    made = tools.make(
+    edge = tools.make(
         Service("www.example.com", (tools.EU, tools.US), (Weighted({"eu-west": 3, "us-east": 1}),))
     )
     first = {}
     for number in range(400):
         net = f"4.{number >> 8}.{number & 255}.0/24"
         first[net] = tools.addresses(
-            tools.ask(made.responder, "www.example.com", **tools.subnet(net))
+            tools.ask(edge.responder, "www.example.com", **tools.subnet(net))
         )
-    assert 240 < sum(found == ["192.0.2.10"] for found in first.values()) < 360
-    for net, found in list(first.items())[::8]:
+    assert 240 < sum(addresses == ["192.0.2.10"] for addresses in first.values()) < 360
+    for net, addresses in list(first.items())[::8]:
         assert (
-            tools.addresses(tools.ask(made.responder, "www.example.com", **tools.subnet(net)))
-            == found
+            tools.addresses(tools.ask(edge.responder, "www.example.com", **tools.subnet(net)))
+            == addresses
         )
         host = net.replace(".0/24", ".77")  # without a subnet the source address is the client
-        assert tools.addresses(tools.ask(made.responder, "www.example.com", source=host)) == found
+        assert (
+            tools.addresses(tools.ask(edge.responder, "www.example.com", source=host)) == addresses
+        )
 
 
 def test_answers_taken_in_turn_have_the_scope_of_their_set(tools):
     chain = (Weighted({"eu-west": 3, "us-east": 1}, by="answer"),)
-    made = tools.make(Service("www.example.com", (tools.EU, tools.US), chain))
+    edge = tools.make(Service("www.example.com", (tools.EU, tools.US), chain))
     for kwargs in ({}, tools.subnet(DE), tools.subnet("2a00::/56")):
-        answers = [tools.ask(made.responder, "www.example.com", **kwargs) for _ in range(40)]
+        answers = [tools.ask(edge.responder, "www.example.com", **kwargs) for _ in range(40)]
         assert sum(tools.addresses(answer) == ["192.0.2.10"] for answer in answers) == 30
         assert {tools.ecs(answer).scopelen for answer in answers if kwargs} <= {0}
 
@@ -610,28 +614,36 @@ def test_a_16_of_two_classes_is_not_taken_for_one(tools):
     halves = [tools.PLACES["EU"], tools.PLACES["US"]]
     # up to 4.255.128.0
     networks = [(4, block << 15, 17, halves[block & 1]) for block in range(5 << 9)]
-    made = tools.make(database=tools.Places([*networks, (6, 0, 0, None)]))
+    edge = tools.make(database=tools.Places([*networks, (6, 0, 0, None)]))
     for _ in range(2):
         for net, address in (("4.1.1.0/24", "192.0.2.10"), ("4.1.200.0/24", "192.0.2.20")):
-            answer = tools.ask(made.responder, "www.example.com", **tools.subnet(net))
+            answer = tools.ask(edge.responder, "www.example.com", **tools.subnet(net))
             assert (tools.addresses(answer), tools.ecs(answer).scopelen) == ([address], 17)
 
 
 def test_of_two_subnets_or_cookies_the_first_counts(small, tools):
     german, american = (option(8, b"\0\1\x18\0" + net) for net in (b"\4\1\2", b"\5\1\2"))
-    one, two = (option(10, cookie) for cookie in (b"clientc1", b"clientc2"))
+    first, second = (option(10, cookie) for cookie in (b"clientc1", b"clientc2"))
     for options in (
         german + american,
-        german + one + american,
-        german + american + one,
-        one + german + two,
+        german + first + american,
+        german + american + first,
+        first + german + second,
     ):
         for _ in range(2):
             wire = small.responder.respond(raw(opt=opt(options)), "5.5.5.5", "udp", 1.0)
             answer = dns.message.from_wire(wire)
             assert tools.addresses(answer) == ["192.0.2.10"]
-            assert [found.address for found in answer.options if found.otype == 8] == ["4.1.2.0"]
-            assert {found.client for found in answer.options if found.otype == 10} <= {b"clientc1"}
+            assert [
+                answer_option.address
+                for answer_option in answer.options
+                if answer_option.otype == 8
+            ] == ["4.1.2.0"]
+            assert {
+                answer_option.client
+                for answer_option in answer.options
+                if answer_option.otype == 10
+            } <= {b"clientc1"}
 
 
 # Worlds
@@ -665,21 +677,21 @@ def test_a_status_that_steers_nothing_new_keeps_the_answers(small, tools, monkey
 
 def test_an_answer_is_decided_again_when_its_time_is_over(tools):
     moving = RegionStatus(State.UP, changes_in_s=7.0)
-    made = tools.make(status=tools.up("us-east", "ap-south", **{"eu-west": moving}))
+    edge = tools.make(status=tools.up("us-east", "ap-south", **{"eu-west": moving}))
     for now in (100.0, 106.0, 107.5, 113.0, 115.0):
         for kwargs in ({}, tools.subnet(DE), tools.subnet("2a00::/56")):
             assert (
-                tools.ask(made.responder, "www.example.com", now=now, **kwargs).answer[-1].ttl == 7
+                tools.ask(edge.responder, "www.example.com", now=now, **kwargs).answer[-1].ttl == 7
             )
 
 
 def test_an_answer_that_is_not_steered_expires_too(small, tools, monkeypatch):
     """As signatures will; steered answers and new Statuses between change nothing."""
-    made = []
+    resolved = []
 
     def resolve_and_sign(zones, name, kind, *rest):
         response = resolve(zones, name, kind, *rest)
-        made.append((name[1 : 1 + name[0]].decode(), kind))
+        resolved.append((name[1 : 1 + name[0]].decode(), kind))
         response.valid_until = {b"\4mail\7example\3com\0": 10.0}.get(name, math.inf)
         return response
 
@@ -691,8 +703,8 @@ def test_an_answer_that_is_not_steered_expires_too(small, tools, monkeypatch):
         tools.ask(small.responder, "mail.example.com", "TXT", now=now)
         tools.ask(small.responder, "www.example.com", now=now)
         tools.ask(small.responder, "example.com", "MX", now=now)
-        assert made.count(("mail", 1)) == expected
-        assert (made.count(("www", 1)), made.count(("example", 15))) == (1, 1)
+        assert resolved.count(("mail", 1)) == expected
+        assert (resolved.count(("www", 1)), resolved.count(("example", 15))) == (1, 1)
         small.responder.swap(
             World(small.plan, tools.up(*small.plan.regions, generation=int(now * 10) + 5))
         )
@@ -753,7 +765,13 @@ def test_what_is_remembered_is_bounded(small, tools, monkeypatch):
             wire = respond(raw(opt=opt(options, payload=512 + number)), source, "udp", 1.0)
             assert tools.addresses(dns.message.from_wire(wire))
     steered = small.responder._steered_answers._steered.values()
-    assert sum(len(each.keys) + len(each.blocks) + len(each.ready) for each in steered) < 60
+    assert (
+        sum(
+            len(service_answers.keys) + len(service_answers.blocks) + len(service_answers.ready)
+            for service_answers in steered
+        )
+        < 60
+    )
     assert sum(map(len, small.responder._known.values())) <= 20
     small.responder.settle("udp", 400)
     assert small.counters.read("gslb_dns_cache_evictions_total") > 300
@@ -795,11 +813,11 @@ def test_every_packet_is_counted_once(small, tools):
     small.responder.settle("udp", len(packets))
     read = small.counters.read
     assert read("gslb_dns_queries_total", transport="udp") == len(packets)
-    found = {
+    counts = {
         code: read("gslb_dns_answers_total", rcode=code)
         for code in ("NOERROR", "NXDOMAIN", "REFUSED", "FORMERR")
     }
-    assert found == {"NOERROR": 3, "NXDOMAIN": 1, "REFUSED": 1, "FORMERR": 1}
+    assert counts == {"NOERROR": 3, "NXDOMAIN": 1, "REFUSED": 1, "FORMERR": 1}
     assert (
         read("gslb_dns_answers_total", rcode="NOTIMP")
         == read("gslb_dns_answers_total", rcode="BADVERS")
@@ -932,13 +950,13 @@ def test_every_client_inside_the_answered_scope_gets_that_answer(
 ):
     """Invariant 11: an answer may be cached for all of its scope."""
     rng = random.Random(seed)
-    places = [*tools.PLACES.values(), None]
+    locations = [*tools.PLACES.values(), None]
     fours = [(rng.getrandbits(32), rng.choice((7, 16, 23, 24, 32))) for _ in range(6)]
     sixes = [
         (_embedding(rng) | rng.getrandbits(100), rng.choice((20, 48, 64, 128))) for _ in range(6)
     ]
     database = tools.Places(
-        [*tools.split(4, rng, places, fours), *tools.split(6, rng, places, sixes)]
+        [*tools.split(4, rng, locations, fours), *tools.split(6, rng, locations, sixes)]
     )
     regions = (tools.EU, tools.US, tools.AP)
     service = Service(
@@ -962,8 +980,8 @@ def test_every_client_inside_the_answered_scope_gets_that_answer(
         kind = rng.choice(("A", "AAAA"))
         text = (ipaddress.IPv4Address if bits == 32 else ipaddress.IPv6Address)(address)
         answer = tools.ask(responder, "www.example.com", kind, **tools.subnet(f"{text}/{length}"))
-        said, scope = tools.addresses(answer), tools.ecs(answer).scopelen
-        assert said
+        addresses, scope = tools.addresses(answer), tools.ecs(answer).scopelen
+        assert addresses
         start = address >> bits - scope << bits - scope
         for offset in [
             0,
@@ -974,7 +992,9 @@ def test_every_client_inside_the_answered_scope_gets_that_answer(
                 start | offset
             )
             inside = _answer_for(responder, client, kind)
-            assert tools.addresses(inside) == said, f"{client} is in {text}/{length}, scope {scope}"
+            assert tools.addresses(inside) == addresses, (
+                f"{client} is in {text}/{length}, scope {scope}"
+            )
 
 
 def _answer_for(responder: Responder, client, kind: str) -> dns.message.Message:
@@ -1028,7 +1048,7 @@ def with_updates(parts, *names, revision):
 def test_an_update_changes_its_name_and_no_other(tools):
     parts = tools.make()
     responder = parts.responder
-    asked = [
+    questions = [
         (name + ".example.com", kind)
         for name in (
             "_acme-challenge",
@@ -1045,8 +1065,11 @@ def test_an_update_changes_its_name_and_no_other(tools):
 
     def answers():
         return {
-            one: (tools.ask(responder, *one).rcode(), tools.ask(responder, *one).answer)
-            for one in asked
+            question: (
+                tools.ask(responder, *question).rcode(),
+                tools.ask(responder, *question).answer,
+            )
+            for question in questions
         }
 
     before, slow = answers(), parts.counters.read("gslb_dns_slow_path_total")
@@ -1059,7 +1082,7 @@ def test_an_update_changes_its_name_and_no_other(tools):
     tools.ask(responder, "www.example.com")
     assert parts.counters.read("gslb_dns_slow_path_total") == slow  # steered answers stay cached
     after = answers()
-    changed = {one for one in asked if before[one] != after[one]}
+    changed = {question for question in questions if before[question] != after[question]}
     assert {name for name, kind in changed if kind == "TXT"} == {name.rstrip(".") for name in names}
     assert {name for name, kind in changed if kind != "TXT"} <= {name.rstrip(".") for name in names}
     assert tools.ask(responder, "example.com", "SOA").answer[0][0].serial == 2027

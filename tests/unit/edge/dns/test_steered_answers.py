@@ -81,8 +81,8 @@ def test_the_same_generation_forgets_nothing(case, monkeypatch):
 def test_a_client_hash_is_decided_for_each_unit_and_widens_no_scope(tools):
     regions = (tools.EU, tools.US, tools.AP)
     case = Case(tools, Service("www.example.com", regions, (Weighted(),)))
-    found = {case.of(f"{n}.0.{n}.0")[0].tail for n in range(1, 60)}
-    assert len(found) == 3
+    tails = {case.of(f"{n}.0.{n}.0")[0].tail for n in range(1, 60)}
+    assert len(tails) == 3
     assert all(case.of(f"{n}.0.{n}.0", 16)[1] >= 24 for n in range(1, 5))
 
 
@@ -107,9 +107,9 @@ def test_a_sample_has_the_networks_of_clients_and_no_address(case):
     case.of("8.8.8.0")
     case.decider.by_net(case.steered, bytes((8, 8, 9)), NOW)
     networks = {(0x04040400, 4), (0x08080800, 4), (0x08080900, 4), (0x20010DB80001 << 80, 6)}
-    found = case.decider.recent_networks(0.5)
-    assert found.keys() == {"www.example.com"}
-    assert set(map(unit_address, found["www.example.com"])) == networks
+    by_service = case.decider.recent_networks(0.5)
+    assert by_service.keys() == {"www.example.com"}
+    assert set(map(unit_address, by_service["www.example.com"])) == networks
 
 
 def test_a_sample_has_client_subnets_that_no_cache_has(case, monkeypatch):
@@ -118,8 +118,8 @@ def test_a_sample_has_client_subnets_that_no_cache_has(case, monkeypatch):
     case.of("4.4.4.0")
     case.decider.by_net(case.steered, bytes((4, 4, 5)), NOW)  # its answer is ready
     case.decider.by_net(case.steered, bytes((8, 8, 8)), NOW)  # its answer is made
-    found = case.decider.recent_networks(0.5)["www.example.com"]
-    assert set(map(unit_address, found)) == {(0x04040400, 4), (0x04040500, 4), (0x08080800, 4)}
+    networks = case.decider.recent_networks(0.5)["www.example.com"]
+    assert set(map(unit_address, networks)) == {(0x04040400, 4), (0x04040500, 4), (0x08080800, 4)}
     for n in range(3 * steered_answers.SUBNETS_MAX):
         case.decider.by_net(case.steered, bytes((4, n >> 8, n & 255)), NOW)
     assert len(case.decider.recent_networks(0.5)["www.example.com"]) == steered_answers.SAMPLED_MAX
@@ -145,9 +145,9 @@ def test_a_sample_has_the_networks_that_are_hashed(tools):
 def test_a_sample_is_bounded_and_comes_from_all_parts(case):
     for n in range(1000):
         case.decider.by_source(case.steered, f"4.{n >> 8}.{n & 255}.1", NOW)
-    found = [case.decider.recent_networks(part / 20)["www.example.com"] for part in range(20)]
-    assert {len(one) for one in found} == {steered_answers.SAMPLED_MAX}
-    assert len(set().union(*found)) > 900
+    samples = [case.decider.recent_networks(part / 20)["www.example.com"] for part in range(20)]
+    assert {len(sample) for sample in samples} == {steered_answers.SAMPLED_MAX}
+    assert len(set().union(*samples)) > 900
 
 
 def test_the_first_answer_that_expires_counts(tools):
@@ -178,11 +178,11 @@ def test_explain_shows_the_addresses_that_are_sent_of_each_region(tools, kind, s
         )
         for position, (region, size) in enumerate(zip((tools.EU, tools.US), sizes, strict=True))
     )
-    made = tools.make(Service("www.example.com", regions, (Nearest(), Limit(regions=2))))
-    answer = tools.ask(made.responder, "www.example.com", kind, source="4.4.4.4")
+    edge = tools.make(Service("www.example.com", regions, (Nearest(), Limit(regions=2))))
+    answer = tools.ask(edge.responder, "www.example.com", kind, source="4.4.4.4")
     assert not answer.flags & dns.flags.TC
-    given = ExplainInput(made.world, Locator(None, made.plan.services))
-    explained = explain(given, "www.example.com", "4.4.4.4", NOW).answers[kind]
+    explain_input = ExplainInput(edge.world, Locator(None, edge.plan.services))
+    explained = explain(explain_input, "www.example.com", "4.4.4.4", NOW).answers[kind]
     assert tools.addresses(answer) == sorted(explained.addresses)
     assert len(explained.addresses) == min(8, sum(sizes))
     for region in regions:
@@ -194,7 +194,7 @@ def test_explain_shows_the_addresses_that_are_sent_of_each_region(tools, kind, s
 def test_the_addresses_of_host_names_are_those_of_the_status(tools):
     """They change without a new Plan; a family without any is NODATA, and a name that was never resolved an error."""
     region = dataclasses.replace(tools.EU, ipv4=(), ipv6=(), names=("lb.example.net",))
-    made = tools.make(
+    edge = tools.make(
         Service("www.example.com", (region,), (Nearest(),)), status=tools.up("eu-west")
     )
     net = tools.subnet("1.2.3.0/24")
@@ -203,11 +203,11 @@ def test_the_addresses_of_host_names_are_those_of_the_status(tools):
         status = dataclasses.replace(
             tools.up("eu-west", generation=generation), addresses=addresses
         )
-        made.responder.swap(World(made.plan, status))
+        edge.responder.swap(World(edge.plan, status))
         answers = [
-            tools.ask(made.responder, name, kind, **options) for options in ({}, {}, net, net)
+            tools.ask(edge.responder, name, kind, **options) for options in ({}, {}, net, net)
         ]
-        assert len({(one.rcode(), str(one.answer)) for one in answers}) == 1
+        assert len({(response.rcode(), str(response.answer)) for response in answers}) == 1
         return answers[-1]
 
     assert asked(2).rcode() == dns.rcode.SERVFAIL
@@ -231,10 +231,10 @@ def test_a_cname_answers_where_it_may_stand(tools):
     )
 
     def asked(service, name):
-        made = tools.make(Service(service, (region,), (Nearest(),)), status=status)
-        answers = [tools.ask(made.responder, name) for _ in range(2)]  # the second one is cached
+        edge = tools.make(Service(service, (region,), (Nearest(),)), status=status)
+        answers = [tools.ask(edge.responder, name) for _ in range(2)]  # the second one is cached
         assert answers[0].answer == answers[1].answer
-        return [(str(one.name), one.rdtype.name, str(one[0])) for one in answers[0].answer]
+        return [(str(rrset.name), rrset.rdtype.name, str(rrset[0])) for rrset in answers[0].answer]
 
     alias = ("shop.example.com.", "CNAME", "lb.example.net.")
     assert asked("shop.example.com", "shop.example.com") == [alias]

@@ -9,7 +9,9 @@ from hypothesis import strategies as st
 from gslb.edge.dns.zone_image import ZoneImage, pack
 
 LABELS = st.lists(st.binary(min_size=1, max_size=5), max_size=4)
-NAMES = LABELS.map(lambda labels: b"".join(bytes((len(one),)) + one for one in labels) + b"\0")
+NAMES = LABELS.map(
+    lambda labels: b"".join(bytes((len(label),)) + label for label in labels) + b"\0"
+)
 SETS = st.dictionaries(
     st.integers(1, 65_535),
     st.tuples(
@@ -24,9 +26,9 @@ SETS = st.dictionaries(
 def test_what_was_packed_is_found_and_nothing_else(names, other):
     image = ZoneImage(pack(names, has_cuts=False))
     for name, sets in names.items():
-        found = image.get(name)
-        assert {kind: (rrset.ttl_s, rrset.rdatas) for kind, rrset in found.items()} == sets
-        assert all(rrset.owner == name for rrset in found.values())
+        node = image.get(name)
+        assert {kind: (rrset.ttl_s, rrset.rdatas) for kind, rrset in node.items()} == sets
+        assert all(rrset.owner == name for rrset in node.values())
     assert (other in image) == (other in names)
     assert image.names == len(names)
 

@@ -33,7 +33,7 @@ RFC_4592 = zone_of(
 
 
 @pytest.mark.parametrize(
-    ("name", "kind", "found"),
+    ("name", "kind", "expected"),
     [  # RFC 4592 §2.2.1, in its order: synthesised …
         ("host3.example.", MX, True),
         ("host3.example.", A, False),
@@ -49,12 +49,12 @@ RFC_4592 = zone_of(
         ("host2.example.", MX, False),
     ],
 )
-def test_wildcards_by_the_example_of_rfc_4592(name, kind, found):
+def test_wildcards_by_the_example_of_rfc_4592(name, kind, expected):
     zone = CompiledZone(RFC_4592, {})
     wire = encode_name(name)
     node = zone.node(wire) if zone.cut(wire) is None else None
     # False is NODATA, None NXDOMAIN or a referral
-    assert (kind in node.rrsets if node is not None else None) is found
+    assert (kind in node.rrsets if node is not None else None) is expected
 
 
 def test_a_delegation_holds_for_all_below_and_the_topmost_counts():

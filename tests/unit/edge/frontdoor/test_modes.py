@@ -44,7 +44,7 @@ def test_the_hot_path_takes_exactly_the_plain_requests_that_auto_redirects(metho
     data = head(*before, "Host: a", *after, method=method)
     fields = [
         (name.lower(), value.strip())
-        for name, _, value in (one.partition(":") for one in before + after)
+        for name, _, value in (line.partition(":") for line in before + after)
     ]
     is_page = method in ("GET", "HEAD") and not any(
         name in ("origin", "authorization", "upgrade")

@@ -51,8 +51,8 @@ def test_the_start_of_the_response():
 
 
 def test_one_redirect_for_a_client_class():
-    found = make(failover())
-    assert found.find("www.example.com", CLIENT, 0.0) is found.find(
+    redirects = make(failover())
+    assert redirects.find("www.example.com", CLIENT, 0.0) is redirects.find(
         "www.example.com", ip_address("2001:db8::1"), 5.0
     )
 
@@ -72,16 +72,16 @@ def test_all_down_still_redirects():
 
 def test_a_leader_that_a_request_has_tried_is_not_found_again():
     leaders = {"www.example.com": Leadership("eu", checks={"eu": RegionStatus(State.UP)})}
-    found = make(POLICIES.get("leader")(), status=Status(leaders=leaders))
-    assert found.find_without({"us"}, "www.example.com", CLIENT, 0.0).region == "eu"
-    assert found.find_without({"eu"}, "www.example.com", CLIENT, 0.0) is None
+    redirects = make(POLICIES.get("leader")(), status=Status(leaders=leaders))
+    assert redirects.find_without({"us"}, "www.example.com", CLIENT, 0.0).region == "eu"
+    assert redirects.find_without({"eu"}, "www.example.com", CLIENT, 0.0) is None
 
 
 def test_last_good_when_all_are_down():
     regions = {name: RegionStatus(State.DOWN) for name in ("eu", "us")}
     down = Status(1, regions, last_resort={"www.example.com": ("us",)})
-    found = make(failover(), status=down, when_all_down=WhenAllDown.LAST_GOOD)
-    assert b"us.example.net" in found.find("www.example.com", CLIENT, 0.0).start_302
+    redirects = make(failover(), status=down, when_all_down=WhenAllDown.LAST_GOOD)
+    assert b"us.example.net" in redirects.find("www.example.com", CLIENT, 0.0).start_302
 
 
 def test_a_status_of_the_same_generation_keeps_the_redirects():
@@ -92,11 +92,13 @@ def test_a_status_of_the_same_generation_keeps_the_redirects():
     def world(generation: int = 1, **eu) -> World:
         return World(plan, Status(generation, {"eu": RegionStatus(**{"state": State.UP, **eu})}))
 
-    found = Redirects(world(), locator, local_counters(plan))
-    assert found.still_valid(world(reason="3 of 3 see it up"), locator)
-    assert not found.still_valid(world(generation=2), locator)
-    assert not found.still_valid(world(), Locator(None, plan.services))
-    assert not found.still_valid(World(Plan("test", 2, {}, services, {}), world().status), locator)
+    redirects = Redirects(world(), locator, local_counters(plan))
+    assert redirects.still_valid(world(reason="3 of 3 see it up"), locator)
+    assert not redirects.still_valid(world(generation=2), locator)
+    assert not redirects.still_valid(world(), Locator(None, plan.services))
+    assert not redirects.still_valid(
+        World(Plan("test", 2, {}, services, {}), world().status), locator
+    )
 
 
 def test_no_url_anywhere_is_none():
@@ -108,10 +110,10 @@ def test_a_redirect_that_expires_is_made_again():
     moving = Status(
         1, {"eu": RegionStatus(State.UP, changes_in_s=1.0), "us": RegionStatus(State.UP)}
     )
-    found = make(failover(), status=moving)
-    first = found.find("www.example.com", CLIENT, 0.0)
-    assert found.find("www.example.com", CLIENT, first.valid_until - 0.1) is first
-    assert found.find("www.example.com", CLIENT, first.valid_until) is not first
+    redirects = make(failover(), status=moving)
+    first = redirects.find("www.example.com", CLIENT, 0.0)
+    assert redirects.find("www.example.com", CLIENT, first.valid_until - 0.1) is first
+    assert redirects.find("www.example.com", CLIENT, first.valid_until) is not first
 
 
 def test_redirects_rotate():
@@ -121,7 +123,7 @@ def test_redirects_rotate():
 
 
 @pytest.mark.parametrize(
-    ("one", "two", "same"),
+    ("first", "second", "same"),
     [
         (b"http://a", b"http://A:80/", True),
         (b"https://a", b"https://a:443", True),
@@ -132,5 +134,5 @@ def test_redirects_rotate():
         (b"http://[::1]", b"http://[::1]:80", True),
     ],
 )
-def test_origins(one, two, same):
-    assert (origin(one) == origin(two)) is same
+def test_origins(first, second, same):
+    assert (origin(first) == origin(second)) is same

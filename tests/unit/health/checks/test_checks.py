@@ -112,10 +112,10 @@ def test_a_certificate_must_hold_for_long_enough(days, ok):
 
 
 def test_headers_are_sent_and_the_host_is_for_the_option_of_that_name():
-    asked = HttpCheck(
+    request = HttpCheck(
         host="www.example.com", headers=("X-Probe: gslb", "Accept:text/plain ")
     ).request()
-    assert asked.headers == {"Host": "www.example.com", "X-Probe": "gslb", "Accept": "text/plain"}
+    assert request.headers == {"Host": "www.example.com", "X-Probe": "gslb", "Accept": "text/plain"}
 
 
 @pytest.mark.parametrize(
@@ -158,8 +158,8 @@ def test_a_command_that_can_not_be_run_is_refused(command):
 
 
 def test_a_programs_first_line_is_told_without_what_could_harm_a_terminal():
-    said = ExecCheck(("/bin/true",)).evaluate(ProbeReply(2, body=b"\x1b[31mred\x07\nmore\n"))
-    assert said == Result(False, "exit status 2: ?[31mred?")
+    result = ExecCheck(("/bin/true",)).evaluate(ProbeReply(2, body=b"\x1b[31mred\x07\nmore\n"))
+    assert result == Result(False, "exit status 2: ?[31mred?")
 
 
 # Grpc
@@ -194,7 +194,7 @@ def serving(status, *, trailers=(("grpc-status", "0"),), body=None):
 
 
 @pytest.mark.parametrize(
-    ("said", "ok", "reason"),
+    ("body", "ok", "reason"),
     [
         (serving(1), True, "it is SERVING"),
         (serving(2), False, "it is NOT_SERVING"),
@@ -205,9 +205,9 @@ def serving(status, *, trailers=(("grpc-status", "0"),), body=None):
         (serving(1)[:-5], False, "the connection ended before the answer did"),
     ],
 )
-def test_what_a_grpc_server_says_decides(said, ok, reason):
-    assert GrpcCheck().evaluate(ProbeReply(body=said)) == Result(ok, reason)
-    assert GrpcCheck().is_complete(said) is (reason != "the connection ended before the answer did")
+def test_what_a_grpc_server_says_decides(body, ok, reason):
+    assert GrpcCheck().evaluate(ProbeReply(body=body)) == Result(ok, reason)
+    assert GrpcCheck().is_complete(body) is (reason != "the connection ended before the answer did")
 
 
 def test_a_grpc_answer_of_many_frames_or_large_ones_is_not_read_on():

@@ -41,7 +41,7 @@ def test_few_observers_make_all_checks():
 
 def test_a_region_has_one_voice_and_does_not_check_itself():
     observers = {"eu-1": "eu", "eu-2": "eu", "us-1": "us", "edge-1": "edge-1"}
-    found = choose("www", ["eu", "us", "ap"], observers)
-    assert set(found["eu"]) == {"us-1", "edge-1"}
-    assert len(found["ap"]) == 3
-    assert {"eu-1", "eu-2"} > {*found["us"]} - {"edge-1"}
+    chosen = choose("www", ["eu", "us", "ap"], observers)
+    assert set(chosen["eu"]) == {"us-1", "edge-1"}
+    assert len(chosen["ap"]) == 3
+    assert {"eu-1", "eu-2"} > {*chosen["us"]} - {"edge-1"}

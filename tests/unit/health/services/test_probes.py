@@ -12,11 +12,16 @@ from gslb.model import Location, Region, Service
 
 
 def probe(
-    check, name="api.example.com", url="https://eu.example.com", own=None, asked=None, **rule
+    check,
+    name="api.example.com",
+    url="https://eu.example.com",
+    service_url=None,
+    check_url=None,
+    **rule,
 ):
     region = Region("eu", Location(0, 0), (), (), url)
-    service = Service(name, (region,), (), urls={"eu": own} if own else {})
-    return service_probe(service, region, CheckRule(check, asked, **rule), ProbeOptions(), "")
+    service = Service(name, (region,), (), urls={"eu": service_url} if service_url else {})
+    return service_probe(service, region, CheckRule(check, check_url, **rule), ProbeOptions(), "")
 
 
 @pytest.mark.parametrize(
@@ -35,8 +40,8 @@ def probe(
     ],
 )
 def test_the_connection_goes_to_the_region_and_names_the_service(urls, connects, host, server_name):
-    found = probe(HttpCheck("/up"), **urls)
-    assert (found.url, found.check.host, found.server_name) == (connects, host, server_name)
+    built = probe(HttpCheck("/up"), **urls)
+    assert (built.url, built.check.host, built.server_name) == (connects, host, server_name)
 
 
 def test_a_host_that_the_check_names_stays():
@@ -58,13 +63,13 @@ def test_a_host_that_the_check_names_stays():
 def test_a_check_asks_for_the_name_that_clients_use(name, aliases, host):
     region = Region("eu", Location(0, 0), (), (), "https://eu.test")
     service = Service(name, (region,), (), aliases=aliases)
-    found = service_probe(service, region, CheckRule(HttpCheck()), ProbeOptions(), "")
-    assert (found.check.host, found.server_name) == (host, host)
+    built = service_probe(service, region, CheckRule(HttpCheck()), ProbeOptions(), "")
+    assert (built.check.host, built.server_name) == (host, host)
 
 
 def test_the_options_of_the_check_go_before_those_of_regions():
-    found = probe(TcpCheck(), interval_s=10.0, fall=2).options
-    assert (found.interval_s, found.fall, found.rise) == (10.0, 2, ProbeOptions().rise)
+    options = probe(TcpCheck(), interval_s=10.0, fall=2).options
+    assert (options.interval_s, options.fall, options.rise) == (10.0, 2, ProbeOptions().rise)
 
 
 def test_equal_checks_are_made_once():

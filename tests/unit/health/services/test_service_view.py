@@ -18,9 +18,9 @@ API = Service("api", REGIONS, ())
 
 
 def observer(node="edge-1", pairs=(EU, US), vantage=""):
-    made = ServiceHealth(node, vantage)
-    made.configure({pair: pair for pair in pairs}, dict.fromkeys(pairs, OPTIONS))
-    return made
+    health = ServiceHealth(node, vantage)
+    health.configure({pair: pair for pair in pairs}, dict.fromkeys(pairs, OPTIONS))
+    return health
 
 
 def probe(health, pair, *results):
@@ -38,8 +38,8 @@ def tell(health, *others, number=1, now=1.0):
 
 
 def down(health, regions=UP, services=(API,), **evidence):
-    found = health.statuses(services, regions, health.evaluate(regions, **evidence))
-    return {key: one.reason for key, one in found.items() if one.state is State.DOWN}
+    statuses = health.statuses(services, regions, health.evaluate(regions, **evidence))
+    return {key: status.reason for key, status in statuses.items() if status.state is State.DOWN}
 
 
 def test_a_service_fails_alone():
@@ -61,8 +61,8 @@ def test_a_service_fails_alone():
 
 def test_one_observer_never_takes_a_service_down_that_others_see_up():
     health, second, third = observer(), observer("edge-2"), observer("edge-3")
-    for one in (health, second, third):
-        probe(one, EU, True)
+    for node_health in (health, second, third):
+        probe(node_health, EU, True)
     probe(health, EU, False, False, False)
     tell(health, second, third)
     assert down(health) == {}
@@ -75,8 +75,10 @@ def test_one_observer_never_takes_a_service_down_that_others_see_up():
 
 def test_the_views_of_others_are_enough_and_end_with_their_reports():
     health, others = observer(), [observer("edge-2"), observer("edge-3")]
-    for one in others:
-        probe(one, EU, False, False, False, True)  # as with two addresses of which one fails
+    for node_health in others:
+        probe(
+            node_health, EU, False, False, False, True
+        )  # as with two addresses of which one fails
     tell(health, *others)
     assert health.choose(1.0)
     assert down(health) == {"api@eu": "2 of 2 see it down; from edge-2: status 503"}
@@ -137,9 +139,9 @@ def test_services_with_equal_checks_share_the_result():
 def test_300_services_in_24_regions(observers):
     """Each node checks its part, and its report leaves room for everything else in it."""
     pairs = [
-        (f"service-{one}.example.com", f"region-{place}")
-        for one in range(300)
-        for place in range(24)
+        (f"service-{service}.example.com", f"region-{region}")
+        for service in range(300)
+        for region in range(24)
     ]
     nodes = [observer(f"edge-{number}", pairs) for number in range(min(observers, 2))]
     for other in range(observers):

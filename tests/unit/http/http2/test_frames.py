@@ -32,12 +32,12 @@ def test_valid_frames_pass_unchanged_however_they_are_split(cuts):
     frames, edges = ClientFrames(), [0, *sorted(cuts), len(VALID)]
     read = [frames.read(VALID[start:end], 100) for start, end in pairwise(edges)]
     assert b"".join(data for data, _, _ in read) == VALID
-    assert not any(found for _, found, _ in read)
+    assert not any(bad_frames for _, bad_frames, _ in read)
 
 
 def test_data_after_the_end_of_its_stream_is_found():
-    _, found, _ = ClientFrames().read(VALID + frame(0, 1, b"x"), 100)
-    assert found == [BadFrame(len(VALID), len(VALID) + 10, 1, STREAM_CLOSED)]
+    _, bad_frames, _ = ClientFrames().read(VALID + frame(0, 1, b"x"), 100)
+    assert bad_frames == [BadFrame(len(VALID), len(VALID) + 10, 1, STREAM_CLOSED)]
 
 
 @pytest.mark.parametrize(("kind", "start"), [(ClientFrames, PREFACE), (ServerFrames, b"")])

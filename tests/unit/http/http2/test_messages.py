@@ -22,11 +22,11 @@ def test_the_framing_is_read_and_left_out(lines, length):
         b"HTTP/1.1 404 No\r\nX-Two:  a b \r\n" + lines + b"Set-Cookie: a=b:c\r\n\r\nbody: 1\r\n"
     )
     assert (head.status, head.length) == (404, length)
-    own = [(b"content-length", b"12")] if length == 12 else []
+    length_fields = [(b"content-length", b"12")] if length == 12 else []
     assert head.fields == [
         (b":status", b"404"),
         (b"x-two", b"a b"),
-        *own,
+        *length_fields,
         (b"set-cookie", b"a=b:c"),
     ]
 

@@ -53,8 +53,8 @@ def test_a_window_that_limits_nothing_stays_small(round_trip_s, bytes_per_s):
 def test_the_windows_of_a_connection_are_limited_together_until_their_streams_end():
     windows = windows_at(0.15)
     grown = [transfer(windows, 10_000_000, 1e9)[0] for _ in range(30)]
-    assert max(one.size_bytes for one in grown) == STREAM_WINDOW_BYTES_MAX
-    assert sum(one.size_bytes - STREAM_WINDOW_BYTES for one in grown) == GROWTH_BYTES_MAX
+    assert max(window.size_bytes for window in grown) == STREAM_WINDOW_BYTES_MAX
+    assert sum(window.size_bytes - STREAM_WINDOW_BYTES for window in grown) == GROWTH_BYTES_MAX
     windows.release(grown[0])
     assert transfer(windows, 10_000_000, 1e9)[0].size_bytes == STREAM_WINDOW_BYTES_MAX
 

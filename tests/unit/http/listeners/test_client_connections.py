@@ -32,9 +32,9 @@ def add(clients, connection, address=HERE, now=NOW):
 def fill(clients, connections, address=HERE):
     """Adds connections for which there is room, and returns them."""
     connections = list(connections)
-    for one in connections:
-        assert add(clients, one, address) is None
-        assert not clients.is_overflow(one)
+    for connection in connections:
+        assert add(clients, connection, address) is None
+        assert not clients.is_overflow(connection)
     return connections
 
 
@@ -75,36 +75,36 @@ def test_one_client_leaves_the_last_room_to_others(clients, reports, first, same
 
 def test_the_client_with_the_most_idle_connections_loses_its_oldest(clients, reports):
     fill(clients, idle(10, since=1.0), OTHER)
-    most = fill(clients, idle(60, since=5.0), ONE)
+    largest_group = fill(clients, idle(60, since=5.0), ONE)
     fill(clients, busy(20))
-    most[0].waits_since = None
-    assert [add(clients, Connection(NOW), "192.0.2.3") for _ in range(2)] == most[1:3]
+    largest_group[0].waits_since = None
+    assert [add(clients, Connection(NOW), "192.0.2.3") for _ in range(2)] == largest_group[1:3]
     assert reports == [("worker", "192.0.2.3", False)] * 2
-    clients.remove(most[1])  # its end is noticed later
+    clients.remove(largest_group[1])  # its end is noticed later
     assert len(clients) == 90
 
 
 def test_a_connection_that_was_used_since_the_ranking_stays(clients):
-    known = fill(clients, idle(90))
-    assert add(clients, Connection(NOW)) is known[0]
-    known[1].waits_since = None
-    assert add(clients, Connection(NOW)) is known[2]
+    connections = fill(clients, idle(90))
+    assert add(clients, Connection(NOW)) is connections[0]
+    connections[1].waits_since = None
+    assert add(clients, Connection(NOW)) is connections[2]
 
 
 def test_a_later_shortage_gets_a_new_ranking(clients):
     fill(clients, idle(90))
     add(clients, Connection(NOW))
-    for one in tuple(clients):
-        clients.remove(one)
-    known = fill(clients, idle(90))
-    assert add(clients, Connection(NOW), now=NOW + 0.01) is known[0]
+    for connection in tuple(clients):
+        clients.remove(connection)
+    connections = fill(clients, idle(90))
+    assert add(clients, Connection(NOW), now=NOW + 0.01) is connections[0]
 
 
 def test_connections_that_became_idle_after_the_ranking_make_room(clients):
-    known = fill(clients, busy(90))
+    connections = fill(clients, busy(90))
     assert add(clients, Connection(NOW)) is None
-    known[7].waits_since = NOW
-    assert add(clients, Connection(NOW), now=NOW + 0.01) is known[7]
+    connections[7].waits_since = NOW
+    assert add(clients, Connection(NOW), now=NOW + 0.01) is connections[7]
 
 
 def test_a_flood_of_idle_connections_closes_its_own(clients):
@@ -124,15 +124,15 @@ def test_a_client_over_its_share_displaces_idle_connections_but_not_new_ones(
 
 
 def test_a_full_worker_admits_probes_and_no_clients(clients):
-    known = fill(clients, busy(90))
+    connections = fill(clients, busy(90))
     admitted = []
     for is_probe in [False] + [True] * (PROBES_MAX + 1):
         new = Connection()
         add(clients, new)
         admitted.append(clients.admit(new, ip_address(HERE), is_probe=is_probe))
     assert admitted == [False] + [True] * PROBES_MAX + [False]
-    for one in known:
-        clients.remove(one)
+    for connection in connections:
+        clients.remove(connection)
     assert clients.admit(new, ip_address(HERE), is_probe=False)
 
 
@@ -140,7 +140,7 @@ def test_the_overflow_area_is_limited():
     clients = ClientConnections(10_000)
     fill(clients, busy(10_000))
     late = list(busy(OVERFLOW_MAX + 1))
-    assert [add(clients, one) for one in late] == [None] * OVERFLOW_MAX + [late[0]]
+    assert [add(clients, connection) for connection in late] == [None] * OVERFLOW_MAX + [late[0]]
 
 
 def test_a_connection_without_requests_is_refused_at_once(clients):
@@ -168,7 +168,7 @@ def test_this_host_proxies_and_edges_are_not_one_client(clients, address):
 
 def test_behind_a_proxy_the_original_client_counts(clients):
     connections = fill(clients, busy(85))
-    allowed = [clients.attribute(one, ONE.encode()) for one in connections[:-1]]
+    allowed = [clients.attribute(connection, ONE.encode()) for connection in connections[:-1]]
     # eight times the six that are free without this one
     assert allowed == [True] * 48 + [False] * 36
     assert clients.attribute(connections[-1], OTHER.encode())

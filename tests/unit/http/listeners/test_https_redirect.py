@@ -29,8 +29,8 @@ def test_a_region_serves_its_routes_its_services_and_its_url():
         "eu", (Route("web", ("shop.example.org", "[2001:db8::1]:8080")), Route("web")), {}
     )
     plan = Plan("test", 1, REGIONS, SERVICES, {}, ALIASES, balancer=balancer)
-    own = {"www.example.com", "alias.www.example.com", "eu.example.net"}
-    assert hosts_of(plan) == {"shop.example.org", "[2001:db8::1]", *own}
+    own_hosts = {"www.example.com", "alias.www.example.com", "eu.example.net"}
+    assert hosts_of(plan) == {"shop.example.org", "[2001:db8::1]", *own_hosts}
 
 
 HOSTS = frozenset({"www.example.com", "*.apps.example.com", "[2001:db8::1]", "192.0.2.1"})
@@ -57,5 +57,5 @@ HOSTS = frozenset({"www.example.com", "*.apps.example.com", "[2001:db8::1]", "19
 )
 def test_only_configured_hosts_are_redirected(host, base):
     assert location(SAME_HOST, host, HOSTS) == base
-    there = location("https://www.example.com:8443", host, HOSTS)
-    assert there == (None if base is None else b"https://www.example.com:8443")
+    redirected_to = location("https://www.example.com:8443", host, HOSTS)
+    assert redirected_to == (None if base is None else b"https://www.example.com:8443")

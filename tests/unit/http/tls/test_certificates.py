@@ -24,9 +24,9 @@ def read(issued):
 @pytest.mark.parametrize("kind", ["ec", "rsa"])
 def test_the_facts_are_those_that_openssl_reads(authority, kind):
     issued = authority.issue("www.example.com", "*.example.com", "192.0.2.1", kind=kind)
-    known = facts(*read(issued), None)
-    assert known.names == ("www.example.com", "*.example.com", "192.0.2.1")
-    told = subprocess.run(
+    certificate_facts = facts(*read(issued), None)
+    assert certificate_facts.names == ("www.example.com", "*.example.com", "192.0.2.1")
+    openssl = subprocess.run(
         [
             "openssl",
             "x509",
@@ -41,7 +41,10 @@ def test_the_facts_are_those_that_openssl_reads(authority, kind):
         text=True,
         check=True,
     ).stdout
-    assert told == f"notAfter={time.strftime('%Y-%m-%d %H:%M:%SZ', time.gmtime(known.expires))}\n"
+    assert (
+        openssl
+        == f"notAfter={time.strftime('%Y-%m-%d %H:%M:%SZ', time.gmtime(certificate_facts.expires))}\n"
+    )
 
 
 def test_the_common_name_stands_in_where_there_are_no_others(authority):
@@ -56,9 +59,9 @@ def test_a_key_with_a_passphrase(authority):
     with pytest.raises(TlsError, match="is encrypted") as missing:
         facts(certificate, key, None)
     assert missing.value.part == "key" and "passphrase_file" in missing.value.remedy
-    with pytest.raises(TlsError, match="does not decrypt the key") as wrong:
+    with pytest.raises(TlsError, match="does not decrypt the key") as refused:
         facts(certificate, key, b"wrong")
-    assert wrong.value.part == "passphrase_file"
+    assert refused.value.part == "passphrase_file"
 
 
 def test_a_passphrase_for_a_key_that_has_none_does_no_harm(authority):
@@ -66,7 +69,7 @@ def test_a_passphrase_for_a_key_that_has_none_does_no_harm(authority):
 
 
 @pytest.mark.parametrize(
-    ("spoil", "part", "words"),
+    ("spoil", "part", "message"),
     [
         (lambda c, k, o: (b"", k), "certificate", "contains no certificate"),
         (lambda c, k, o: (k, k), "certificate", "contains no certificate"),
@@ -81,20 +84,20 @@ def test_a_passphrase_for_a_key_that_has_none_does_no_harm(authority):
         (lambda c, k, o: (c, o), "key", "is not the key of its certificate"),
     ],
 )
-def test_what_can_not_serve_is_refused(authority, spoil, part, words):
+def test_what_can_not_serve_is_refused(authority, spoil, part, message):
     certificate, key = read(authority.issue("a.example.com"))
     other = authority.issue("a.example.com").key.read_bytes()
-    with pytest.raises(TlsError, match=words) as refused:
+    with pytest.raises(TlsError, match=message) as refused:
         facts(*spoil(certificate, key, other), None)
     assert refused.value.part == part and refused.value.remedy
 
 
 def test_an_expired_certificate_is_read_but_reported(authority):
-    known = facts(*read(authority.issue("a.example.com", days=-3)), None)
-    late = expired(known, time.time())
+    certificate_facts = facts(*read(authority.issue("a.example.com", days=-3)), None)
+    late = expired(certificate_facts, time.time())
     assert late is not None and "expired on" in str(late)
-    assert expired(known, known.expires - 1) is None
-    early = expired(known, known.not_before - 1)
+    assert expired(certificate_facts, certificate_facts.expires - 1) is None
+    early = expired(certificate_facts, certificate_facts.not_before - 1)
     assert early is not None and "not valid before" in str(early)
 
 

@@ -28,7 +28,9 @@ def sources(authority):
         authority.issue(f"s{number}.example.com", kind="rsa" if number == 7 else "ec")
         for number in range(MANY)
     ]
-    return tuple(KeyPair(str(one.certificate), str(one.key)) for one in issued)
+    return tuple(
+        KeyPair(str(certificate.certificate), str(certificate.key)) for certificate in issued
+    )
 
 
 def count(monkeypatch, module, name) -> list[object]:
@@ -47,7 +49,7 @@ def test_each_file_is_read_once_and_openssl_tries_one_certificate_of_each_kind(
     monkeypatch.setattr(loader, "_usable", set())
     files, tries = count(monkeypatch, loader, "_read"), count(monkeypatch, loader, "try_pair")
     for _ in range(3):
-        assert [read_pair(one).facts.names for one in sources] == [
+        assert [read_pair(source).facts.names for source in sources] == [
             (f"s{n}.example.com",) for n in range(MANY)
         ]
     assert len(files) == 2 * MANY
@@ -77,10 +79,10 @@ def test_a_damaged_rsa_key_is_refused(authority):
 
 def shown(terminator: TlsTerminator, authority: Authority, name: str) -> str:
     """The name in the certificate that a client of `name` gets."""
-    there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
+    outgoing, back = ssl.MemoryBIO(), ssl.MemoryBIO()
     trusting = ssl.create_default_context(cafile=str(authority.file))
-    client = trusting.wrap_bio(back, there, server_hostname=name)
-    server = terminator.context.wrap_bio(there, back, server_side=True)
+    client = trusting.wrap_bio(back, outgoing, server_hostname=name)
+    server = terminator.context.wrap_bio(outgoing, back, server_side=True)
     for step in (client, server, client):
         try:
             step.do_handshake()
@@ -93,20 +95,20 @@ def test_a_context_is_made_at_the_first_handshake_and_the_least_used_are_dropped
     authority, sources, monkeypatch
 ):
     monkeypatch.setattr(contexts, "CONTEXTS_MAX", 10)
-    keys = TlsSecrets({one: read_pair(one) for one in sources})
-    made = count(monkeypatch, contexts, "load_pair")
+    keys = TlsSecrets({source: read_pair(source) for source in sources})
+    loads = count(monkeypatch, contexts, "load_pair")
     terminator = TlsTerminator()
     terminator.update(ListenTls(sources), keys)
-    assert made == []
+    assert loads == []
     show = partial(shown, terminator, authority)
     last = f"s{MANY - 1}.example.com"
     assert [show(last), show(last)] == [last, last]
-    assert len(made) == 1
+    assert len(loads) == 1
     names = [f"s{number}.example.com" for number in range(10)]
     assert [show(name) for name in names * 2] == names * 2
-    assert len(made) == 11
+    assert len(loads) == 11
     assert show(last) == last
-    assert len(made) == 12
+    assert len(loads) == 12
 
 
 @pytest.mark.parametrize("size", [loader.PASSPHRASE_BYTES_MAX + 1, loader.USUAL_BYTES])

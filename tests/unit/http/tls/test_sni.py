@@ -10,7 +10,7 @@ NAMES = SniTable(
 
 
 @pytest.mark.parametrize(
-    ("name", "found"),
+    ("name", "expected"),
     [
         ("a.example.com", "first"),
         ("A.EXAMPLE.com.", "first"),
@@ -23,8 +23,8 @@ NAMES = SniTable(
         (None, "first"),
     ],
 )
-def test_exact_then_wildcard_then_the_first(name, found):
-    assert NAMES.find(name) == found
+def test_exact_then_wildcard_then_the_first(name, expected):
+    assert NAMES.find(name) == expected
 
 
 def test_a_wildcard_is_one_label():

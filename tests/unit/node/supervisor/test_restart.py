@@ -9,7 +9,7 @@ from gslb.node.supervisor import restart
 from gslb.runtime import handover
 from gslb.runtime import stall_timer as patience
 
-LOOKS = int(4 * restart.DRY_RUN_MAX_S)  # four a second, as the supervisor looks
+POLLS = int(4 * restart.DRY_RUN_MAX_S)  # four a second, as the supervisor looks
 
 
 @pytest.fixture
@@ -20,10 +20,10 @@ def started(monkeypatch):
     )
     monkeypatch.setattr(handover, "descriptors", lambda _: [])
     monkeypatch.setattr(handover, "pack", lambda *_, dry_run: "")
-    made = restart.InPlaceRestart(SimpleNamespace(node="edge-1", environment={}))
-    made.start(0.0)
-    yield made
-    made.abandon()
+    in_place = restart.InPlaceRestart(SimpleNamespace(node="edge-1", environment={}))
+    in_place.start(0.0)
+    yield in_place
+    in_place.abandon()
 
 
 @pytest.mark.parametrize(
@@ -33,7 +33,7 @@ def test_a_dry_run_is_killed_if_it_hangs_but_not_on_an_overloaded_machine(
     started, monkeypatch, wants_cpu, refused
 ):
     monkeypatch.setattr(patience, "_cpu", lambda _: (0.5, wants_cpu))
-    assert not any(started.ready(look / 4) for look in range(LOOKS))
+    assert not any(started.ready(poll / 4) for poll in range(POLLS))
     assert started.refused == 0
-    assert not any(started.ready(look / 4) for look in range(LOOKS, 2 * LOOKS))
+    assert not any(started.ready(poll / 4) for poll in range(POLLS, 2 * POLLS))
     assert started.refused == refused

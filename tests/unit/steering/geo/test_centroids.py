@@ -21,12 +21,12 @@ def test_the_file_is_sorted_and_read_whole():
 
 
 def test_every_country_has_a_continent_and_a_point():
-    for code, place in table().items():
-        assert place.country == code
-        assert place.continent in CONTINENTS
-        assert -90 <= place.latitude <= 90
-        assert -180 <= place.longitude <= 180
-        assert (place.latitude, place.longitude) != (0.0, 0.0)
+    for code, location in table().items():
+        assert location.country == code
+        assert location.continent in CONTINENTS
+        assert -90 <= location.latitude <= 90
+        assert -180 <= location.longitude <= 180
+        assert (location.latitude, location.longitude) != (0.0, 0.0)
 
 
 @pytest.mark.parametrize(

@@ -21,13 +21,13 @@ BERLIN = Location(52.5, 13.4, "DE", "EU", "BE")
 TOKYO = Location(35.7, 139.7, "JP", "AS")
 
 
-def record(place: Location) -> Value:
+def record(location: Location) -> Value:
     """A record of the GeoIP2-City schema."""
     return {
-        "continent": {"code": place.continent},
-        "country": {"iso_code": place.country},
-        "location": {"latitude": place.latitude, "longitude": place.longitude},
-        "subdivisions": [{"iso_code": place.subdivision}] if place.subdivision else [],
+        "continent": {"code": location.continent},
+        "country": {"iso_code": location.country},
+        "location": {"latitude": location.latitude, "longitude": location.longitude},
+        "subdivisions": [{"iso_code": location.subdivision}] if location.subdivision else [],
     }
 
 
@@ -64,7 +64,7 @@ def path(tmp_path: Path) -> Path:
 
 
 @pytest.mark.parametrize(
-    ("address", "place", "length"),
+    ("address", "location", "length"),
     [
         ("81.2.3.4", BERLIN, 18),
         ("81.2.127.255", TOKYO, 18),
@@ -77,10 +77,10 @@ def path(tmp_path: Path) -> Path:
         ("8000::", None, 1),
     ],
 )
-def test_lookup(path: Path, address: str, place: Location | None, length: int) -> None:
+def test_lookup(path: Path, address: str, location: Location | None, length: int) -> None:
     database = Database(path)
     parsed = ipaddress.ip_address(address)
-    assert database.lookup(int(parsed), parsed.version) == (place, length)
+    assert database.lookup(int(parsed), parsed.version) == (location, length)
 
 
 def test_equal_places_are_one_object(path: Path) -> None:
@@ -233,13 +233,13 @@ def test_damage_never_raises_out_of_a_lookup(path: Path, data: st.DataObject) ->
         (number("2a00:1::9"), 6),
         (1, 6),
     ):
-        place, length = database.lookup(address, family)
-        assert (place is None or isinstance(place, Location)) and 0 <= length <= (
+        location, length = database.lookup(address, family)
+        assert (location is None or isinstance(location, Location)) and 0 <= length <= (
             32 if family == 4 else 128
         )
     with contextlib.suppress(GeoError):
-        for turn, _ in enumerate(database.networks()):
-            if turn > 5000:
+        for index, _ in enumerate(database.networks()):
+            if index > 5000:
                 break
     database.close()
 
@@ -260,7 +260,7 @@ def test_a_lookup_survives_the_files_replacement(path: Path) -> None:
     new = write(path.with_name("new.mmdb"), {"81.0.0.0/8": 0}, {}, [record(TOKYO)])
     new.replace(path)
     assert database.lookup(number("81.2.3.4"), 4) == (BERLIN, 18)
-    assert {place for *_, place in database.networks()} == {None, BERLIN, TOKYO}
+    assert {location for *_, location in database.networks()} == {None, BERLIN, TOKYO}
     assert Database(path).lookup(number("81.2.3.4"), 4) == (TOKYO, 8)
 
 
@@ -270,26 +270,26 @@ def test_a_lookup_survives_the_files_replacement(path: Path) -> None:
 def test_networks_cover_everything_in_order_and_agree_with_lookups(path: Path) -> None:
     database = Database(path)
     following = {4: 0, 6: 0}
-    for family, first, length, place in database.networks():
+    for family, first, length, location in database.networks():
         bits = 32 if family == 4 else 128
         assert first == following[family]
         assert not (family == 4 and following[6]), "IPv4 comes first"
         following[family] = first + (1 << bits - length)
         if first >> 32 or family == 4:  # ::/96 is where IPv4 is kept
-            assert database.lookup(first, family)[0] == place
-            assert database.lookup(following[family] - 1, family)[0] == place
+            assert database.lookup(first, family)[0] == location
+            assert database.lookup(following[family] - 1, family)[0] == location
     assert following == {4: 1 << 32, 6: 1 << 128}
 
 
 def test_networks_are_those_of_the_published_reader(path: Path) -> None:
     with maxminddb.open_database(path) as reader:
         expected = [str(network) for network, _ in reader]
-    told = [
+    located = [
         str((ipaddress.IPv4Network if family == 4 else ipaddress.IPv6Network)((first, length)))
-        for family, first, length, place in Database(path).networks()
-        if place is not None
+        for family, first, length, location in Database(path).networks()
+        if location is not None
     ]
-    assert told == expected
+    assert located == expected
 
 
 def test_aliases_of_ipv4_are_not_walked(tmp_path: Path) -> None:
@@ -311,8 +311,8 @@ def test_aliases_of_ipv4_are_not_walked(tmp_path: Path) -> None:
     path.write_bytes(
         serialize(root, [record(BERLIN)], MmdbHeader("Test-City", "a test", 1)).content
     )
-    told = [network for network in Database(path).networks() if network[3] is not None]
-    assert told == [(4, number("81.2.0.0"), 16, BERLIN)]
+    located = [network for network in Database(path).networks() if network[3] is not None]
+    assert located == [(4, number("81.2.0.0"), 16, BERLIN)]
 
 
 @pytest.mark.parametrize("bits", [24, 28, 32])

@@ -82,7 +82,7 @@ def test_the_scope_outside_is_the_widest_that_covers_no_range(address: int) -> N
 
     def overlaps(length: int) -> bool:
         network = ipaddress.IPv6Network((address >> 128 - length << 128 - length, length))
-        return any(network.overlaps(each) for each in ranges)
+        return any(network.overlaps(ipv6_range) for ipv6_range in ranges)
 
     scope = scope_outside(address)
     assert not overlaps(scope) and overlaps(scope - 1)

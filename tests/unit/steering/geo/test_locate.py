@@ -31,7 +31,7 @@ from gslb.steering.policies.nearest import Nearest
 from gslb.tools.geoip.mmdb import MmdbHeader, graft, serialize
 from tests.support.mmdb_tree import tree_of
 
-PLACES = {
+COORDINATES = {
     "DE": (52.5, 13.4),
     "JP": (35.7, 139.7),
     "BR": (-23.5, -46.6),
@@ -40,7 +40,7 @@ PLACES = {
 }
 RECORDS = [
     {"country": {"iso_code": code}, "location": {"latitude": y, "longitude": x}}
-    for code, (y, x) in PLACES.items()
+    for code, (y, x) in COORDINATES.items()
 ]
 REGIONS = (
     Region("eu", Location(53, -6, "IE"), ("192.0.2.1",), (), ""),
@@ -113,14 +113,14 @@ ADDRESSES = [
 
 @pytest.mark.parametrize("name", SERVICES)
 def test_a_table_changes_scopes_only(path: Path, name: str) -> None:
-    database, made = Database(path), table(path, name)
+    database, prefix_table = Database(path), table(path, name)
     for address in map(ipaddress.ip_address, ADDRESSES):
         locator = Locator(database, SERVICES)
-        asked = name, int(address), address.version, address.max_prefixlen
-        class_id, seen, scope = locator.find(*asked)
+        arguments = name, int(address), address.version, address.max_prefixlen
+        class_id, seen, scope = locator.find(*arguments)
         assert seen == views(SERVICES[name], locator.locate(int(address), address.version)[0])
-        locator.install({chain_key(SERVICES[name]): made})
-        new_id, new_seen, new_scope = locator.find(*asked)
+        locator.install({chain_key(SERVICES[name]): prefix_table})
+        new_id, new_seen, new_scope = locator.find(*arguments)
         assert new_seen == seen, address
         assert new_scope <= scope, address
         assert locator.views(name, class_id) == locator.views(name, new_id) == seen
@@ -191,13 +191,13 @@ def test_a_table_that_no_service_has_is_ignored(path: Path) -> None:
 
 def test_without_a_database_nobody_is_located() -> None:
     # it names networks
-    services = {name: one for name, one in SERVICES.items() if name != "internal"}
+    services = {name: steered for name, steered in SERVICES.items() if name != "internal"}
     locator = Locator(None, services)
     for text in ADDRESSES:
         address = ipaddress.ip_address(text)
-        for name, known in services.items():
-            asked = locator.find(name, int(address), address.version, address.max_prefixlen)
-            assert asked == (1, views(known, ClientNetwork()), 0)
+        for name, steered in services.items():
+            result = locator.find(name, int(address), address.version, address.max_prefixlen)
+            assert result == (1, views(steered, ClientNetwork()), 0)
     assert locator.locate(number("81.2.3.4"), 4) == (ClientNetwork(), 0)
 
 

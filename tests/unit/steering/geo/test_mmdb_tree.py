@@ -17,9 +17,9 @@ def test_walks_in_order_with_gaps() -> None:
 
 
 def test_a_root_may_stand_for_everything() -> None:
-    everything = Tree(packed((30, 20)), 1, 24, 6)  # of IPv6: ::/96 is all in the left record
-    assert list(everything.walk(4)) == [(0, 0, 30)]
-    assert everything.find(5, 4) == (30, 0)
+    full_tree = Tree(packed((30, 20)), 1, 24, 6)  # of IPv6: ::/96 is all in the left record
+    assert list(full_tree.walk(4)) == [(0, 0, 30)]
+    assert full_tree.find(5, 4) == (30, 0)
 
 
 def test_an_alias_is_a_gap_where_it_is_told_to_be_one() -> None:

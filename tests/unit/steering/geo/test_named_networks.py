@@ -27,10 +27,10 @@ Address = ipaddress.IPv4Address | ipaddress.IPv6Address
 GERMANY, FRANCE = Location(52.5, 13.4, "DE", "EU"), Location(48.9, 2.4, "FR", "EU")
 RECORDS = [
     {
-        "country": {"iso_code": place.country},
-        "location": {"latitude": place.latitude, "longitude": place.longitude},
+        "country": {"iso_code": location.country},
+        "location": {"latitude": location.latitude, "longitude": location.longitude},
     }
-    for place in (GERMANY, FRANCE)
+    for location in (GERMANY, FRANCE)
 ]
 REGIONS = (Region("eu", GERMANY, ("192.0.2.1",), (), ""),)
 EMBEDDING = [
@@ -65,7 +65,7 @@ def client_of(address: Address) -> Address | None:
 
 def model(
     address: Address,
-    known: dict[Network, str],
+    countries: dict[Network, str],
     numbers: dict[Network, int],
     named: list[Network],
     corrections: dict[Network, Location],
@@ -76,11 +76,14 @@ def model(
         return (), "", None
 
     def around(networks: list[Network]) -> list[Network]:
-        return sorted((one for one in networks if client in one), key=lambda one: -one.prefixlen)
+        return sorted(
+            (network for network in networks if client in network),
+            key=lambda network: -network.prefixlen,
+        )
 
-    country = next((known[one] for one in around([*known])), "")
-    country = next((corrections[one].country for one in around([*corrections])), country)
-    number = next((numbers[one] for one in around([*numbers])), 0)
+    country = next((countries[network] for network in around([*countries])), "")
+    country = next((corrections[network].country for network in around([*corrections])), country)
+    number = next((numbers[network] for network in around([*numbers])), 0)
     return (
         tuple(map(str, around(named))),
         country,
@@ -94,15 +97,17 @@ def networks(bits: int, starts: list[int]) -> st.SearchStrategy[Network]:
     first = st.sampled_from(starts) | st.integers(0, (1 << bits) - 1)
     lengths = st.integers(0, bits)
     return st.builds(
-        lambda one, length: kind((one >> bits - length << bits - length, length)), first, lengths
+        lambda first, length: kind((first >> bits - length << bits - length, length)),
+        first,
+        lengths,
     )
 
 
-some = st.lists(networks(32, [81 << 24, 81 << 24 | 2 << 16, 0]), max_size=4, unique=True)
+ipv4_networks = st.lists(networks(32, [81 << 24, 81 << 24 | 2 << 16, 0]), max_size=4, unique=True)
 some6 = st.lists(
     networks(128, [0x2A00 << 112, 0x2002 << 112, 0x2003 << 112]), max_size=3, unique=True
 )
-both = st.tuples(some, some6).map(lambda pair: [*pair[0], *pair[1]])
+both = st.tuples(ipv4_networks, some6).map(lambda pair: [*pair[0], *pair[1]])
 
 
 def write(path: Path, values: dict[Network, int], records: list[Any]) -> GeoSource | None:
@@ -110,7 +115,8 @@ def write(path: Path, values: dict[Network, int], records: list[Any]) -> GeoSour
     if not values:
         return None
     rows = [
-        (one.max_prefixlen, (int(one[0]), one.prefixlen, value)) for one, value in values.items()
+        (network.max_prefixlen, (int(network[0]), network.prefixlen, value))
+        for network, value in values.items()
     ]
     four, six = (tree_of([row for size, row in rows if size == bits], bits) for bits in (32, 128))
     path.write_bytes(serialize(graft(four, six), records, MmdbHeader("Test", "a test", 1)).content)
@@ -120,31 +126,33 @@ def write(path: Path, values: dict[Network, int], records: list[Any]) -> GeoSour
 
 def locators(
     folder: Path,
-    one: Service,
+    steered: Service,
     corrections: dict[str, Location],
-    known: dict[Network, str],
+    countries: dict[Network, str],
     numbers: dict[Network, int] | None = None,
 ) -> list[Locator]:
     """With and without a table, over databases of some networks' countries and AS numbers, if there are any."""
     numbers = numbers or {}
-    held = sorted(set(numbers.values()))
+    distinct_numbers = sorted(set(numbers.values()))
     geo = write(
         folder / "city.mmdb",
-        {net: ["DE", "FR"].index(code) for net, code in known.items()},
+        {net: ["DE", "FR"].index(code) for net, code in countries.items()},
         RECORDS,
     )
-    records = [{"autonomous_system_number": number} for number in held]
+    records = [{"autonomous_system_number": number} for number in distinct_numbers]
     asn = write(
-        folder / "asn.mmdb", {net: held.index(number) for net, number in numbers.items()}, records
+        folder / "asn.mmdb",
+        {net: distinct_numbers.index(number) for net, number in numbers.items()},
+        records,
     )
     opened = (
         Database(geo.path) if geo else None,
-        {"any": one},
+        {"any": steered},
         corrections,
         AsnDatabase(asn.path) if asn else None,
     )
     bare, full = Locator(*opened), Locator(*opened)
-    full.install(unpack(pack(build_tables(geo, {"any": one}, corrections, asn))))
+    full.install(unpack(pack(build_tables(geo, {"any": steered}, corrections, asn))))
     assert full.complete
     return [bare, full]
 
@@ -164,19 +172,25 @@ def test_every_client_in_a_scope_gets_what_the_model_says(
     tmp_path: Path,
     named: list[Network],
     corrected: list[Network],
-    known: dict[Network, str],
+    countries: dict[Network, str],
     numbers: dict[Network, int],
     data: st.DataObject,
 ) -> None:
-    corrections = {one: (GERMANY, FRANCE)[number % 2] for number, one in enumerate(corrected)}
-    one = service(named)
-    found = locators(
-        tmp_path, one, {str(each): place for each, place in corrections.items()}, known, numbers
+    corrections = {
+        network: (GERMANY, FRANCE)[number % 2] for number, network in enumerate(corrected)
+    }
+    steered = service(named)
+    both_locators = locators(
+        tmp_path,
+        steered,
+        {str(network): location for network, location in corrections.items()},
+        countries,
+        numbers,
     )
     edges = {
         int(end)
-        for each in (*known, *numbers, *named, *corrected, *EMBEDDING)
-        for end in (each[0], each[-1])
+        for network in (*countries, *numbers, *named, *corrected, *EMBEDDING)
+        for end in (network[0], network[-1])
     }
     for _ in range(6):
         bits = data.draw(st.sampled_from([32, 128]))
@@ -186,7 +200,7 @@ def test_every_client_in_a_scope_gets_what_the_model_says(
             [0x2002 << 112 | edge << 80 for edge in edges if edge < 1 << 32] if bits == 128 else []
         )
         address = data.draw(st.sampled_from(near) | st.integers(0, (1 << bits) - 1))
-        for locator in found:
+        for locator in both_locators:
             _, (rules, levels, asn), scope = locator.find(
                 "any", address, 4 if bits == 32 else 6, bits
             )
@@ -194,7 +208,7 @@ def test_every_client_in_a_scope_gets_what_the_model_says(
             last = first + (1 << bits - scope) - 1
             for client in {address, first, last, *(edge for edge in near if first <= edge <= last)}:
                 assert (rules, levels[1], asn) == model(
-                    kind(client), known, numbers, named, corrections
+                    kind(client), countries, numbers, named, corrections
                 )
 
 
@@ -210,17 +224,19 @@ def test_a_network_finer_than_that_of_the_database_narrows_the_scope(tmp_path: P
 
 
 def test_networks_around_a_client_come_with_the_most_specific_first() -> None:
-    known = NamedNetworks([service([ipaddress.ip_network("10.0.0.0/8")])], {"10.1.0.0/16": FRANCE})
-    assert known.table is not None
-    class_id, scope = known.table.find(10 << 24 | 1 << 16, 4)
-    assert (known.table.views[class_id], scope) == (("10.1.0.0/16", "10.0.0.0/8"), 16)
+    named_networks = NamedNetworks(
+        [service([ipaddress.ip_network("10.0.0.0/8")])], {"10.1.0.0/16": FRANCE}
+    )
+    assert named_networks.table is not None
+    class_id, scope = named_networks.table.find(10 << 24 | 1 << 16, 4)
+    assert (named_networks.table.views[class_id], scope) == (("10.1.0.0/16", "10.0.0.0/8"), 16)
     assert NamedNetworks([], {}).table is None
 
 
 def test_what_is_known_of_a_network() -> None:
     locator = Locator(None, {}, {"10.0.0.0/8": GERMANY, "10.1.0.0/16": FRANCE})
-    found = locator.locate(int(ipaddress.ip_address("10.1.2.3")), 4)
-    assert found == (ClientNetwork(FRANCE, ("10.1.0.0/16", "10.0.0.0/8")), 16)
+    location = locator.locate(int(ipaddress.ip_address("10.1.2.3")), 4)
+    assert location == (ClientNetwork(FRANCE, ("10.1.0.0/16", "10.0.0.0/8")), 16)
     assert (
         locator.location_name(int(ipaddress.ip_address("10.1.2.3")), 4) == "set in geo.corrections"
     )

@@ -13,18 +13,18 @@ from gslb.steering.geo.ipv4_in_ipv6 import RANGES
 from gslb.steering.geo.prefixes import ClassTable, Network, build
 
 BITS = {4: 32, 6: 128}
-PLACES = (None, *(Location(10.0 * number, 0.0) for number in range(6)))
+LOCATIONS = (None, *(Location(10.0 * number, 0.0) for number in range(6)))
 TEREDO, NAT64 = ipaddress.ip_network("2001::/32"), ipaddress.ip_network("64:ff9b::/96")
 NOBODY = ipaddress.ip_network("::/96")
 
 
-def pair(place: Location | None) -> Hashable:
+def pair(location: Location | None) -> Hashable:
     """Two places to a class; those not located are a class of their own."""
-    return None if place is None else place.latitude // 20
+    return None if location is None else location.latitude // 20
 
 
 def split(
-    bits: int, cuts: list[tuple[int, int]], places: list[Location | None]
+    bits: int, cuts: list[tuple[int, int]], locations: list[Location | None]
 ) -> Iterator[tuple[int, int, Location]]:
     """The whole space as networks in order, such that every one of `cuts` is one of them or made of several."""
 
@@ -36,8 +36,8 @@ def split(
         else:
             yield first, length
 
-    for turn, (first, length) in enumerate(part(0, 0)):
-        yield first, length, places[turn % len(places)]
+    for index, (first, length) in enumerate(part(0, 0)):
+        yield first, length, locations[index % len(locations)]
 
 
 @st.composite
@@ -51,11 +51,11 @@ def spaces(draw: st.DrawFn) -> list[Network]:
     near6 = st.sampled_from(edges).filter(lambda edge: edge >= 0) | st.integers(0, (1 << 128) - 1)
     cuts4 = draw(st.lists(st.tuples(st.integers(0, (1 << 32) - 1), st.integers(0, 32)), max_size=3))
     cuts6 = draw(st.lists(st.tuples(near6, st.integers(0, 128)), max_size=3))
-    places = draw(st.lists(st.sampled_from(PLACES), min_size=1, max_size=5))
+    locations = draw(st.lists(st.sampled_from(LOCATIONS), min_size=1, max_size=5))
     return [
-        (family, first, length, place)
+        (family, first, length, location)
         for family, cuts in ((4, cuts4), (6, cuts6))
-        for first, length, place in split(BITS[family], cuts, places)
+        for first, length, location in split(BITS[family], cuts, locations)
     ]
 
 
@@ -64,10 +64,14 @@ class Truth:
 
     def __init__(self, networks: list[Network]) -> None:
         self.starts = {
-            family: [first for each, first, *_ in networks if each == family] for family in (4, 6)
+            family: [first for network_family, first, *_ in networks if network_family == family]
+            for family in (4, 6)
         }
         self.places = {
-            family: [place for each, *_, place in networks if each == family] for family in (4, 6)
+            family: [
+                location for network_family, *_, location in networks if network_family == family
+            ]
+            for family in (4, 6)
         }
 
     def place(self, address: int, family: int) -> Location | None:
@@ -149,12 +153,14 @@ def test_no_wider_scope_would_do(networks: list[Network], address: int) -> None:
 def test_neighbours_are_merged(networks: list[Network]) -> None:
     table = build(networks, pair)
     for classes in (table.classes4, table.classes6):
-        assert all(one != two for one, two in itertools.pairwise(classes))
+        assert all(first != second for first, second in itertools.pairwise(classes))
 
 
-@given(st.lists(st.sampled_from(PLACES), min_size=1, max_size=5), spaces())
-def test_one_class_has_scope_nought(places: list[Location | None], networks: list[Network]) -> None:
-    table = build(networks, lambda place: "all")
+@given(st.lists(st.sampled_from(LOCATIONS), min_size=1, max_size=5), spaces())
+def test_one_class_has_scope_nought(
+    locations: list[Location | None], networks: list[Network]
+) -> None:
+    table = build(networks, lambda location: "all")
     for address in (0, 5, 0xFFFFFFFF):
         assert table.find(address, 4) == (1, 0)
     for address in (0, 0x2002 << 112, 0x2001 << 112, (1 << 128) - 1):
@@ -163,28 +169,28 @@ def test_one_class_has_scope_nought(places: list[Location | None], networks: lis
 
 @given(spaces())
 def test_regrouping_is_building(networks: list[Network]) -> None:
-    by_location = build(networks, lambda place: place)
-    one, two = by_location.regroup(pair), build(networks, pair)
-    assert (one.starts4, one.classes4, one.starts6, one.lows6, one.classes6) == (
-        two.starts4,
-        two.classes4,
-        two.starts6,
-        two.lows6,
-        two.classes6,
+    by_location = build(networks, lambda location: location)
+    first, second = by_location.regroup(pair), build(networks, pair)
+    assert (first.starts4, first.classes4, first.starts6, first.lows6, first.classes6) == (
+        second.starts4,
+        second.classes4,
+        second.starts6,
+        second.lows6,
+        second.classes6,
     )
-    assert one.views == two.views
+    assert first.views == second.views
 
 
 def test_views_are_asked_once_a_place() -> None:
-    asked = []
-    networks = [(4, n << 24, 8, PLACES[n % 7]) for n in range(256)] + [(6, 0, 0, None)]
-    build(networks, asked.append)
-    assert len(asked) == len(PLACES)
+    classified = []
+    networks = [(4, n << 24, 8, LOCATIONS[n % 7]) for n in range(256)] + [(6, 0, 0, None)]
+    build(networks, classified.append)
+    assert len(classified) == len(LOCATIONS)
 
 
 def test_thousands_of_classes() -> None:
     networks = [(4, n << 12, 20, Location(0.0, n / 10_000)) for n in range(70_000)]
     # the last one stands for all that follow
     networks += [(4, 70_000 << 12, 20, None), (6, 0, 0, None)]
-    table = build(networks, lambda place: place)
+    table = build(networks, lambda location: location)
     assert table.views[table.find(69_999 << 12, 4)[0]] == Location(0.0, 6.9999)

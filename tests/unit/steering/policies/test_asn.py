@@ -23,7 +23,7 @@ def test_the_rule_of_the_clients_as_decides(asn: int, removed: str, last: str) -
         policy = Asn(RULES, others)
         view = policy.classify(ClientNetwork(asn=asn), REGIONS)
         ranked = policy.apply(
-            tuple(Candidate(one, State.UP) for one in REGIONS), view, Client(1)
+            tuple(Candidate(region, State.UP) for region in REGIONS), view, Client(1)
         ).candidates
         assert [candidate.region.name for candidate in ranked] == expected.split()
 

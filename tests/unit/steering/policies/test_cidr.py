@@ -10,7 +10,9 @@ RULES = {"10.0.0.0/8": ("us", "eu"), "10.1.0.0/16": ("ap",)}
 
 
 def run(policy: Cidr, cidrs: tuple[str, ...], left: str = "eu us ap") -> PolicyResult:
-    candidates = tuple(Candidate(each, State.UP) for each in REGIONS if each.name in left.split())
+    candidates = tuple(
+        Candidate(region, State.UP) for region in REGIONS if region.name in left.split()
+    )
     return policy.apply(candidates, policy.classify(ClientNetwork(cidrs=cidrs), REGIONS), Client(1))
 
 

@@ -13,10 +13,10 @@ CANDIDATES = tuple(Candidate(Region(name, Location(0, 0), (), (), ""), State.UP)
     [((), "abcd"), (("c", "a"), "cabd"), (("gone", "d"), "dabc"), (("b", "b", "a"), "bacd")],
 )
 def test_order(order: tuple[str, ...], expected: str) -> None:
-    sifted = Failover(order=order).apply(CANDIDATES, None, Client(1))
-    assert "".join(candidate.region.name for candidate in sifted.candidates) == expected
-    assert not sifted.hashed
-    assert [note.reason for note in sifted.notes] == [
+    result = Failover(order=order).apply(CANDIDATES, None, Client(1))
+    assert "".join(candidate.region.name for candidate in result.candidates) == expected
+    assert not result.hashed
+    assert [note.reason for note in result.notes] == [
         "first choice",
         "choice 2",
         "choice 3",

@@ -11,14 +11,14 @@ FENCE = Fence(
 )
 
 
-def permitted(fence, *place):
+def permitted(fence, *codes):
     return fence.regions_for(
-        fence.classify(ClientNetwork(Location(0, 0, *place) if place else None), ())
+        fence.classify(ClientNetwork(Location(0, 0, *codes) if codes else None), ())
     )
 
 
 @pytest.mark.parametrize(
-    ("place", "regions"),
+    ("codes", "regions"),
     [
         (("DE", "EU"), ("eu", "north")),
         (("FR", "EU"), ("eu",)),
@@ -31,9 +31,9 @@ def permitted(fence, *place):
     ],
 )
 def test_the_most_specific_place_counts_and_unknown_is_for_clients_without_a_country(
-    place, regions
+    codes, regions
 ):
-    assert permitted(FENCE, *place) == regions
+    assert permitted(FENCE, *codes) == regions
 
 
 def test_without_unknown_such_clients_are_not_fenced():

@@ -24,20 +24,22 @@ PERU = Location(-12, -77, "PE", "SA")
 
 
 def run(
-    place: Location | None, left: str = "eu us-west us-east af", policy: Geo = POLICY
+    location: Location | None, left: str = "eu us-west us-east af", policy: Geo = POLICY
 ) -> PolicyResult:
-    candidates = tuple(Candidate(each, State.UP) for each in REGIONS if each.name in left.split())
+    candidates = tuple(
+        Candidate(region, State.UP) for region in REGIONS if region.name in left.split()
+    )
     return policy.apply(
-        candidates, policy.classify(ClientNetwork(place), REGIONS), Client(1, place)
+        candidates, policy.classify(ClientNetwork(location), REGIONS), Client(1, location)
     )
 
 
-def names(sifted: PolicyResult) -> list[str]:
-    return [candidate.region.name for candidate in sifted.candidates]
+def names(result: PolicyResult) -> list[str]:
+    return [candidate.region.name for candidate in result.candidates]
 
 
 @pytest.mark.parametrize(
-    ("place", "expected"),
+    ("location", "expected"),
     [
         (CALIFORNIA, ["us-west"]),
         (TEXAS, ["us-east", "us-west"]),  # as the rule lists them
@@ -48,8 +50,8 @@ def names(sifted: PolicyResult) -> list[str]:
         (None, ["us-east", "eu"]),
     ],
 )
-def test_the_most_specific_rule_wins(place: Location | None, expected: list[str]) -> None:
-    assert names(run(place)) == expected
+def test_the_most_specific_rule_wins(location: Location | None, expected: list[str]) -> None:
+    assert names(run(location)) == expected
 
 
 @pytest.mark.parametrize(
@@ -85,8 +87,8 @@ def test_a_subdivision_without_its_country_matches_nothing() -> None:
 
 def test_views_are_as_few_as_the_rules() -> None:
     peru, texas, new_york, nowhere = (
-        POLICY.classify(ClientNetwork(place), REGIONS)
-        for place in (PERU, TEXAS, Location(40, -74, "US", "NA", "NY"), None)
+        POLICY.classify(ClientNetwork(location), REGIONS)
+        for location in (PERU, TEXAS, Location(40, -74, "US", "NA", "NY"), None)
     )
     assert peru == nowhere
     assert texas == new_york

@@ -33,8 +33,8 @@ def test_only_the_leader_is_answered_even_if_its_region_is_down():
 
 
 def test_without_a_known_leader_nothing_is_answered():
-    found = decision(Status())
-    assert (found.outcome, found.regions) == ("restricted", ())
+    decided = decision(Status())
+    assert (decided.outcome, decided.regions) == ("restricted", ())
 
 
 @pytest.mark.parametrize(
@@ -46,6 +46,8 @@ def test_without_a_known_leader_nothing_is_answered():
 )
 def test_the_health_of_the_leader_is_that_of_its_check(region, check, outcome, health):
     leaders = {"db.test": Leadership("east", checks={"east": RegionStatus(check, "its check")})}
-    found = decision(Status(regions={"east": RegionStatus(region, "its region")}, leaders=leaders))
-    assert (found.outcome, found.regions) == (outcome, REGIONS[1:])
-    assert [note.reason for note in found.trace if note.stage == "health"] == [health]
+    decided = decision(
+        Status(regions={"east": RegionStatus(region, "its region")}, leaders=leaders)
+    )
+    assert (decided.outcome, decided.regions) == (outcome, REGIONS[1:])
+    assert [note.reason for note in decided.trace if note.stage == "health"] == [health]

@@ -19,32 +19,36 @@ def region(name: str, latitude: float, longitude: float) -> Region:
 
 def run(
     policy: Nearest,
-    place: Location | None,
+    location: Location | None,
     regions: tuple[Region, ...],
     without: str = "",
     unit: int = 1,
 ) -> PolicyResult:
     """`policy` for a client at `place`, when the regions in `without` have dropped out."""
-    left = tuple(Candidate(each, State.UP) for each in regions if each.name not in without.split())
-    return policy.apply(left, policy.classify(ClientNetwork(place), regions), Client(unit, place))
+    left = tuple(
+        Candidate(member, State.UP) for member in regions if member.name not in without.split()
+    )
+    return policy.apply(
+        left, policy.classify(ClientNetwork(location), regions), Client(unit, location)
+    )
 
 
-def names(sifted: PolicyResult) -> list[str]:
-    return [candidate.region.name for candidate in sifted.candidates]
+def names(result: PolicyResult) -> list[str]:
+    return [candidate.region.name for candidate in result.candidates]
 
 
 def firsts(
-    policy: Nearest, place: Location, regions: tuple[Region, ...], without: str = ""
+    policy: Nearest, location: Location, regions: tuple[Region, ...], without: str = ""
 ) -> Counter[str]:
-    return Counter(names(run(policy, place, regions, without, unit))[0] for unit in range(1000))
+    return Counter(names(run(policy, location, regions, without, unit))[0] for unit in range(1000))
 
 
 def test_ranks_by_distance() -> None:
     regions = region("far", 60, 60), region("near", 1, 1), region("middle", 20, 20)
-    sifted = run(Nearest(), HOME, regions)
-    assert names(sifted) == ["near", "middle", "far"]
-    assert not sifted.hashed
-    assert [note.reason for note in sifted.notes] == [
+    result = run(Nearest(), HOME, regions)
+    assert names(result) == ["near", "middle", "far"]
+    assert not result.hashed
+    assert [note.reason for note in result.notes] == [
         "157 km, nearest",
         "3,112 km, behind near",
         "8,398 km, behind near",
@@ -81,8 +85,8 @@ def test_bias_is_route_53s(bias: dict[str, int], first: str) -> None:
 
 
 def test_bias_is_in_the_trace() -> None:
-    sifted = run(Nearest(bias={"far": 75}), HOME, (region("near", 10, 0), region("far", 20, 0)))
-    assert sifted.notes[0].reason == "2,224 km counted as 556 km (bias +75), nearest"
+    result = run(Nearest(bias={"far": 75}), HOME, (region("near", 10, 0), region("far", 20, 0)))
+    assert result.notes[0].reason == "2,224 km counted as 556 km (bias +75), nearest"
 
 
 def test_a_tie_is_shared_by_client_hash() -> None:
@@ -110,22 +114,22 @@ def test_when_the_nearest_drops_out_the_band_is_that_of_the_next() -> None:
     regions = region("a", 0, 10), region("b", 0, 20), region("c", 0, -20.5), region("d", 0, 40)
     assert not run(Nearest(), HOME, regions).hashed
     assert set(firsts(Nearest(), HOME, regions, without="a")) == {"b", "c"}
-    alone = run(Nearest(), HOME, regions, without="a b")
-    assert names(alone) == ["c", "d"] and not alone.hashed
+    single = run(Nearest(), HOME, regions, without="a b")
+    assert names(single) == ["c", "d"] and not single.hashed
 
 
 def test_a_client_that_is_not_located_gets_the_declared_order() -> None:
     regions = region("z", 0, 10), region("a", 0, 20)
     for unit in range(20):
-        sifted = run(Nearest(), None, regions, unit=unit)
-        assert names(sifted) == ["z", "a"] and not sifted.hashed
-    assert "not located" in sifted.notes[0].reason
+        result = run(Nearest(), None, regions, unit=unit)
+        assert names(result) == ["z", "a"] and not result.hashed
+    assert "not located" in result.notes[0].reason
 
 
 def test_clients_of_one_neighbourhood_share_a_view() -> None:
     regions = region("eu", 53, -6), region("us", 39, -77), region("ap", 19, 73)
-    places = (Location(45 + n / 10, m / 10) for n in range(30) for m in range(30))
-    views = {Nearest().classify(ClientNetwork(place), regions) for place in places}
+    locations = (Location(45 + n / 10, m / 10) for n in range(30) for m in range(30))
+    views = {Nearest().classify(ClientNetwork(location), regions) for location in locations}
     assert len(views) == 1
 
 
@@ -137,7 +141,7 @@ def test_clients_of_one_neighbourhood_share_a_view() -> None:
     st.data(),
 )
 def test_against_distances_themselves(
-    places: list[tuple[int, int]],
+    locations: list[tuple[int, int]],
     latitude: float,
     longitude: float,
     tie: float,
@@ -145,19 +149,20 @@ def test_against_distances_themselves(
 ) -> None:
     """Whichever regions are left, the first is within the band of the nearest of them, and who is in shares."""
     regions = tuple(
-        region(str(number), 5 * place[0], 5 * place[1]) for number, place in enumerate(places)
+        region(str(number), 5 * location[0], 5 * location[1])
+        for number, location in enumerate(locations)
     )
     client = Location(latitude, longitude)
     left = data.draw(st.lists(st.sampled_from(regions), min_size=1, unique=True))
     policy = Nearest(tie=tie)
     view = policy.classify(ClientNetwork(client), regions)
-    sifted = policy.apply(
-        tuple(Candidate(each, State.UP) for each in left), view, Client(1, client)
+    result = policy.apply(
+        tuple(Candidate(member, State.UP) for member in left), view, Client(1, client)
     )
-    distances = {each.name: round(distance_km(client, each.location), 3) for each in left}
+    distances = {member.name: round(distance_km(client, member.location), 3) for member in left}
     nearest = min(distances.values())
     band = {name for name, distance in distances.items() if distance <= nearest * tie}
-    assert sifted.hashed == (len(band) > 1)
-    assert set(names(sifted)[: len(band)]) == band
-    rest = [distances[name] for name in names(sifted)[len(band) :]]
+    assert result.hashed == (len(band) > 1)
+    assert set(names(result)[: len(band)]) == band
+    rest = [distances[name] for name in names(result)[len(band) :]]
     assert rest == sorted(rest)

@@ -27,7 +27,7 @@ def run(policy: Tiers, up: str, unknown: str = "", full: str = "") -> str:
     states = dict.fromkeys(up.split(), State.UP) | dict.fromkeys(unknown.split(), State.UNKNOWN)
     candidates = tuple(Candidate(REGIONS[name], state) for name, state in states.items())
     result = policy.apply(candidates, None, Client(1, full=frozenset(full.split())))
-    kept = {one.region.name for one in result.candidates}
+    kept = {candidate.region.name for candidate in result.candidates}
     assert {note.region: note.kept for note in result.notes} == {
         name: name in kept for name in states
     }
@@ -35,7 +35,7 @@ def run(policy: Tiers, up: str, unknown: str = "", full: str = "") -> str:
 
 
 @pytest.mark.parametrize(
-    ("up", "one", "two"),
+    ("up", "expected", "expected_with_two"),
     [
         ("a1 a2 b1 b2 c1", "a1 a2", "a1 a2"),
         ("c1 b2 b1 a2", "a2", "b2 b1"),  # the order stays
@@ -44,9 +44,11 @@ def run(policy: Tiers, up: str, unknown: str = "", full: str = "") -> str:
         ("c1", "c1", "c1"),
     ],
 )
-def test_the_first_group_with_enough_regions_is_used(up: str, one: str, two: str) -> None:
-    assert run(Tiers(GROUPS), up) == one
-    assert run(Tiers(GROUPS, min_up=2), up) == two
+def test_the_first_group_with_enough_regions_is_used(
+    up: str, expected: str, expected_with_two: str
+) -> None:
+    assert run(Tiers(GROUPS), up) == expected
+    assert run(Tiers(GROUPS, min_up=2), up) == expected_with_two
 
 
 def test_unknown_regions_are_not_up() -> None:

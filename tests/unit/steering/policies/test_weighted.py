@@ -57,18 +57,18 @@ def test_weight_nought_is_never_chosen_unless_alone() -> None:
 @pytest.mark.parametrize("by", ["client", "answer"])
 def test_nothing_is_hashed_or_turned_where_nothing_is_shared(by: str) -> None:
     for weights, expected in (({"a": 0, "b": 0, "c": 0}, "abc"), ({"a": 0, "b": 0}, "cab")):
-        sifted = run(Weighted(weights=weights, by=by))
-        assert text(sifted.candidates) == expected
-        assert not sifted.hashed and not sifted.alternatives
+        result = run(Weighted(weights=weights, by=by))
+        assert text(result.candidates) == expected
+        assert not result.hashed and not result.alternatives
 
 
 def test_by_answer_turns_in_smooth_order() -> None:
-    sifted = run(Weighted(weights={"a": 5}, by="answer"))
-    assert not sifted.hashed
+    result = run(Weighted(weights={"a": 5}, by="answer"))
+    assert not result.hashed
     # nginx's order for 5, 1, 1
-    assert "".join(text(order)[0] for order in sifted.alternatives) == "aabacaa"
-    assert text(sifted.candidates) == "abc"
-    assert all(sorted(text(order)) == ["a", "b", "c"] for order in sifted.alternatives)
+    assert "".join(text(order)[0] for order in result.alternatives) == "aabacaa"
+    assert text(result.candidates) == "abc"
+    assert all(sorted(text(order)) == ["a", "b", "c"] for order in result.alternatives)
 
 
 def test_by_answer_is_the_same_for_every_client() -> None:

@@ -6,12 +6,17 @@ from gslb.tools.audit.forecast import CLIENTS, forecasts
 
 def records(ttl_s: int, *addresses: str) -> list[Record]:
     return [
-        Record("www.example.com", "AAAA" if ":" in one else "A", ttl_s, one) for one in addresses
+        Record("www.example.com", "AAAA" if ":" in address else "A", ttl_s, address)
+        for address in addresses
     ]
 
 
 def waits(answer: list[Record], family: str = "IPv4") -> dict[str, int]:
-    return {one.client: one.wait_s for one in forecasts(answer) if one.family == family}
+    return {
+        forecast.client: forecast.wait_s
+        for forecast in forecasts(answer)
+        if forecast.family == family
+    }
 
 
 def test_with_one_address_all_wait_for_the_ttl_and_their_own_caches():
@@ -27,10 +32,12 @@ def test_with_one_address_all_wait_for_the_ttl_and_their_own_caches():
 
 
 def test_with_two_addresses_only_java_needs_a_change():
-    found = forecasts(records(3600, "192.0.2.1", "198.51.100.1"))
-    assert [(one.client, one.wait_s) for one in found if one.needs_change or one.wait_s > 11] == [
-        ("java", 3634)
-    ]
+    results = forecasts(records(3600, "192.0.2.1", "198.51.100.1"))
+    assert [
+        (forecast.client, forecast.wait_s)
+        for forecast in results
+        if forecast.needs_change or forecast.wait_s > 11
+    ] == [("java", 3634)]
 
 
 def test_the_ttl_of_a_cname_does_not_count():
@@ -41,4 +48,6 @@ def test_the_ttl_of_a_cname_does_not_count():
 def test_ipv4_stands_in_for_ipv6_but_not_the_other_way():
     both = records(300, "192.0.2.1", "2001:db8::1")
     assert waits(both) == waits(records(300, "192.0.2.1"))
-    assert waits(both, "IPv6") == {client: one.ipv4_s for client, one in CLIENTS.items()}
+    assert waits(both, "IPv6") == {
+        client: behaviour.ipv4_s for client, behaviour in CLIENTS.items()
+    }

@@ -33,10 +33,10 @@ def test_it_reports_the_answers_and_the_skipped_servers():
     assert text.endswith("No other risk was found.")
 
 
-@pytest.mark.parametrize("words", [1, 30, 400])
+@pytest.mark.parametrize("word_count", [1, 30, 400])
 @pytest.mark.parametrize("count", range(1, 9))
-def test_it_has_twenty_lines_and_counts_what_it_leaves_out(count, words):
-    audit = replace(AUDIT, risks=[Finding("lame", "word " * words, "mend it")] * count)
+def test_it_has_twenty_lines_and_counts_what_it_leaves_out(count, word_count):
+    audit = replace(AUDIT, risks=[Finding("lame", "word " * word_count, "mend it")] * count)
     lines = format_audit(audit)
     assert len(lines) <= LINES_MAX
     assert max(map(len, lines)) <= WIDTH

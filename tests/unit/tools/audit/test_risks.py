@@ -12,9 +12,10 @@ from gslb.tools.delegation.findings import Answers
 NAME, NS1, NS2 = "www.example.com", "ns1.example.com", "ns2.example.com"
 SERVERS = {NS1: ("192.0.2.53", "2001:db8:1::53"), NS2: ("198.51.100.53",)}
 NS = Answers(
-    nameservers=frozenset(SERVERS), glue={host: frozenset(one) for host, one in SERVERS.items()}
+    nameservers=frozenset(SERVERS),
+    glue={host: frozenset(addresses) for host, addresses in SERVERS.items()},
 )
-PLACES = {
+LOCATIONS = {
     "192.0.2.1": Location(52, 13),
     "2001:db8::1": Location(50, 8),
     "2001:db8::2": Location(40, -74),
@@ -22,7 +23,9 @@ PLACES = {
 
 
 def records(*addresses: str, ttl_s: int = 60) -> tuple[Record, ...]:
-    return tuple(Record(NAME, "AAAA" if ":" in one else "A", ttl_s, one) for one in addresses)
+    return tuple(
+        Record(NAME, "AAAA" if ":" in address else "A", ttl_s, address) for address in addresses
+    )
 
 
 GOOD = records("192.0.2.1", "203.0.113.1", "2001:db8::1")
@@ -77,23 +80,23 @@ RISKS = [
 
 
 @pytest.mark.parametrize(
-    "well", [zone(), zone(referral=None), zone(records=(), queried=False), zone(records("::1"))]
+    "sound", [zone(), zone(referral=None), zone(records=(), queried=False), zone(records("::1"))]
 )
-def test_a_good_zone_has_no_risk(well):
-    assert find_risks([well], PLACES.get) == []
+def test_a_good_zone_has_no_risk(sound):
+    assert find_risks([sound], LOCATIONS.get) == []
 
 
-@pytest.mark.parametrize(("kind", "ill", "said"), RISKS)
-def test_a_risk_is_found_alone(kind, ill, said):
-    [found] = find_risks([ill], PLACES.get)
-    assert found.kind == kind
-    assert said in found.message
+@pytest.mark.parametrize(("kind", "risky", "message"), RISKS)
+def test_a_risk_is_found_alone(kind, risky, message):
+    [risk] = find_risks([risky], LOCATIONS.get)
+    assert risk.kind == kind
+    assert message in risk.message
 
 
 def test_each_kind_is_tried_and_the_worst_comes_first():
     assert {kind for kind, _, _ in RISKS} == set(KINDS)
-    ill = zone(records("192.0.2.1", ttl_s=300), records=(), error="no answer")
-    assert [one.kind for one in find_risks([ill], PLACES.get)] == ["lame", "ttl_long"]
+    risky = zone(records("192.0.2.1", ttl_s=300), records=(), error="no answer")
+    assert [risk.kind for risk in find_risks([risky], LOCATIONS.get)] == ["lame", "ttl_long"]
 
 
 def test_a_message_names_few():

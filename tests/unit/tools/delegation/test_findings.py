@@ -9,20 +9,23 @@ from gslb.tools.delegation.findings import Answers, Delegation, NameServer, find
 
 ZONE = "gslb.example.com"
 NS1, NS2 = f"ns1.{ZONE}", f"ns2.{ZONE}"
-WANTED = Delegation(ZONE, {NS1: ("192.0.2.53",), NS2: ("198.51.100.53",)})
+DELEGATION = Delegation(ZONE, {NS1: ("192.0.2.53",), NS2: ("198.51.100.53",)})
 GLUE = {NS1: frozenset({"192.0.2.53"}), NS2: frozenset({"198.51.100.53"})}
 REFERRAL = Answers(authoritative=False, nameservers=frozenset(GLUE), ttl_s=3600, glue=GLUE)
-OURS = Answers(nameservers=frozenset(GLUE), ttl_s=3600, serial=7)
+OUR_ANSWERS = Answers(nameservers=frozenset(GLUE), ttl_s=3600, serial=7)
 SILENT = Answers(error="no answer within 2 s")
 
 
-def kinds(parent=REFERRAL, udp=OURS, tcp=OURS, wanted=WANTED):
+def kinds(parent=REFERRAL, udp=OUR_ANSWERS, tcp=OUR_ANSWERS, delegation=DELEGATION):
     """What is found if the parent's server answers `parent`, and the second one of ours `udp` and `tcp`."""
     parents = [NameServer("ns.example.com", "192.0.2.1", parent)]
-    ours = [NameServer(NS1, "192.0.2.53", OURS, OURS), NameServer(NS2, "198.51.100.53", udp, tcp)]
-    found = find_problems(wanted, parents, ours)
-    assert all(one.message and one.remedy for one in found)
-    return [one.kind for one in found]
+    our_servers = [
+        NameServer(NS1, "192.0.2.53", OUR_ANSWERS, OUR_ANSWERS),
+        NameServer(NS2, "198.51.100.53", udp, tcp),
+    ]
+    findings = find_problems(delegation, parents, our_servers)
+    assert all(finding.message and finding.remedy for finding in findings)
+    return [finding.kind for finding in findings]
 
 
 def test_nothing_is_wrong():
@@ -30,7 +33,7 @@ def test_nothing_is_wrong():
 
 
 @pytest.mark.parametrize(
-    ("change", "found"),
+    ("change", "expected"),
     [
         ({"nameservers": frozenset(), "authoritative": True}, ["not_delegated"]),
         (
@@ -51,91 +54,118 @@ def test_nothing_is_wrong():
         ({"cnames": (Record("www.example.com", "CNAME", 300, f"www.{ZONE}."),)}, ["alias_missing"]),
     ],
 )
-def test_the_parent_zone(change, found):
-    assert kinds(replace(REFERRAL, **change)) == found
+def test_the_parent_zone(change, expected):
+    assert kinds(replace(REFERRAL, **change)) == expected
 
 
 @pytest.mark.parametrize(
-    ("udp", "tcp", "found"),
+    ("udp", "tcp", "expected"),
     [
         (SILENT, SILENT, ["unreachable"]),
-        (SILENT, OURS, ["udp"]),
-        (OURS, SILENT, ["tcp"]),
+        (SILENT, OUR_ANSWERS, ["udp"]),
+        (OUR_ANSWERS, SILENT, ["tcp"]),
         (Answers(rcode="REFUSED"), Answers(rcode="REFUSED"), ["lame"]),
-        (replace(OURS, authoritative=False), replace(OURS, authoritative=False), ["lame"]),
-        (replace(OURS, truncated=True, nameservers=frozenset()), OURS, ["truncated"]),
-        (replace(OURS, serial=8), replace(OURS, serial=8), ["serial"]),
         (
-            replace(OURS, nameservers=frozenset({NS2})),
-            replace(OURS, nameservers=frozenset({NS2})),
+            replace(OUR_ANSWERS, authoritative=False),
+            replace(OUR_ANSWERS, authoritative=False),
+            ["lame"],
+        ),
+        (replace(OUR_ANSWERS, truncated=True, nameservers=frozenset()), OUR_ANSWERS, ["truncated"]),
+        (replace(OUR_ANSWERS, serial=8), replace(OUR_ANSWERS, serial=8), ["serial"]),
+        (
+            replace(OUR_ANSWERS, nameservers=frozenset({NS2})),
+            replace(OUR_ANSWERS, nameservers=frozenset({NS2})),
             ["ns_mismatch"],
         ),
     ],
 )
-def test_our_servers(udp, tcp, found):
-    assert kinds(udp=udp, tcp=tcp) == found
+def test_our_servers(udp, tcp, expected):
+    assert kinds(udp=udp, tcp=tcp) == expected
 
 
 def test_the_ttl_of_a_registry_is_its_own():
     name = Delegation("example.com", {"ns.example.net": ()})
     referral = Answers(authoritative=False, nameservers=frozenset(name.nameservers), ttl_s=172_800)
-    ours = replace(OURS, nameservers=referral.nameservers)
-    server = NameServer("ns.example.net", "192.0.2.53", ours, ours)
+    our_answers = replace(OUR_ANSWERS, nameservers=referral.nameservers)
+    server = NameServer("ns.example.net", "192.0.2.53", our_answers, our_answers)
     assert find_problems(name, [NameServer("a", "192.0.2.1", referral)], [server]) == []
 
 
 def test_the_same_problem_at_two_servers_is_one():
     missing = replace(REFERRAL, nameservers=frozenset({NS1}))
-    ours = [NameServer(NS1, "192.0.2.53", OURS, OURS), NameServer(NS2, "198.51.100.53", OURS, OURS)]
+    our_servers = [
+        NameServer(NS1, "192.0.2.53", OUR_ANSWERS, OUR_ANSWERS),
+        NameServer(NS2, "198.51.100.53", OUR_ANSWERS, OUR_ANSWERS),
+    ]
     parents = [NameServer("a", "192.0.2.1", missing), NameServer("b", "192.0.2.2", missing)]
-    [found] = find_problems(WANTED, parents, ours)
-    assert found.servers == ("a (192.0.2.1)", "b (192.0.2.2)")
-    assert f"{ZONE}. 3600 IN NS {NS2}." in found.remedy
+    [finding] = find_problems(DELEGATION, parents, our_servers)
+    assert finding.servers == ("a (192.0.2.1)", "b (192.0.2.2)")
+    assert f"{ZONE}. 3600 IN NS {NS2}." in finding.remedy
 
 
 def test_a_server_without_a_route_is_not_to_blame():
     parents = [NameServer("a", "192.0.2.1", REFERRAL), NameServer("a", "2001:db8::1", None)]
-    ours = [NameServer(NS1, "192.0.2.53", OURS, OURS), NameServer(NS2, "2001:db8::53", None)]
-    assert find_problems(WANTED, parents, ours) == []
-    assert [one.kind for one in find_problems(WANTED, parents[1:], ours)] == ["no_route"]
+    our_servers = [
+        NameServer(NS1, "192.0.2.53", OUR_ANSWERS, OUR_ANSWERS),
+        NameServer(NS2, "2001:db8::53", None),
+    ]
+    assert find_problems(DELEGATION, parents, our_servers) == []
+    assert [finding.kind for finding in find_problems(DELEGATION, parents[1:], our_servers)] == [
+        "no_route"
+    ]
 
 
 def test_a_name_server_outside_the_zone_needs_an_address_there():
-    wanted = replace(WANTED, nameservers={**WANTED.nameservers, "ns.example.net": ()})
-    servers = frozenset(wanted.nameservers)
-    ours = replace(OURS, nameservers=servers)
-    both = [NameServer(NS1, "192.0.2.53", ours, ours), NameServer(NS2, "198.51.100.53", ours, ours)]
-    found = find_problems(
-        wanted, [NameServer("a", "192.0.2.1", replace(REFERRAL, nameservers=servers))], both
+    delegation = replace(DELEGATION, nameservers={**DELEGATION.nameservers, "ns.example.net": ()})
+    servers = frozenset(delegation.nameservers)
+    our_answers = replace(OUR_ANSWERS, nameservers=servers)
+    both = [
+        NameServer(NS1, "192.0.2.53", our_answers, our_answers),
+        NameServer(NS2, "198.51.100.53", our_answers, our_answers),
+    ]
+    findings = find_problems(
+        delegation, [NameServer("a", "192.0.2.1", replace(REFERRAL, nameservers=servers))], both
     )
-    assert [one.kind for one in found] == ["no_address"]
+    assert [finding.kind for finding in findings] == ["no_address"]
 
 
 def test_edges_that_steer_clients_differently_are_told_once_for_a_service():
     question, other = ("www.example.com", "141.20.0.0/24"), ("www.example.com", "128.122.0.0/24")
-    here, there = frozenset({"192.0.2.80"}), frozenset({"198.51.100.80"})
-    ours = [
-        NameServer(NS1, "192.0.2.53", OURS, OURS, {question: here, other: there}),
-        NameServer(NS2, "198.51.100.53", OURS, OURS, {question: there, other: here}),
+    first_answer, second_answer = frozenset({"192.0.2.80"}), frozenset({"198.51.100.80"})
+    our_servers = [
+        NameServer(
+            NS1,
+            "192.0.2.53",
+            OUR_ANSWERS,
+            OUR_ANSWERS,
+            {question: first_answer, other: second_answer},
+        ),
+        NameServer(
+            NS2,
+            "198.51.100.53",
+            OUR_ANSWERS,
+            OUR_ANSWERS,
+            {question: second_answer, other: first_answer},
+        ),
     ]
-    [found] = find_problems(WANTED, [NameServer("a", "192.0.2.1", REFERRAL)], ours)
-    assert found.kind == "steering_mismatch"
-    assert f"192.0.2.80 at {ours[0]}; 198.51.100.80 at {ours[1]}" in found.message
-    assert "--client 141.20.0.0/24" in found.remedy
+    [finding] = find_problems(DELEGATION, [NameServer("a", "192.0.2.1", REFERRAL)], our_servers)
+    assert finding.kind == "steering_mismatch"
+    assert f"192.0.2.80 at {our_servers[0]}; 198.51.100.80 at {our_servers[1]}" in finding.message
+    assert "--client 141.20.0.0/24" in finding.remedy
 
 
 def test_a_resolver_that_is_silent_says_nothing_about_the_records():
     """The name server outside the zone may well have an address; ours are judged all the same."""
-    wanted = replace(WANTED, nameservers={**WANTED.nameservers, "ns.example.net": ()})
+    delegation = replace(DELEGATION, nameservers={**DELEGATION.nameservers, "ns.example.net": ()})
     unresolved = dict.fromkeys(("example.com", "ns.example.net"), "it doesn't answer within 10 s")
-    fine = replace(OURS, nameservers=frozenset(wanted.nameservers))
-    ours = [
-        NameServer(NS1, "192.0.2.53", fine, fine),
+    correct = replace(OUR_ANSWERS, nameservers=frozenset(delegation.nameservers))
+    our_servers = [
+        NameServer(NS1, "192.0.2.53", correct, correct),
         NameServer(NS2, "198.51.100.53", SILENT, SILENT),
     ]
-    found = find_problems(wanted, [], ours, unresolved)
-    assert [(one.kind, one.servers) for one in found] == [
+    findings = find_problems(delegation, [], our_servers, unresolved)
+    assert [(finding.kind, finding.servers) for finding in findings] == [
         ("resolver", ("example.com", "ns.example.net")),
         ("unreachable", (f"{NS2} (198.51.100.53)",)),
     ]
-    assert "--parent ADDRESS" in found[0].remedy
+    assert "--parent ADDRESS" in findings[0].remedy

@@ -25,22 +25,24 @@ def test_a_zone_file():
     zone = dns.zone.from_text(
         zone_file(RECORDS), "example.com", relativize=False, check_origin=False
     )
-    found = {
-        (name.to_text(), one.rdtype.name, one.ttl): {data.to_text() for data in one}
-        for name, one in zone.iterate_rdatasets()
+    rrsets = {
+        (name.to_text(), rdataset.rdtype.name, rdataset.ttl): {data.to_text() for data in rdataset}
+        for name, rdataset in zone.iterate_rdatasets()
     }
-    assert found == SETS
+    assert rrsets == SETS
 
 
 def test_a_change_batch_for_route_53():
     changes = json.loads(route53(RECORDS))["Changes"]
-    assert {one["Action"] for one in changes} == {"UPSERT"}
-    sets = [one["ResourceRecordSet"] for one in changes]
-    found = {
-        (one["Name"], one["Type"], one["TTL"]): {value["Value"] for value in one["ResourceRecords"]}
-        for one in sets
+    assert {change["Action"] for change in changes} == {"UPSERT"}
+    sets = [change["ResourceRecordSet"] for change in changes]
+    rrsets = {
+        (record_set["Name"], record_set["Type"], record_set["TTL"]): {
+            value["Value"] for value in record_set["ResourceRecords"]
+        }
+        for record_set in sets
     }
-    assert found == SETS
+    assert rrsets == SETS
 
 
 def test_terraform_resources():
@@ -52,10 +54,12 @@ def test_terraform_resources():
     fields = [
         dict(re.findall(r"^  (\w+) += (.+)$", part, re.MULTILINE)) for part in text.split("\n\n")
     ]
-    found = {
-        (json.loads(one["name"]) + ".", json.loads(one["type"]), int(one["ttl"])): set(
-            json.loads(one["records"])
-        )
-        for one in fields
+    rrsets = {
+        (
+            json.loads(resource["name"]) + ".",
+            json.loads(resource["type"]),
+            int(resource["ttl"]),
+        ): set(json.loads(resource["records"]))
+        for resource in fields
     }
-    assert found == SETS
+    assert rrsets == SETS

@@ -32,8 +32,8 @@ def located(folder, monkeypatch, fence):
     config, plan = configured(folder, f"steering: [{{fence: {fence}}}, nearest]")
     edge = ExplainInput(World(plan, Status()), locator_of(plan))
 
-    def region_for(self, place):
-        return to_json(explain(edge, self.service, place.subnet or "127.0.0.1", 0.0))["answers"][
+    def region_for(self, location):
+        return to_json(explain(edge, self.service, location.subnet or "127.0.0.1", 0.0))["answers"][
             "A"
         ]["regions"][0], 10
 
@@ -62,7 +62,7 @@ def test_a_service_with_a_leader_is_not_drilled_and_the_report_says_why(tmp_path
 
 def test_only_clients_that_may_leave_the_region_are_measured(tmp_path, monkeypatch):
     environment = located(tmp_path, monkeypatch, "{countries: {DE: [west], FR: [west, east]}}")
-    assert [place.country for place in environment.locations][:3] == [
+    assert [location.country for location in environment.locations][:3] == [
         "Japan",
         "United Kingdom",
         "France",
@@ -79,8 +79,8 @@ def test_the_front_door_is_not_measured_from_a_host_that_is_fenced_in(tmp_path, 
 
 
 def test_a_drill_whose_clients_are_all_fenced_in_does_not_start(tmp_path, monkeypatch):
-    everybody = "{continents: {EU: [west], AS: [west], OC: [west], SA: [west], NA: [west]}, unknown: [west]}"
+    all_to_west = "{continents: {EU: [west], AS: [west], OC: [west], SA: [west], NA: [west]}, unknown: [west]}"
     with pytest.raises(
         NoAnswer, match=r"a fence of www\.example\.com keeps all sample clients that get west there"
     ):
-        located(tmp_path, monkeypatch, everybody)
+        located(tmp_path, monkeypatch, all_to_west)

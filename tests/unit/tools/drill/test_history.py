@@ -28,12 +28,12 @@ def test_results_are_kept_in_order_and_not_for_ever(tmp_path, monkeypatch):
     report = evaluate(drill())
     for number in range(15):
         history.add(report, 1_764_000_000.0 + number, "demo")
-    found = history.results()
-    assert len(found) == 10
-    assert [row.at for row in found] == sorted(row.at for row in found)
-    assert found[-1].region == "eu"
-    assert found[-1].ok is True
-    assert found[-1].measurements == report.measurements
+    results = history.results()
+    assert len(results) == 10
+    assert [row.at for row in results] == sorted(row.at for row in results)
+    assert results[-1].region == "eu"
+    assert results[-1].ok is True
+    assert results[-1].measurements == report.measurements
 
 
 @pytest.mark.parametrize(

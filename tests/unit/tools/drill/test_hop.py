@@ -11,7 +11,7 @@ from gslb.tools.drill.hop import FaultyHops
 def test_connections_that_arrive_while_the_hops_stop_are_closed():
     with (
         socket.create_server(("127.0.0.1", 0)) as target,
-        warnings.catch_warnings(record=True, action="always") as got,
+        warnings.catch_warnings(record=True, action="always") as caught,
     ):
         for _ in range(20):
             with contextlib.ExitStack() as clients, FaultyHops().running() as hops:
@@ -21,4 +21,4 @@ def test_connections_that_arrive_while_the_hops_stop_are_closed():
                 for _ in range(5):
                     clients.enter_context(socket.create_connection(address))
         gc.collect()
-    assert [str(one.message) for one in got] == []
+    assert [str(warning.message) for warning in caught] == []

@@ -42,8 +42,8 @@ def seen(**changes):
     return replace(drill(requests=requests), started_unix_s=BEGAN_S, events=events, **changes)
 
 
-def content(found):
-    text = html_report(evaluate(found), found)
+def content(observations):
+    text = html_report(evaluate(observations), observations)
     return json.loads(
         re.search(r'<script type="application/json" id="drill">(.*?)</script>', text)[1]
     )
@@ -68,14 +68,17 @@ def test_a_long_drill_has_few_points():
 
 def test_the_last_wrong_answer_is_marked_only_if_there_was_a_last_one():
     labels = {
-        each["label"]: each["at"] - BEGAN_S
-        for each in content(seen())["events"]
-        if each.get("label")
+        event["label"]: event["at"] - BEGAN_S
+        for event in content(seen())["events"]
+        if event.get("label")
     }
     assert labels == {"fault": 0, "last wrong answer": pytest.approx(1.9)}
-    late = [one if one.source == "dns" else replace(one, region="eu") for one in drill().answers]
+    late = [
+        answer if answer.source == "dns" else replace(answer, region="eu")
+        for answer in drill().answers
+    ]
     assert [
-        each["label"] for each in content(seen(answers=late))["events"] if each.get("label")
+        event["label"] for event in content(seen(answers=late))["events"] if event.get("label")
     ] == ["fault"]
 
 
@@ -87,9 +90,9 @@ def test_the_time_of_a_drill_on_the_dashboard_of_a_node():
     assert dashboard_url("http://127.0.0.1:9470", BEGAN_S, BEGAN_S + 3600).endswith("/21600")
 
 
-async def opened(browser, file, found, fragment=""):
+async def opened(browser, file, observations, fragment=""):
     """The text of the report."""
-    file.write_text(html_report(evaluate(found), found))
+    file.write_text(html_report(evaluate(observations), observations))
     await browser.open("about:blank")
     await browser.open(f"file://{file}{fragment}")
     async with asyncio.timeout(15 * patience()):
@@ -101,16 +104,16 @@ async def opened(browser, file, found, fragment=""):
 @pytest.mark.needs("chromium")
 @pytest.mark.slow
 async def test_the_file_has_all_that_it_needs_also_for_a_drill_of_nothing(tmp_path):
-    file, found = tmp_path / "drill.html", seen(description=EVIL)
+    file, observations = tmp_path / "drill.html", seen(description=EVIL)
     async with Browser(tmp_path / "browser") as browser:
-        text = (await opened(browser, file, found)).replace("\xa0", " ")
-        for name, value in measurement_rows(evaluate(found)):
+        text = (await opened(browser, file, observations)).replace("\xa0", " ")
+        for name, value in measurement_rows(evaluate(observations)):
             assert name in text and value in text
         assert "last wrong answer" in text and "Drill of eu (kill): passed" in text
         assert await browser.look("document.querySelectorAll('.chart').length") >= 3
         assert await browser.look("document.title") == "Drill of eu"
         loaded = await browser.look("performance.getEntriesByType('resource').map(one => one.name)")
-        assert [one for one in loaded if not one.startswith("data:")] == []
+        assert [url for url in loaded if not url.startswith("data:")] == []
         assert browser.errors == []
         # the proof that it would be noticed
         await browser.look("fetch('http://127.0.0.1:1/').catch(() => 0)")

@@ -34,13 +34,16 @@ def test_a_failover_is_measured():
 
 def test_a_front_door_that_never_led_to_the_region_does_not_delay_its_return():
     seen = drill()
-    answers = [one if one.source == "dns" else replace(one, region="us") for one in seen.answers]
+    answers = [
+        answer if answer.source == "dns" else replace(answer, region="us")
+        for answer in seen.answers
+    ]
     assert measure(replace(seen, answers=answers)).recovered_s == pytest.approx(3.0)
 
 
 def test_answers_that_change_too_late_or_never_fail_the_drill():
     late = evaluate(drill(duration_s=12.0, moves_s=LAST_WRONG_MAX_S + 0.5))
-    assert [one for one in late.violations if "DNS returned eu for 8.40 s" in one]
+    assert [violation for violation in late.violations if "DNS returned eu for 8.40 s" in violation]
     never = evaluate(drill(moves_s=None))
     assert never.violations == [
         "DNS still returned eu at the end",
@@ -54,7 +57,12 @@ def test_an_answer_that_comes_back_too_early_is_the_last_wrong_one():
     relapse = [DrillAnswer(6.0, "dns", "eu"), *seen.answers]
     measurements = measure(
         Drill(
-            "eu", "kill", 10.0, sorted(relapse, key=lambda one: one.at), seen.requests, seen.states
+            "eu",
+            "kill",
+            10.0,
+            sorted(relapse, key=lambda answer: answer.at),
+            seen.requests,
+            seen.states,
         )
     )
     assert measurements.last_wrong_dns_s == 6.0
@@ -69,7 +77,8 @@ def test_an_answer_that_arrives_after_the_end_of_the_fault_may_have_the_region(
 ):
     seen = drill()
     answers = sorted(
-        [*seen.answers, DrillAnswer(9.95, "front door", region, latency_s)], key=lambda one: one.at
+        [*seen.answers, DrillAnswer(9.95, "front door", region, latency_s)],
+        key=lambda answer: answer.at,
     )
     assert evaluate(replace(seen, answers=answers)).ok is ok
 
@@ -131,7 +140,7 @@ REQUESTS = st.lists(
 
 @given(st.sampled_from(DEMO_KINDS), ANSWERS, REQUESTS, st.floats(3, 25))
 def test_whatever_was_seen_the_figures_are_of_the_fault_alone(kind, answers, requests, duration_s):
-    answers = sorted(answers, key=lambda one: one.at)
+    answers = sorted(answers, key=lambda answer: answer.at)
     report = evaluate(Drill("eu", kind, duration_s, answers, requests, ()))
     measurements = report.measurements
     for value in (
@@ -142,7 +151,7 @@ def test_whatever_was_seen_the_figures_are_of_the_fault_alone(kind, answers, req
         assert value is None or 0 <= value < duration_s
     assert measurements.recovered_s is None or measurements.recovered_s >= 0
     assert all(0 <= share <= 1 for share in measurements.success.values())
-    before = [one for one in answers if 0 <= one.at < duration_s]
+    before = [answer for answer in answers if 0 <= answer.at < duration_s]
     assert (
         measure(Drill("eu", kind, duration_s, before, requests, ())).decide_s
         == measurements.decide_s
@@ -151,9 +160,9 @@ def test_whatever_was_seen_the_figures_are_of_the_fault_alone(kind, answers, req
 
 @given(st.lists(st.floats(0, 100), min_size=1), st.floats(0.01, 1.0))
 def test_a_percentile_is_a_value_that_so_many_do_not_exceed(values, share):
-    found = percentile(values, share)
-    assert found in values
-    assert sum(value <= found for value in values) >= share * len(values) - 1e-9
+    actual = percentile(values, share)
+    assert actual in values
+    assert sum(value <= actual for value in values) >= share * len(values) - 1e-9
 
 
 def test_a_series_has_percentiles_of_the_times_that_were_measured():
@@ -186,7 +195,7 @@ def test_it_says_why_requests_failed_and_what_was_served_before():
 
 def test_without_a_front_door_only_dns_is_evaluated():
     seen = drill()
-    answers = [one for one in seen.answers if one.source == "dns"]
+    answers = [answer for answer in seen.answers if answer.source == "dns"]
     assert evaluate(Drill("eu", "kill", 10.0, answers, seen.requests, seen.states)).violations == []
 
 

@@ -52,7 +52,7 @@ def expected(networks, bits, address):
 @given(
     networks4=networks_of(32),
     networks6=networks_of(128).map(
-        lambda them: [(first | 1 << 127, size, record) for first, size, record in them]
+        lambda networks: [(first | 1 << 127, size, record) for first, size, record in networks]
     ),
     probes=st.lists(st.integers(0, 2**128 - 1), max_size=10),
 )
@@ -71,9 +71,9 @@ def test_every_prefix_set_is_read_back_exactly(tmp_path_factory, networks4, netw
                 for first, size, _ in networks
                 for offset in (0, 2 ** (bits - size) - 1, -1)
             }
-            asked = edges | {first + 2 ** (bits - size) for first, size, _ in networks}
-            asked |= {probe >> 128 - bits for probe in probes}
-            for address in asked:
+            addresses = edges | {first + 2 ** (bits - size) for first, size, _ in networks}
+            addresses |= {probe >> 128 - bits for probe in probes}
+            for address in addresses:
                 if not 0 <= address < 2**bits or (bits == 128 and address < 2**32):
                     continue
                 record = expected(networks, bits, address)

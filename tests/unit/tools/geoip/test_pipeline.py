@@ -63,28 +63,31 @@ def geolite(country, state, latitude, longitude):
     }
 
 
-def tree(networks, places, bits):
-    parsed = [(ipaddress.ip_network(text), place) for text, place in networks.items()]
+def tree(networks, locations, bits):
+    parsed = [(ipaddress.ip_network(text), location) for text, location in networks.items()]
     return tree_of(
-        [(int(net.network_address), net.prefixlen, places.index(place)) for net, place in parsed],
+        [
+            (int(net.network_address), net.prefixlen, locations.index(location))
+            for net, location in parsed
+        ],
         bits,
     )
 
 
 def write_source(path, networks4, networks6=None, schema=flat):
-    places = [*networks4.values(), *(networks6 or {}).values()]
+    locations = [*networks4.values(), *(networks6 or {}).values()]
     if networks4 and networks6:
         file = serialize(
-            graft(tree(networks4, places, 32), tree(networks6, places, 128)),
-            [schema(*p) for p in places],
+            graft(tree(networks4, locations, 32), tree(networks6, locations, 128)),
+            [schema(*p) for p in locations],
             HEADER,
         )
     elif networks4:
         file = serialize(
-            tree(networks4, places, 32), [schema(*p) for p in places], HEADER, ip_version=4
+            tree(networks4, locations, 32), [schema(*p) for p in locations], HEADER, ip_version=4
         )
     else:
-        file = serialize(tree(networks6, places, 128), [schema(*p) for p in places], HEADER)
+        file = serialize(tree(networks6, locations, 128), [schema(*p) for p in locations], HEADER)
     path.write_bytes(file.content)
     return path
 
@@ -102,20 +105,20 @@ def sources(tmp_path):
 
 
 def city(reader, address):
-    found = reader.city(address)
-    part = found.subdivisions.most_specific
+    city_record = reader.city(address)
+    part = city_record.subdivisions.most_specific
     return (
-        found.continent.code,
-        found.country.iso_code,
+        city_record.continent.code,
+        city_record.country.iso_code,
         part.iso_code,
-        found.location.latitude,
-        found.location.longitude,
+        city_record.location.latitude,
+        city_record.location.longitude,
     )
 
 
 def test_a_city_database_comes_out(tmp_path, sources):
-    target, told = tmp_path / "out.mmdb", []
-    report = build(sources, target, progress=lambda stage, done: told.append((stage, done)))
+    target, progress = tmp_path / "out.mmdb", []
+    report = build(sources, target, progress=lambda stage, done: progress.append((stage, done)))
     with geoip2.database.Reader(target) as reader:
         assert "City" in reader.metadata().database_type
         assert "DB-IP" in reader.metadata().description["en"]
@@ -135,8 +138,8 @@ def test_a_city_database_comes_out(tmp_path, sources):
                 reader.city(absent)
     assert report.size_bytes == target.stat().st_size
     assert report.destination == str(target)
-    assert [done for _, done in told] == sorted(done for _, done in told)
-    assert told[-1] == ("done", 1.0)
+    assert [done for _, done in progress] == sorted(done for _, done in progress)
+    assert progress[-1] == ("done", 1.0)
 
 
 def test_neighbours_become_their_city_and_merge(tmp_path, sources):
@@ -193,12 +196,12 @@ def test_the_size_is_obeyed_and_used(tmp_path, size_bytes):
 
 def test_more_room_gives_more_accuracy(tmp_path):
     source = write_source(tmp_path / "many.mmdb", many())
-    found = []
+    rows = []
     for size_bytes in (1_500, 6_000, 50_000):
         build([source], tmp_path / "out.mmdb", size_bytes=size_bytes)
-        found.append(measure(tmp_path / "out.mmdb", [source])["rows"][0])
-    assert found[0]["median_error_km"] > found[1]["median_error_km"] >= found[2]["median_error_km"]
-    assert found[0]["country"] < found[1]["country"] == found[2]["country"] == 1.0
+        rows.append(measure(tmp_path / "out.mmdb", [source])["rows"][0])
+    assert rows[0]["median_error_km"] > rows[1]["median_error_km"] >= rows[2]["median_error_km"]
+    assert rows[0]["country"] < rows[1]["country"] == rows[2]["country"] == 1.0
 
 
 def test_measure_finds_a_copy_the_same_and_another_map_different(tmp_path, sources):
@@ -219,8 +222,8 @@ def test_measure_finds_a_copy_the_same_and_another_map_different(tmp_path, sourc
         )
         assert row["p95_error_km"] < pipeline.RADIUS_KM
     assert same == measure(tmp_path / "out.mmdb", sources)
-    wrong = write_source(tmp_path / "wrong.mmdb", {"0.0.0.0/1": MUMBAI}, schema=geolite)
-    row = measure(wrong, sources[:1])["rows"][0]
+    inaccurate = write_source(tmp_path / "wrong.mmdb", {"0.0.0.0/1": MUMBAI}, schema=geolite)
+    row = measure(inaccurate, sources[:1])["rows"][0]
     assert row["known"] == 1.0
     assert row["nearest"] < 0.5
     assert row["country"] < 0.5
@@ -239,16 +242,17 @@ def test_samples_are_spread_by_addresses_or_by_networks(tmp_path):
     )
     numbers = agreement.random.Random(3)
     by_address = list(agreement._sample(source[4], 4, "address", 1000, numbers))
-    assert {place.country for _, place in by_address} == {"IE"}
+    assert {location.country for _, location in by_address} == {"IE"}
     assert all(address >> 24 == 1 for address, _ in by_address)
     by_network = [
-        place.country for _, place in agreement._sample(source[4], 4, "network", 1000, numbers)
+        location.country
+        for _, location in agreement._sample(source[4], 4, "network", 1000, numbers)
     ]
     assert 400 < by_network.count("GB") < 600
 
 
 @pytest.mark.parametrize(
-    ("content", "words"),
+    ("content", "message"),
     [
         (None, "no such file"),
         (b"", "can't be read"),
@@ -260,7 +264,7 @@ def test_samples_are_spread_by_addresses_or_by_networks(tmp_path):
         ("damaged", "has no places"),
     ],
 )
-def test_a_bad_source_is_told_in_one_line(tmp_path, sources, content, words):
+def test_a_bad_source_is_told_in_one_line(tmp_path, sources, content, message):
     good, bad, target = sources[0].read_bytes(), tmp_path / "bad.mmdb", tmp_path / "out.mmdb"
     target.write_bytes(b"what was there")
     if content == "asn":
@@ -282,7 +286,7 @@ def test_a_bad_source_is_told_in_one_line(tmp_path, sources, content, words):
     with pytest.raises(GeoError) as caught:
         build([bad], target)
     assert str(bad) in str(caught.value)
-    assert words in str(caught.value)
+    assert message in str(caught.value)
     assert "\n" not in str(caught.value)
     assert target.read_bytes() == b"what was there"
     assert not list(tmp_path.glob(".out*"))

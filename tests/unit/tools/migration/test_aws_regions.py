@@ -7,7 +7,8 @@ from gslb.tools.migration.aws_regions import AWS_REGIONS, region_in
 
 def test_each_region_is_in_its_country():
     away = {
-        name: distance_km(place, centroid(place.country)) for name, place in AWS_REGIONS.items()
+        name: distance_km(location, centroid(location.country))
+        for name, location in AWS_REGIONS.items()
     }
     assert len(away) > 30
     assert {

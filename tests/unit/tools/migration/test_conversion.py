@@ -14,16 +14,16 @@ SOA = RecordSet(ZONE, "SOA", 900, ("ns. x. 1 2 3 4 5",))
 def converted(*sets):
     """The zone, and its errors and notes."""
     notes, servers = ImportNotes(), RecordSet(ZONE, "NS", 900, ("ns-1.awsdns-1.com.",))
-    found = convert([SOA, servers, *sets], HealthChecks({}), {}, notes)
-    assert found.name == ZONE
-    return found, [*(f"error: {one}" for one in notes.errors), *notes]
+    conversion = convert([SOA, servers, *sets], HealthChecks({}), {}, notes)
+    assert conversion.name == ZONE
+    return conversion, [*(f"error: {error}" for error in notes.errors), *notes]
 
 
 def test_ordinary_records_stay_but_for_the_old_name_servers():
-    found, notes = converted(
+    conversion, notes = converted(
         RecordSet(ZONE, "TXT", 5, ('"a"', '"b"')), RecordSet("sub.example.com", "NS", 5, ("ns.",))
     )
-    assert found.records == [
+    assert conversion.records == [
         Record(ZONE, "TXT", 5, '"a"'),
         Record(ZONE, "TXT", 5, '"b"'),
         Record("sub.example.com", "NS", 5, "ns."),
@@ -32,34 +32,34 @@ def test_ordinary_records_stay_but_for_the_old_name_servers():
 
 
 def test_the_aliases_of_both_families_are_one_record():
-    found, notes = converted(
+    conversion, notes = converted(
         *(RecordSet(ZONE, kind, alias="d1.cloudfront.net") for kind in ("A", "AAAA"))
     )
-    assert found.records == [Record(ZONE, "ALIAS", 60, "d1.cloudfront.net.")]
+    assert conversion.records == [Record(ZONE, "ALIAS", 60, "d1.cloudfront.net.")]
     assert notes == []
     assert "only for A" in converted(RecordSet(ZONE, "A", alias="d1.cloudfront.net"))[1][0]
 
 
 def test_an_alias_stands_alone():
-    one, other = (
+    first, second = (
         RecordSet(ZONE, "A", alias="d1.cloudfront.net"),
         RecordSet(ZONE, "AAAA", alias="d2.cloudfront.net"),
     )
-    found, notes = converted(one, other)
-    assert [record.data for record in found.records] == ["d1.cloudfront.net."]
+    conversion, notes = converted(first, second)
+    assert [record.data for record in conversion.records] == ["d1.cloudfront.net."]
     assert notes[0].startswith("error: example.com: ") and "alias for AAAA is left out" in notes[0]
-    found, notes = converted(one, RecordSet(ZONE, "AAAA", 5, ("2001:db8::1",)))
-    assert [record.type for record in found.records] == ["AAAA"]
+    conversion, notes = converted(first, RecordSet(ZONE, "AAAA", 5, ("2001:db8::1",)))
+    assert [record.type for record in conversion.records] == ["AAAA"]
     assert "alias for A is left out" in notes[0]
 
 
 def test_an_alias_of_another_type_becomes_a_copy():
-    there = RecordSet("a.example.com", "MX", 5, ("10 mail.",))
-    found, notes = converted(there, RecordSet("b.example.com", "MX", alias="a.example.com"))
-    assert found.records[1] == Record("b.example.com", "MX", 5, "10 mail.")
+    target = RecordSet("a.example.com", "MX", 5, ("10 mail.",))
+    conversion, notes = converted(target, RecordSet("b.example.com", "MX", alias="a.example.com"))
+    assert conversion.records[1] == Record("b.example.com", "MX", 5, "10 mail.")
     assert "copied from a.example.com" in notes[0]
-    gone, notes = converted(RecordSet("b.example.com", "MX", alias="c.example.com"))
-    assert gone.records == [] and notes[0].startswith("error: b.example.com: ")
+    dangling, notes = converted(RecordSet("b.example.com", "MX", alias="c.example.com"))
+    assert dangling.records == [] and notes[0].startswith("error: b.example.com: ")
 
 
 def test_an_alias_of_an_alias_is_a_copy_too():
@@ -67,28 +67,29 @@ def test_an_alias_of_an_alias_is_a_copy_too():
         RecordSet(f"{name}.example.com", "MX", alias=f"{target}.example.com")
         for name, target in ("cb", "ba")
     ]
-    found, _ = converted(*aliases, RecordSet("a.example.com", "MX", 5, ("10 mail.",)))
-    assert found.records[0] == Record("c.example.com", "MX", 5, "10 mail.")
+    conversion, _ = converted(*aliases, RecordSet("a.example.com", "MX", 5, ("10 mail.",)))
+    assert conversion.records[0] == Record("c.example.com", "MX", 5, "10 mail.")
 
 
 def test_an_alias_of_steered_cnames_is_steered_too():
     name = "www.example.com"
     both = [
-        RecordSet(name, "CNAME", 60, (f"{one}.example.net.",), "", one, "Weight", 1) for one in "ab"
+        RecordSet(name, "CNAME", 60, (f"{label}.example.net.",), "", label, "Weight", 1)
+        for label in "ab"
     ]
-    found, _ = converted(*both, RecordSet("shop.example.com", "CNAME", alias=name))
-    assert found.records == [Record("shop.example.com", "CNAME", 60, "www.example.com.")]
+    conversion, _ = converted(*both, RecordSet("shop.example.com", "CNAME", alias=name))
+    assert conversion.records == [Record("shop.example.com", "CNAME", 60, "www.example.com.")]
 
 
 def test_only_addresses_are_steered():
     name = "www.example.com"
-    found, notes = converted(
+    conversion, notes = converted(
         RecordSet(name, "A", 60, ("192.0.2.1",), identifier="a", policy="Weight", weight=1),
         RecordSet(name, "TXT", 60, ('"few"',), identifier="a", policy="Weight", weight=1),
         RecordSet(name, "TXT", 60, ('"most"',), identifier="b", policy="Weight", weight=9),
     )
-    assert list(found.services) == [name]
-    assert found.records == [Record(name, "TXT", 60, '"most"')]
+    assert list(conversion.services) == [name]
+    assert conversion.records == [Record(name, "TXT", 60, '"most"')]
     assert (
         notes[0].startswith("error: www.example.com: ")
         and "all clients get the record 'b'" in notes[0]
@@ -123,5 +124,5 @@ def test_the_copies_for_aliases_have_a_bound(values):
 
 def test_all_names_of_a_full_zone_may_be_aliases():
     """Route 53's quota is 10,000 record sets."""
-    found, _ = converted(*aliases_to([f'"{number:0100}"' for number in range(5)], 9_999))
-    assert len(found.records) == 50_000
+    conversion, _ = converted(*aliases_to([f'"{number:0100}"' for number in range(5)], 9_999))
+    assert len(conversion.records) == 50_000

@@ -82,7 +82,7 @@ shop.example.com. 1 IN TXT "beside a CNAME"
 def test_the_origin_behind_cloudflare_is_published_only_if_that_is_accepted(tmp_path, line):
     refused = run(tmp_path, CLOUDFLARE + line)
     assert refused.exit_code == 2
-    [error] = [one for one in refused.stderr.splitlines() if one.startswith("error: ")]
+    [error] = [line for line in refused.stderr.splitlines() if line.startswith("error: ")]
     assert error.startswith("error: www.example.com: ") and "the origin is published" in error
     assert not (tmp_path / "regions").exists()
     assert "www 300 A 192.0.2.80" in imported(
@@ -163,7 +163,7 @@ def test_a_long_text_is_split_between_its_bytes(tmp_path):
     text = "k" * 254 + r"\"\059" + "é" * 200
     imported(tmp_path, f'{STANDARD}key 60 IN TXT "{text}" ; DKIM\n')
     zone = dns.zone.from_file(str(tmp_path / "regions/example.com.zone"), check_origin=False)
-    [strings] = [one.strings for one in zone.get_rdataset("key", "TXT")]
+    [strings] = [rdata.strings for rdata in zone.get_rdataset("key", "TXT")]
     assert b"".join(strings) == ("k" * 254 + '";' + "é" * 200).encode()
 
 

@@ -96,26 +96,32 @@ def test_our_answers_are_those_of_an_edge(tmp_path):
         FRA.replace("fra", "nyc").replace("lb.example.net", "192.0.2.9")
     )
     plan = compile_plan(load(tmp_path, environment={}), generation=1, region=None, geo=None)
-    found, elsewhere = RegionAddresses((ONE, TWO)), RegionAddresses((THREE,), ("2001:db8::1",))
-    own = OwnAnswers(
-        plan, Locator(None, plan.services), {"fra": found}, {"d1.cloudfront.net": elsewhere}
+    region_addresses, elsewhere = (
+        RegionAddresses((ONE, TWO)),
+        RegionAddresses((THREE,), ("2001:db8::1",)),
+    )
+    own_answers = OwnAnswers(
+        plan,
+        Locator(None, plan.services),
+        {"fra": region_addresses},
+        {"d1.cloudfront.net": elsewhere},
     )
     apex, mail, share = (
         Question(name, "A") for name in ("example.com", "mail.example.com", "share.example.com")
     )
-    assert own.query(WWW, "example.com", "").data == {ONE, TWO}
-    assert own.query(apex, "example.com", "").data == {THREE} < own.possible(apex)
-    assert own.query(mail, "example.com", "81.2.69.0/24") == DnsAnswer(
+    assert own_answers.query(WWW, "example.com", "").data == {ONE, TWO}
+    assert own_answers.query(apex, "example.com", "").data == {THREE} < own_answers.possible(apex)
+    assert own_answers.query(mail, "example.com", "81.2.69.0/24") == DnsAnswer(
         frozenset({"192.0.2.25"}), 3600
     )
-    assert [own.has_names(one) for one in (WWW, apex, mail)] == [True, True, False]
-    assert [own.is_shared(one, ClientNetwork()) for one in (WWW, apex, mail, share)] == [
+    assert [own_answers.has_names(name) for name in (WWW, apex, mail)] == [True, True, False]
+    assert [own_answers.is_shared(name, ClientNetwork()) for name in (WWW, apex, mail, share)] == [
         True,
         True,
         False,
         True,
     ]
-    assert own.possible(share) == {ONE, TWO, "192.0.2.9"}
+    assert own_answers.possible(share) == {ONE, TWO, "192.0.2.9"}
 
 
 def test_any_region_is_a_right_answer_for_a_service_with_a_leader(tmp_path):
@@ -127,17 +133,19 @@ def test_any_region_is_a_right_answer_for_a_service_with_a_leader(tmp_path):
             FRA.replace("fra", region).replace("lb.example.net", address)
         )
     plan = compile_plan(load(tmp_path, environment={}), generation=1, region=None, geo=None)
-    own = OwnAnswers(plan, Locator(None, plan.services))
-    ours = own.query(WWW, "example.com", "")
+    own_answers = OwnAnswers(plan, Locator(None, plan.services))
+    ours = own_answers.query(WWW, "example.com", "")
     assert ours.data == {ONE}
 
     def differs(theirs):
         pairs = [
-            AnswerPair("DE", answer(theirs), ours, own.is_shared(WWW, ClientNetwork()))
+            AnswerPair("DE", answer(theirs), ours, own_answers.is_shared(WWW, ClientNetwork()))
         ] * SEEN_MIN
-        return any(differences(WWW, pairs, own.possible(WWW), exact=own.is_exact(WWW)))
+        return any(
+            differences(WWW, pairs, own_answers.possible(WWW), exact=own_answers.is_exact(WWW))
+        )
 
-    assert [differs(one) for one in (ONE, TWO, THREE)] == [False, False, True]
+    assert [differs(address) for address in (ONE, TWO, THREE)] == [False, False, True]
 
 
 # Comparing
@@ -145,8 +153,8 @@ def test_any_region_is_a_right_answer_for_a_service_with_a_leader(tmp_path):
 
 def found(*pairs, possible=(), **more):
     return [
-        (one.countries, one.theirs, one.ours)
-        for one in differences(WWW, pairs, frozenset(possible), **more)
+        (difference.countries, difference.theirs, difference.ours)
+        for difference in differences(WWW, pairs, frozenset(possible), **more)
     ]
 
 
@@ -160,12 +168,12 @@ def test_countries_with_the_same_difference_stand_together():
 
 
 def test_shares_are_not_compared_but_what_can_be_answered_is():
-    some = [
+    shared_pairs = [
         pair(str(at), [ONE if at % 3 else TWO], [TWO if at % 2 else ONE], shared=True)
         for at in range(40)
     ]
-    assert found(*some, possible=[ONE, TWO]) == []
-    assert found(*some, possible=[ONE])  # the other server has an address that we lack
+    assert found(*shared_pairs, possible=[ONE, TWO]) == []
+    assert found(*shared_pairs, possible=[ONE])  # the other server has an address that we lack
     lacking = [
         pair(str(at), [ONE], [TWO if at % 2 else ONE], shared=True) for at in range(2 * SEEN_MIN)
     ]
@@ -175,14 +183,14 @@ def test_shares_are_not_compared_but_what_can_be_answered_is():
 
 
 def test_host_names_need_one_address_in_common():
-    some = pair("DE", [ONE, TWO], [TWO, THREE], shared=True)
-    assert found(some, possible=[TWO, THREE], exact=False) == []
-    assert found(some, possible=[THREE], exact=False)
+    shared_pair = pair("DE", [ONE, TWO], [TWO, THREE], shared=True)
+    assert found(shared_pair, possible=[TWO, THREE], exact=False) == []
+    assert found(shared_pair, possible=[THREE], exact=False)
 
 
 # What is asked
 
-OURS = {"example.com": {"SOA", "NS", "MX"}, "ns1.example.com": {"A"}, "www.example.com": {"A"}}
+OUR_TYPES = {"example.com": {"SOA", "NS", "MX"}, "ns1.example.com": {"A"}, "www.example.com": {"A"}}
 
 
 def test_what_differs_by_nature_is_not_asked():
@@ -191,8 +199,8 @@ def test_what_differs_by_nature_is_not_asked():
         "old.example.com": {"TXT"},
         "sub.example.com": {"NS"},
     }
-    asked = questions("example.com", OURS, theirs, {"ns1.example.com"})
-    assert set(asked) == {
+    queries = questions("example.com", OUR_TYPES, theirs, {"ns1.example.com"})
+    assert set(queries) == {
         ("example.com", "MX"),
         ("www.example.com", "A"),
         ("old.example.com", "TXT"),
@@ -201,22 +209,22 @@ def test_what_differs_by_nature_is_not_asked():
 
 
 def test_without_a_list_of_names_usual_ones_are_asked():
-    asked = questions("example.com", OURS, None, ())
+    queries = questions("example.com", OUR_TYPES, None, ())
     assert {
         ("vpn.example.com", "A"),
         ("www.example.com", "TXT"),
         ("_dmarc.example.com", "TXT"),
-    } <= set(asked)
-    assert ("_dmarc.example.com", "A") not in asked
+    } <= set(queries)
+    assert ("_dmarc.example.com", "A") not in queries
 
 
 def test_an_alias_is_asked_for_by_its_addresses():
-    asked = questions("example.com", {"example.com": {"TYPE65401"}}, {}, ())
-    assert set(asked) == {("example.com", "A"), ("example.com", "AAAA")}
+    queries = questions("example.com", {"example.com": {"TYPE65401"}}, {}, ())
+    assert set(queries) == {("example.com", "A"), ("example.com", "AAAA")}
 
 
 def test_the_clients_are_of_many_countries():
     clients = client_networks(Locator(Database(packaged_data.geo_database(), mapped=True), {}))
     assert len(clients) == COUNTRIES_MAX and next(iter(clients)) == "US"
-    assert all(place.location.country == country for country, (_, place) in clients.items())
+    assert all(network.location.country == country for country, (_, network) in clients.items())
     assert list(client_networks(Locator(None, {}))) == [""]

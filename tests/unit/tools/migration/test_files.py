@@ -82,12 +82,14 @@ def test_the_loader_takes_the_files(tmp_path):
     config = load(tmp_path, environment=None, geo_files=False)
     assert list(config.services) == list(services)
     assert config.services["www.example.com"].steering[0].weights == {"eu": 3}
-    assert [one.name for one in config.services["api.example.com"].by_location.countries["NO"]] == [
+    assert [
+        region.name for region in config.services["api.example.com"].by_location.countries["NO"]
+    ] == [
         "tiers",
         "nearest",
     ]
     assert config.regions["lb"].answer == "cname"
-    assert len({one.url for one in config.regions.values()}) == 3
+    assert len({region.url for region in config.regions.values()}) == 3
     assert "# - www.example.com: a note?services: {}\n" in (tmp_path / "gslb.yaml").read_text()
 
 

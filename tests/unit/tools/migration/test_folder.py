@@ -7,15 +7,15 @@ from tests.support.config_files import FILES, write
 from tests.support.route53_exports import WWW, assert_same_answers, health_check, record, run_import
 
 ONE, TWO, THREE = "192.0.2.1", "192.0.2.2", "192.0.2.3"
-CHECKS = [health_check(one) for one in (ONE, TWO, THREE)]
+CHECKS = [health_check(address) for address in (ONE, TWO, THREE)]
 SECOND = "example.org"
 
 
 def failover(name, primary, secondary):
     roles = {"PRIMARY": primary, "SECONDARY": secondary}
     return [
-        record(name, one, check=one, Failover=role) | {"SetIdentifier": role}
-        for role, one in roles.items()
+        record(name, address, check=address, Failover=role) | {"SetIdentifier": role}
+        for role, address in roles.items()
     ]
 
 
@@ -53,7 +53,8 @@ def test_every_line_of_a_handwritten_file_stays(tmp_path, folder, main):
     write(folder, {**FILES, "gslb.yaml": main})
     (folder / "gslb.yaml").chmod(0o640)
     records = [
-        record(f"www.{SECOND}", one, Weight=1) | {"SetIdentifier": "west"} for one in (ONE, TWO)
+        record(f"www.{SECOND}", address, Weight=1) | {"SetIdentifier": "west"}
+        for address in (ONE, TWO)
     ]
     result = run_import(tmp_path, records, zone=SECOND)
     assert result.exit_code == 0, result.output
@@ -66,7 +67,7 @@ def test_every_line_of_a_handwritten_file_stays(tmp_path, folder, main):
 
 
 @pytest.mark.parametrize(
-    ("more", "zone", "options", "words"),
+    ("more", "zone", "options", "message"),
     [
         ({}, "example.com", (), "the zone example.com is already configured"),
         ({"example.org.zone": "mine"}, SECOND, (), "already exists"),
@@ -80,11 +81,11 @@ def test_every_line_of_a_handwritten_file_stays(tmp_path, folder, main):
         ({"gslb.yaml": "cluster: [\n"}, SECOND, (), "gslb.yaml:"),
     ],
 )
-def test_a_refused_import_changes_nothing(tmp_path, folder, more, zone, options, words):
+def test_a_refused_import_changes_nothing(tmp_path, folder, more, zone, options, message):
     write(folder, {**FILES, **more})
     before = contents(folder)
     result = run_import(tmp_path, failover(f"new.{zone}", ONE, TWO), CHECKS, *options, zone=zone)
-    assert (result.exit_code, words in result.stderr) == (2, True), result.output
+    assert (result.exit_code, message in result.stderr) == (2, True), result.output
     assert contents(folder) == before
 
 

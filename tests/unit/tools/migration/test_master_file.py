@@ -21,11 +21,11 @@ def read(folder, text, zone=None):
 def test_the_records_of_a_zone(tmp_path):
     (tmp_path / "more").mkdir()
     (tmp_path / "more/hosts").write_text("$GENERATE 1-2 h$ 60 A 192.0.2.$\n")
-    found, _ = read(
+    zone_file, _ = read(
         tmp_path, f"$ORIGIN Example.com.\n{SOA}www 5m A 192.0.2.7\n$INCLUDE more/hosts\n"
     )
-    assert found.name == "example.com"
-    assert set(found.records) == {
+    assert zone_file.name == "example.com"
+    assert set(zone_file.records) == {
         Record(
             "example.com",
             "SOA",
@@ -44,8 +44,8 @@ def test_a_file_may_include_others_from_the_current_folder(tmp_path, monkeypatch
     (tmp_path / "zones").mkdir()
     (tmp_path / "common").write_text("www 60 A 192.0.2.7\n")
     monkeypatch.chdir(tmp_path)
-    found, _ = read(Path("zones"), f"$ORIGIN example.com.\n{SOA}$INCLUDE ../common\n")
-    assert Record("www.example.com", "A", 60, "192.0.2.7") in found.records
+    zone_file, _ = read(Path("zones"), f"$ORIGIN example.com.\n{SOA}$INCLUDE ../common\n")
+    assert Record("www.example.com", "A", 60, "192.0.2.7") in zone_file.records
 
 
 @pytest.mark.parametrize(
@@ -71,23 +71,29 @@ def test_a_file_that_does_not_say_its_zone(tmp_path):
 def test_all_mistakes_have_their_lines(tmp_path):
     with pytest.raises(ConfigError) as error:
         read(tmp_path, f"$ORIGIN example.com.\n{SOA}a A 1.2.3\nb A 192.0.2.1\nc MX mail\n")
-    assert [(one.file, one.line) for one in error.value.problems] == [
+    assert [(problem.file, problem.line) for problem in error.value.problems] == [
         (str(tmp_path / "db"), line) for line in (4, 6)
     ]
 
 
 def test_records_as_dig_prints_them(tmp_path):
-    found, _ = read(tmp_path, f'$ORIGIN example.com.\n{SOA}@ HTTPS 1 . alpn="h2,h3" port="443"\n')
-    assert [one.data for one in found.records if one.type == "HTTPS"] == [
+    zone_file, _ = read(
+        tmp_path, f'$ORIGIN example.com.\n{SOA}@ HTTPS 1 . alpn="h2,h3" port="443"\n'
+    )
+    assert [record.data for record in zone_file.records if record.type == "HTTPS"] == [
         '1 . alpn="h2,h3" port="443"'
     ]
 
 
 def test_an_alias_stands_beside_several_records_of_a_type(tmp_path):
-    found, _ = read(
+    zone_file, _ = read(
         tmp_path, f'$ORIGIN example.com.\n{SOA}@ ALIAS d1.example.net.\n@ TXT "a"\n@ TXT "b"\n'
     )
-    assert [one.type for one in found.records if one.type != "SOA"] == ["TXT", "TXT", "ALIAS"]
+    assert [record.type for record in zone_file.records if record.type != "SOA"] == [
+        "TXT",
+        "TXT",
+        "ALIAS",
+    ]
     with pytest.raises(ConfigError):
         read(
             tmp_path,
@@ -97,8 +103,8 @@ def test_an_alias_stands_beside_several_records_of_a_type(tmp_path):
 
 def test_signatures_stay_behind(tmp_path):
     key = f"@ DNSKEY 257 3 13 {'A' * 64}\n@ CDS 1 13 2 {'0' * 64}\n"
-    found, notes = read(tmp_path, f"$ORIGIN example.com.\n{SOA}{key}")
-    assert [one.type for one in found.records] == ["SOA"]
+    zone_file, notes = read(tmp_path, f"$ORIGIN example.com.\n{SOA}{key}")
+    assert [record.type for record in zone_file.records] == ["SOA"]
     assert sum("doesn't sign" in note for note in notes) == 2
 
 

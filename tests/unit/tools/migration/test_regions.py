@@ -29,8 +29,11 @@ def test_an_endpoint_without_a_location_uses_the_region_of_one_that_has_it():
     "other", [{"location": VIRGINIA}, {"conditions": (ImportedCheck("tcp", "http://a"),)}]
 )
 def test_the_same_address_with_another_location_or_check_is_another_region(other):
-    here = replace(BLUE, location=IRELAND)
-    assert names(Regions({}), here, replace(here, **other)) == ["blue-one", "blue-one-2"]
+    in_ireland = replace(BLUE, location=IRELAND)
+    assert names(Regions({}), in_ireland, replace(in_ireland, **other)) == [
+        "blue-one",
+        "blue-one-2",
+    ]
 
 
 def test_regions_of_the_folder_are_used_or_avoided():

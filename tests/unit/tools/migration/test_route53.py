@@ -23,10 +23,10 @@ def errors(text):
     with pytest.raises(ConfigError) as error:
         read_record_sets(text if isinstance(text, str) else json.dumps(text), "export.json")
     assert all(
-        str(one).startswith("export.json") and str(one).isprintable()
-        for one in error.value.problems
+        str(problem).startswith("export.json") and str(problem).isprintable()
+        for problem in error.value.problems
     )
-    return [str(one) for one in error.value.problems]
+    return [str(problem) for problem in error.value.problems]
 
 
 def test_a_record():
@@ -39,15 +39,15 @@ def test_an_alias_with_a_policy():
         "DNSName": "LB-1.eu-west-1.elb.amazonaws.com.",
         "EvaluateTargetHealth": True,
     }
-    said = {
+    exported = {
         "Name": "www.example.com.",
         "Type": "A",
         "SetIdentifier": "x",
         "Weight": 0,
         "AliasTarget": target,
     }
-    [found] = read(said)
-    assert (found.alias, found.policy, found.weight) == (
+    [record_set] = read(exported)
+    assert (record_set.alias, record_set.policy, record_set.weight) == (
         "lb-1.eu-west-1.elb.amazonaws.com",
         "Weight",
         0,
@@ -69,8 +69,8 @@ def test_an_alias_with_a_policy():
     ],
 )
 def test_the_data_of_records(kind, value, data):
-    [found] = read({**A, "Type": kind, "ResourceRecords": [{"Value": value}]})
-    assert found.values == (data,)
+    [record_set] = read({**A, "Type": kind, "ResourceRecords": [{"Value": value}]})
+    assert record_set.values == (data,)
 
 
 def test_a_wildcard_has_an_octal_escape():
@@ -78,7 +78,7 @@ def test_a_wildcard_has_an_octal_escape():
 
 
 def test_all_errors_are_named_with_their_record():
-    wrong = [
+    invalid = [
         {**A, "ResourceRecords": [{"Value": "192.0.2.256"}]},
         {**A, "TTL": -1},
         {**A, "Name": 5},
@@ -93,10 +93,11 @@ def test_all_errors_are_named_with_their_record():
         {**A, "AliasTarget": {}},
         {**A, "ResourceRecords": [{"Value": "192.0.2.1\n$INCLUDE /etc/passwd"}]},
     ]
-    found = errors({"ResourceRecordSets": [A, *wrong]})
-    assert len(found) == len(wrong)
+    messages = errors({"ResourceRecordSets": [A, *invalid]})
+    assert len(messages) == len(invalid)
     assert (
-        "ResourceRecordSets[1]: 'www.example.com.': '192.0.2.256' is not valid A data" in found[0]
+        "ResourceRecordSets[1]: 'www.example.com.': '192.0.2.256' is not valid A data"
+        in messages[0]
     )
 
 
@@ -126,9 +127,9 @@ def test_unknown_keys_and_unset_policies_are_ignored():
 
 
 def test_ten_thousand_errors_are_counted():
-    found = errors({"ResourceRecordSets": [{}] * 10_000})
-    assert len(found) == 101
-    assert "9900 more errors" in found[-1]
+    messages = errors({"ResourceRecordSets": [{}] * 10_000})
+    assert len(messages) == 101
+    assert "9900 more errors" in messages[-1]
 
 
 @pytest.mark.parametrize(
@@ -152,9 +153,9 @@ def test_health_checks():
     text = json.dumps({"HealthChecks": [{"Id": "a", "HealthCheckConfig": config}]})
     check = read_health_checks(text, "checks.json")["a"]
     assert (check.type, check.port, check.ip_address) == ("TCP", 25, "192.0.2.1")
-    for wrong in ("{}", "[]", '{"HealthChecks": [{"Id": []}]}', '{"HealthChecks": 5}'):
+    for invalid in ("{}", "[]", '{"HealthChecks": [{"Id": []}]}', '{"HealthChecks": 5}'):
         with pytest.raises(ConfigError):
-            read_health_checks(wrong, "checks.json")
+            read_health_checks(invalid, "checks.json")
 
 
 def test_half_of_a_surrogate_pair_is_an_error():

@@ -20,7 +20,7 @@ from tests.support.route53_exports import (
 ONE, TWO, THREE, FOUR = ADDRESSES = [f"192.0.2.{at}" for at in range(1, 5)]
 BALANCER, OTHER_BALANCER = "lb-1.example.net", "lb-2.example.net"
 EU, US = f"eu.{ZONE}", f"us.{ZONE}"
-CHECKS = [health_check(one) for one in ADDRESSES]
+CHECKS = [health_check(address) for address in ADDRESSES]
 DEFAULT = {"CountryCode": "*"}
 BALANCER_CHECK = "--check=lb-*.example.net=https://www.example.com/healthz"
 
@@ -177,21 +177,21 @@ def test_failover_from_latency_to_a_page(tmp_path):
 
 
 def test_geolocation_never_answers_the_record_of_another_place(tmp_path):
-    places = [
-        checked(WWW, one, GeoLocation={"CountryCode": code})
-        for one, code in ((ONE, "DE"), (TWO, "US"))
+    geo_records = [
+        checked(WWW, address, GeoLocation={"CountryCode": code})
+        for address, code in ((ONE, "DE"), (TWO, "US"))
     ]
-    edge = imported(tmp_path, [*places, checked(WWW, THREE, GeoLocation=DEFAULT)])
+    edge = imported(tmp_path, [*geo_records, checked(WWW, THREE, GeoLocation=DEFAULT)])
     assert answers(edge, dead={ONE, THREE}) == {ONE}
     assert policies(edge) == ["fence", "geo"]
 
 
 def test_the_note_about_a_fence_says_that_clients_still_get_the_default_record(tmp_path):
-    places = [
-        checked(WWW, one, GeoLocation={"CountryCode": code})
-        for one, code in ((ONE, "DE"), (THREE, "*"))
+    geo_records = [
+        checked(WWW, address, GeoLocation={"CountryCode": code})
+        for address, code in ((ONE, "DE"), (THREE, "*"))
     ]
-    result = run_import(tmp_path, places, CHECKS)
+    result = run_import(tmp_path, geo_records, CHECKS)
     assert answers(Imported(tmp_path / "regions"), dead={ONE}) == {THREE}
     assert "their country, their continent and the default" in " ".join(result.output.split())
 
@@ -217,7 +217,7 @@ def test_both_families_of_a_record_are_one_region(tmp_path):
     ipv6 = [record(WWW, "2001:db8::1", kind="AAAA", check=ONE, Failover="PRIMARY")]
     ipv6 += [record(WWW, "2001:db8::2", kind="AAAA", check=TWO, Failover="SECONDARY")]
     edge = imported(tmp_path, [*pair(WWW, ONE, TWO), *ipv6])
-    assert [one.targets for one in edge.config.regions.values()] == [
+    assert [region.targets for region in edge.config.regions.values()] == [
         (ONE, "2001:db8::1"),
         (TWO, "2001:db8::2"),
     ]
@@ -227,7 +227,7 @@ def test_a_cname_to_another_zone_stays_one(tmp_path):
     records = [
         record(WWW, f"{host}.", kind="CNAME", Weight=1) for host in (BALANCER, OTHER_BALANCER)
     ]
-    assert [one.answer for one in imported(tmp_path, records).config.regions.values()] == [
+    assert [region.answer for region in imported(tmp_path, records).config.regions.values()] == [
         "cname",
         "cname",
     ]
@@ -241,17 +241,18 @@ def test_the_health_of_a_single_record_needs_no_check(tmp_path):
 
 def test_services_share_the_regions_of_aws_if_one_check_fits_each_service(tmp_path):
     """A region for each address would be many, and a drain of eu-west-1 would miss most of them."""
-    api, places = f"api.{ZONE}", ["eu-west-1", "us-east-1"] * 2
+    api, aws_regions = f"api.{ZONE}", ["eu-west-1", "us-east-1"] * 2
     names = [WWW, WWW, api, api]
     records = [
-        checked(*pair, Region=place) for *pair, place in zip(names, ADDRESSES, places, strict=True)
+        checked(*pair, Region=aws_region)
+        for *pair, aws_region in zip(names, ADDRESSES, aws_regions, strict=True)
     ]
     checks = [
-        health_check(one, FullyQualifiedDomainName=name)
-        for name, one in zip(names, ADDRESSES, strict=True)
+        health_check(address, FullyQualifiedDomainName=name)
+        for name, address in zip(names, ADDRESSES, strict=True)
     ]
     edge = imported(tmp_path, records, checks=checks)
-    assert sorted(edge.config.regions) == places[:2]
+    assert sorted(edge.config.regions) == aws_regions[:2]
     assert_same_answers(tmp_path / "regions", records, checks, [api])
 
     checks[0]["HealthCheckConfig"]["ResourcePath"] = "/other"
@@ -293,7 +294,7 @@ def test_so_has_a_check_of_a_name_with_such_an_address(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("records", "words"),
+    ("records", "message"),
     [
         ([record(WWW, ONE, GeoLocation={"CountryCode": "DE"})], "no default location"),
         (
@@ -344,7 +345,7 @@ def test_so_has_a_check_of_a_name_with_such_an_address(tmp_path):
     ],
 )
 def test_what_would_be_answered_differently_is_an_error_until_it_is_accepted(
-    tmp_path, records, words
+    tmp_path, records, message
 ):
     checks = [*CHECKS, health_check(WWW, "own")]
     refused = run_import(tmp_path, records, checks)
@@ -352,12 +353,12 @@ def test_what_would_be_answered_differently_is_an_error_until_it_is_accepted(
     assert [
         line
         for line in refused.stderr.splitlines()
-        if line.startswith(f"error: {WWW}: ") and words in line
+        if line.startswith(f"error: {WWW}: ") and message in line
     ]
     assert not (tmp_path / "regions").exists()
     accepted = run_import(tmp_path, records, checks, "--accept-all")
     assert accepted.exit_code == 0, accepted.output
-    assert words in accepted.stdout
+    assert message in accepted.stdout
 
 
 def test_health_checks_that_are_not_given_are_an_error(tmp_path):
@@ -393,7 +394,7 @@ def test_a_zone_with_a_record_for_every_country_at_100_names_is_imported(tmp_pat
     countries = sorted(table())
     records = [*pair(EU, ONE, TWO)]
     for name in (f"s{at}.{ZONE}" for at in range(100)):
-        records += [alias(name, EU, GeoLocation={"CountryCode": one}) for one in countries]
+        records += [alias(name, EU, GeoLocation={"CountryCode": country}) for country in countries]
         records += [record(name, THREE, GeoLocation=DEFAULT)]
     result = run_import(tmp_path, records, CHECKS)
     assert result.exit_code == 0, result.stderr

@@ -23,7 +23,7 @@ from tests.support.route53_model import AWS_REGIONS
 
 ADDRESSES = [f"192.0.2.{at}" for at in range(1, 7)]
 CHECKED_MAX = 4  # each doubles the combinations of failures
-PLACES = [
+GEO_LOCATIONS = [
     {"CountryCode": "DE"},
     {"ContinentCode": "EU"},
     {"CountryCode": "US"},
@@ -47,7 +47,9 @@ class GeneratedZone:
         self.add_group(WWW, self.rng.choice(["A", "A", "A", "CNAME"]), depth=self.rng.randint(0, 3))
         style = self.rng.choice(["none", "none", "same", "own"])
         if style == "same":
-            self.records += [_as_ipv6(one) for one in self.records if one["Type"] == "A"]
+            self.records += [
+                _as_ipv6(record_set) for record_set in self.records if record_set["Type"] == "A"
+            ]
         elif style == "own" and self.records[-1]["Type"] == "A":
             self.add_group(WWW, "AAAA", depth=1)
 
@@ -55,8 +57,10 @@ class GeneratedZone:
         """The routing policy of each record in a new group."""
         rng, count = self.rng, self.rng.randint(1, 3)
         default = [{"CountryCode": "*"}] * (rng.random() < 0.95)
-        failover = [{"Failover": one} for one in rng.sample(["PRIMARY", "SECONDARY"], 2)]
-        geolocation = [{"GeoLocation": one} for one in [*rng.sample(PLACES, count), *default]]
+        failover = [{"Failover": role} for role in rng.sample(["PRIMARY", "SECONDARY"], 2)]
+        geolocation = [
+            {"GeoLocation": location} for location in [*rng.sample(GEO_LOCATIONS, count), *default]
+        ]
         return rng.choice(
             [
                 failover,
@@ -65,10 +69,10 @@ class GeneratedZone:
                 geolocation,
                 [{"Weight": rng.choice([0, 1, 1, 3])} for _ in range(count)],
                 [{"Weight": rng.choice([1, 2])} for _ in range(2)],
-                [{"Region": one} for one in rng.sample(sorted(AWS_REGIONS), count)],
+                [{"Region": region} for region in rng.sample(sorted(AWS_REGIONS), count)],
                 [
-                    {"GeoProximityLocation": {**one, "Bias": rng.choice([0, 60])}}
-                    for one in rng.sample(POINTS, count)
+                    {"GeoProximityLocation": {**point, "Bias": rng.choice([0, 60])}}
+                    for point in rng.sample(POINTS, count)
                 ],
                 [{"MultiValueAnswer": True}] * count,
                 [{}] if simple else failover,
@@ -80,9 +84,10 @@ class GeneratedZone:
         if kind == "CNAME" and "MultiValueAnswer" in policies[0]:
             kind = "A"
         for number, policy in enumerate(policies):
-            made = self.new_record(name, kind, depth, policy)
+            record_set = self.new_record(name, kind, depth, policy)
             self.records.append(
-                made | ({"SetIdentifier": f"{name.partition('.')[0]}-{number}"} if policy else {})
+                record_set
+                | ({"SetIdentifier": f"{name.partition('.')[0]}-{number}"} if policy else {})
             )
         self.groups.append((name, kind))
 
@@ -111,8 +116,8 @@ class GeneratedZone:
                 **policy,
             )
         addresses = rng.sample(ADDRESSES, 1 if is_multivalue else rng.choice([1, 1, 1, 2]))
-        made = record(name, *addresses, check=self.check(addresses[0], 0.85), **policy)
-        return _as_ipv6(made) if kind == "AAAA" else made
+        record_set = record(name, *addresses, check=self.check(addresses[0], 0.85), **policy)
+        return _as_ipv6(record_set) if kind == "AAAA" else record_set
 
     def target(self, kind, depth):
         """A name in the zone: a new one, or one that another record leads to, too."""
@@ -134,19 +139,23 @@ class GeneratedZone:
         return number
 
 
-def _as_ipv6(made):
+def _as_ipv6(record_set):
     values = [
-        {"Value": one["Value"].replace("192.0.2.", "2001:db8::")}
-        for one in made.get("ResourceRecords", ())
+        {"Value": value["Value"].replace("192.0.2.", "2001:db8::")}
+        for value in record_set.get("ResourceRecords", ())
     ]
-    return made | {"Type": "AAAA"} | ({"ResourceRecords": values} if values else {})
+    return record_set | {"Type": "AAAA"} | ({"ResourceRecords": values} if values else {})
 
 
 def compare(folder, seed):
     """Compares each name that isn't refused. Returns whether www is one of them."""
     zone, options = GeneratedZone(seed), ["--check", "lb-*=https://www.example.com/healthz"]
     checks = list(zone.checks.values())
-    steered = {one["Name"].rstrip(".") for one in zone.records if "SetIdentifier" in one}
+    steered = {
+        record_set["Name"].rstrip(".")
+        for record_set in zone.records
+        if "SetIdentifier" in record_set
+    }
     folder.mkdir()
     result = run_import(folder, zone.records, checks, *options)
     refused = set(re.findall(r"^error: (\S+): ", result.stderr, re.MULTILINE))

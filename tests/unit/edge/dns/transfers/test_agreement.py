@@ -27,17 +27,17 @@ def seen(number, *, is_stale=False):
 
 def edges(*inputs, isolated=()):
     """Edges that have each other's reports. The first has run longest, but its name is the last."""
-    made = {
+    agreements = {
         f"edge-{9 - number}": Agreement(f"edge-{9 - number}", number)
         for number in range(len(inputs))
     }
-    for number, (edge, one) in enumerate(zip(made.values(), inputs, strict=True)):
-        edge.offer(one, is_isolated=number in isolated)
-    for sender, receiver in itertools.permutations(made, 2):
-        assert made[receiver].receive(
-            sender, TRANSFERS.parse(to_json(made[sender].report(0.0))), 0.0
+    for number, (edge, edge_inputs) in enumerate(zip(agreements.values(), inputs, strict=True)):
+        edge.offer(edge_inputs, is_isolated=number in isolated)
+    for sender, receiver in itertools.permutations(agreements, 2):
+        assert agreements[receiver].receive(
+            sender, TRANSFERS.parse(to_json(agreements[sender].report(0.0))), 0.0
         )
-    return [*made.values()]
+    return [*agreements.values()]
 
 
 def test_all_follow_the_edge_that_has_run_longest_until_it_stops_reporting():
@@ -50,12 +50,14 @@ def test_all_follow_the_edge_that_has_run_longest_until_it_stops_reporting():
 
 
 def test_nobody_follows_an_edge_that_sees_no_region():
-    assert [one.agreed() for one in edges(seen(1), seen(2), seen(3), isolated=[0])] == [seen(2)] * 3
+    assert [edge.agreed() for edge in edges(seen(1), seen(2), seen(3), isolated=[0])] == [
+        seen(2)
+    ] * 3
 
 
 @pytest.mark.parametrize("first", [TransferInputs(), seen(1, is_stale=True)])
 def test_an_edge_whose_resolver_fails_takes_the_addresses_of_another(first):
-    assert [one.agreed().aliases for one in edges(first, seen(2))] == [seen(2).aliases] * 2
+    assert [edge.agreed().aliases for edge in edges(first, seen(2))] == [seen(2).aliases] * 2
 
 
 def cdn_targets(count, seed):
@@ -99,11 +101,11 @@ class Pair:
 
 def test_edges_agree_on_800_cdn_targets_although_reports_are_lost():
     inputs = cdn_targets(800, 1)
-    own = cdn_targets(800, 2)
-    pair = Pair(inputs, own)
+    targets = cdn_targets(800, 2)
+    pair = Pair(inputs, targets)
     assert pair.first.unreported() == (0, 0)
     assert pair.send(5, lost={1, 3}) == 0
-    assert pair.second.agreed() == own and not pair.second.is_complete
+    assert pair.second.agreed() == targets and not pair.second.is_complete
     assert pair.send(PARTS_MAX) == 1
     assert pair.second.agreed() == pair.first.agreed() == inputs
     assert pair.second.is_complete
@@ -129,12 +131,14 @@ def test_beyond_the_limits_an_edge_uses_its_own_lookups():
     rng = random.Random(1)
     states = {f"{rng.getrandbits(64):x}@eu": State.DOWN for _ in range(2000)}
     inputs = replace(cdn_targets(1500, 1), states={"eu": State.DOWN, **states})
-    own = cdn_targets(1500, 2)
-    pair = Pair(inputs, own)
+    targets = cdn_targets(1500, 2)
+    pair = Pair(inputs, targets)
     assert pair.send(PARTS_MAX) == 1
     agreed = pair.second.agreed()
     assert agreed.aliases.keys() == inputs.aliases.keys() and "eu" in agreed.states
-    own_targets = [name for name in own.aliases if agreed.aliases[name] == own.aliases[name]]
+    own_targets = [
+        name for name in targets.aliases if agreed.aliases[name] == targets.aliases[name]
+    ]
     assert pair.first.unreported() == (len(own_targets), 2001 - len(agreed.states))
     assert all(pair.first.unreported())
 

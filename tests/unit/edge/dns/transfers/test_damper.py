@@ -30,10 +30,10 @@ def test_a_region_leaves_and_returns_after_a_while():
 
 
 def test_a_short_loss_changes_nothing_and_a_flapping_region_stays_out():
-    for down_s, wanted in ((DOWN_S - 1, [[]]), (DOWN_S + 1, [[], ["eu"]])):
+    for down_s, expected in ((DOWN_S - 1, [[]]), (DOWN_S + 1, [[], ["eu"]])):
         damper = Damper(TransferInputs())
         seen = [left_out(damper, now, *["eu"] * (now % UP_S < down_s)) for now in range(1000)]
-        assert [one for one, _ in groupby(seen)] == wanted
+        assert [regions for regions, _ in groupby(seen)] == expected
 
 
 def test_a_region_that_is_back_returns_at_once_if_another_one_is_lost():
@@ -58,7 +58,7 @@ def test_addresses_of_a_region_that_rotate_change_once_in_a_while():
         addresses = RegionAddresses((f"192.0.2.{now}",))
         damper.observe(Status(addresses={"eu": addresses}), {}, now)
         seen.append(damper.inputs.addresses["eu"].ipv4[0])
-    assert [one for one, _ in groupby(seen)] == [
+    assert [regions for regions, _ in groupby(seen)] == [
         f"192.0.2.{now}" for now in range(0, 100, int(ADDRESSES_S))
     ]
     damper.hurry()

@@ -50,7 +50,7 @@ def plan(fixed="192.0.2.8", ttl_s=10.0):
 def test_equal_digests_mean_equal_transfers():
     dynamic = {"b": ZoneUpdates(1, {encode_name("dynamic.b."): {A: (60, (bytes(4),))}})}
     contents = {}
-    for one, updates, states, region, alias in itertools.product(
+    for compiled, updates, states, region, alias in itertools.product(
         (plan(), plan(fixed="192.0.2.9"), plan(ttl_s=20.0)),
         ({}, dynamic),
         ({}, {"eu": State.DOWN}, {"www.b@eu": State.DOWN}),
@@ -62,8 +62,10 @@ def test_equal_digests_mean_equal_transfers():
             {"us": RegionAddresses((region,))},
             {"cdn.net": AliasTarget(RegionAddresses((alias,)))},
         )
-        served = SecondaryViews(one).add_to(updates, inputs, set())
-        transfer = ZoneTransfer(World(one, Status(updates=served)), "a", QUERY, parse_query(QUERY))
+        served = SecondaryViews(compiled).add_to(updates, inputs, set())
+        transfer = ZoneTransfer(
+            World(compiled, Status(updates=served)), "a", QUERY, parse_query(QUERY)
+        )
         content = b"".join(transfer.messages([]))
         assert contents.setdefault(served["a"].view.digest, content) == content
     assert len(set(contents.values())) == 3 * 2 * 3 * 2, (
@@ -83,7 +85,10 @@ def test_what_the_zone_does_not_use_changes_nothing():
 def test_a_zone_waits_for_the_first_lookups_but_not_for_their_success():
     views = SecondaryViews(plan())
     looked_up = (set(), {"cdn.net"}, {"lb.net"}, {"cdn.net", "lb.net"})
-    assert [views.add_to({}, TransferInputs(), one)["a"].view is None for one in looked_up] == [
+    assert [
+        views.add_to({}, TransferInputs(), resolved_names)["a"].view is None
+        for resolved_names in looked_up
+    ] == [
         True,
         True,
         True,

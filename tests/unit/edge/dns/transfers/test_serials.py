@@ -30,8 +30,8 @@ class Edge:
         return self.look(now_s)
 
     def look(self, now_s=NOW_S):
-        found, _ = self.table.number({ZONE.origin: self.zone}, self.updates, now_s)
-        self.seen.append(found[ZONE.origin].serial)
+        numbered, _ = self.table.number({ZONE.origin: self.zone}, self.updates, now_s)
+        self.seen.append(numbered[ZONE.origin].serial)
         assert all(
             later == sooner or is_newer(later, sooner) for sooner, later in pairwise(self.seen)
         ), self.seen
@@ -49,85 +49,85 @@ class Edge:
 
 
 def test_the_first_edge_with_new_content_sets_it_and_the_others_adopt_it():
-    one, two = Edge("one"), Edge("two", now_s=NOW_S + 7)
-    assert (one.receive(two), two.receive(one)) == (NOW_S + 7, NOW_S + 7)
-    assert one.load(2, NOW_S + 100) == NOW_S + 100
-    assert two.receive(one, now_s=NOW_S + 200) == NOW_S + 7, "it has the old content still"
-    assert two.load(2, NOW_S + 300) == NOW_S + 100
-    assert one.load(3, NOW_S + 50) == NOW_S + 101, "its clock went back"
+    first, second = Edge("one"), Edge("two", now_s=NOW_S + 7)
+    assert (first.receive(second), second.receive(first)) == (NOW_S + 7, NOW_S + 7)
+    assert first.load(2, NOW_S + 100) == NOW_S + 100
+    assert second.receive(first, now_s=NOW_S + 200) == NOW_S + 7, "it has the old content still"
+    assert second.load(2, NOW_S + 300) == NOW_S + 100
+    assert first.load(3, NOW_S + 50) == NOW_S + 101, "its clock went back"
 
 
 def test_old_content_that_returns_gets_a_new_serial_also_where_it_never_left():
-    one, two = Edge("one"), Edge("two")
-    one.load(2, NOW_S + 10)
-    assert one.load(1, NOW_S + 20) == NOW_S + 20
-    assert two.receive(one, now_s=NOW_S + 21) == NOW_S + 20
+    first, second = Edge("one"), Edge("two")
+    first.load(2, NOW_S + 10)
+    assert first.load(1, NOW_S + 20) == NOW_S + 20
+    assert second.receive(first, now_s=NOW_S + 21) == NOW_S + 20
 
 
 def test_two_that_change_at_the_same_time_end_with_the_higher_one():
-    one, two = Edge("one"), Edge("two")
-    one.load(2, NOW_S + 10)
-    two.load(2, NOW_S + 12)
-    assert (one.receive(two), two.receive(one)) == (NOW_S + 12, NOW_S + 12)
+    first, second = Edge("one"), Edge("two")
+    first.load(2, NOW_S + 10)
+    second.load(2, NOW_S + 12)
+    assert (first.receive(second), second.receive(first)) == (NOW_S + 12, NOW_S + 12)
 
 
 def test_the_next_content_is_above_that_of_an_edge_whose_clock_is_ahead():
-    one, two = Edge("one"), Edge("two")
-    one.load(2, NOW_S + 3600)
-    two.receive(one)
-    assert two.load(3, NOW_S + 10) == NOW_S + 3601
+    first, second = Edge("one"), Edge("two")
+    first.load(2, NOW_S + 3600)
+    second.receive(first)
+    assert second.load(3, NOW_S + 10) == NOW_S + 3601
 
 
 def test_dynamic_updates_and_their_end_raise_it():
-    one, two = Edge("one"), Edge("two")
+    first, second = Edge("one"), Edge("two")
     names = {b"\1x\7example\3com\0": {16: (60, (b"\1a",))}}
-    assert one.load(1, NOW_S, names=names) == NOW_S + 1
-    assert one.load(1, NOW_S) == NOW_S + 2
-    two.receive(one)
-    assert two.load(1, NOW_S, names=dict(names)) == NOW_S + 3
+    assert first.load(1, NOW_S, names=names) == NOW_S + 1
+    assert first.load(1, NOW_S) == NOW_S + 2
+    second.receive(first)
+    assert second.load(1, NOW_S, names=dict(names)) == NOW_S + 3
 
 
 def test_a_restart_keeps_it():
-    one = Edge()
-    one.load(2, NOW_S + 10)
-    one.restart()
-    assert one.look(NOW_S + 20) == NOW_S + 10
-    assert one.load(3, 5) == NOW_S + 11, "also with a clock that begins at 0"
+    edge = Edge()
+    edge.load(2, NOW_S + 10)
+    edge.restart()
+    assert edge.look(NOW_S + 20) == NOW_S + 10
+    assert edge.load(3, 5) == NOW_S + 11, "also with a clock that begins at 0"
 
 
 @pytest.mark.parametrize(
     "clock_s", [0, 5, NOW_S - 10**9, NOW_S + 60 * 366 * 86_400, 2**32 - 1, 2**33, 10**15]
 )
 def test_no_clock_makes_it_fall(clock_s):
-    one = Edge()
+    edge = Edge()
     for number in range(5):
-        one.load(number, clock_s if number % 2 else NOW_S + number)
-    assert one.seen[-1] < NOW_S + 2**30
+        edge.load(number, clock_s if number % 2 else NOW_S + number)
+    assert edge.seen[-1] < NOW_S + 2**30
 
 
 def test_the_serial_of_the_file_counts_if_it_is_higher():
     """As 2027010203: secondaries of the old provider have it."""
-    one = Edge(file_serial=2_027_010_203)
-    assert one.seen == [2_027_010_203]
-    assert one.load(2, NOW_S + 10, 2_027_010_204) == 2_027_010_204
-    assert one.load(3, NOW_S + 10, 2_027_010_204) == 2_027_010_205
+    edge = Edge(file_serial=2_027_010_203)
+    assert edge.seen == [2_027_010_203]
+    assert edge.load(2, NOW_S + 10, 2_027_010_204) == 2_027_010_204
+    assert edge.load(3, NOW_S + 10, 2_027_010_204) == 2_027_010_205
     assert Edge(file_serial=7).seen == [NOW_S]
     assert Edge(file_serial=4_100_000_000).seen == [NOW_S], "it is newer: RFC 1982"
 
 
 def test_lies_have_little_effect():
-    one, liar = Edge("one"), Edge("liar")
+    honest, liar = Edge("one"), Edge("liar")
     for number in range(40):
         liar.table.own[ZONE.origin] = 1, (NOW_S + number * 2**28) % 2**32
         liar.table._reported = -1, ""
-        assert not is_newer(one.receive(liar), NOW_S + 2**30)
-    for text in (None, 5, "", "x", "AAAA", "eJwDAAAAAAE=", one.table.report(0)[:-4]):
-        one.table.receive("liar", SERIALS.parse(text))
-        one.look()
-    assert one.load(2) == one.seen[-2] + 1
+        assert not is_newer(honest.receive(liar), NOW_S + 2**30)
+    for text in (None, 5, "", "x", "AAAA", "eJwDAAAAAAE=", honest.table.report(0)[:-4]):
+        honest.table.receive("liar", SERIALS.parse(text))
+        honest.look()
+    assert honest.load(2) == honest.seen[-2] + 1
     for number in range(100):
-        one.table.receive(f"liar {number}", "x")
-    assert len(one.table._received) <= serials.EDGES_MAX
+        honest.table.receive(f"liar {number}", "x")
+    assert len(honest.table._received) <= serials.EDGES_MAX
 
 
 def test_many_zones_reach_others_by_turns(monkeypatch):
@@ -135,14 +135,14 @@ def test_many_zones_reach_others_by_turns(monkeypatch):
     zones = {
         f"{number}.example": replace(ZONE, origin=f"{number}.example") for number in range(115)
     }
-    one, two = ZoneSerials(), ZoneSerials()
-    one.number(zones, {}, NOW_S)
-    two.number(zones, {}, NOW_S - 100)
-    assert one.report(NOW_S) == one.report(NOW_S + 1), "it doesn't change all the time"
-    for turn in range(12):
-        two.receive("one", one.report(NOW_S + turn * serials.WINDOW_S))
-    two.number(zones, {}, NOW_S)
-    assert one.own == two.own
+    first, second = ZoneSerials(), ZoneSerials()
+    first.number(zones, {}, NOW_S)
+    second.number(zones, {}, NOW_S - 100)
+    assert first.report(NOW_S) == first.report(NOW_S + 1), "it doesn't change all the time"
+    for step in range(12):
+        second.receive("one", first.report(NOW_S + step * serials.WINDOW_S))
+    second.number(zones, {}, NOW_S)
+    assert first.own == second.own
 
 
 def test_two_hundred_zones_have_small_reports():
@@ -176,32 +176,32 @@ class Primary:
 
 
 def test_it_rises_with_what_secondaries_get():
-    one = Primary("one")
-    assert [one.serial(digest) - NOW_S for digest in (1, 1, 2, 1)] == [0, 0, 1, 2]
+    primary = Primary("one")
+    assert [primary.serial(digest) - NOW_S for digest in (1, 1, 2, 1)] == [0, 0, 1, 2]
 
 
 def test_edges_that_do_not_hear_each_other_never_make_the_same_serial():
     edges = [Primary(str(index), (index, 3)) for index in range(3)]
-    made = [edge.serial(digest) for digest in range(10) for edge in edges]
-    assert len(set(made)) == len(made)
+    serials = [edge.serial(digest) for digest in range(10) for edge in edges]
+    assert len(set(serials)) == len(serials)
     assert len({edge.serial(9, *edges) for edge in edges}) == 1
 
 
 def test_edges_that_have_made_the_same_serial_for_different_contents_part_again():
-    one, two = Primary("one"), Primary("two")
-    assert one.serial(1) == two.serial(2)
-    parted = one.serial(1, two), two.serial(2, one)
+    first, second = Primary("one"), Primary("two")
+    assert first.serial(1) == second.serial(2)
+    parted = first.serial(1, second), second.serial(2, first)
     assert sorted(parted) == [NOW_S, NOW_S + 1]
-    assert (one.serial(1, two), two.serial(2, one)) == parted
+    assert (first.serial(1, second), second.serial(2, first)) == parted
 
 
 def test_secondaries_do_not_keep_the_content_of_an_edge_that_is_gone():
-    one, two = Primary("one", (0, 2)), Primary("two", (1, 2))
-    assert one.serial(1) < two.serial(2)
-    assert not one.table.expire(serials.SILENT_S)
-    assert one.serial(1, two) < two.serial(2)
-    assert one.table.expire(serials.SILENT_S + 1)
-    assert one.serial(1) == one.serial(1) > two.serial(2)
+    first, second = Primary("one", (0, 2)), Primary("two", (1, 2))
+    assert first.serial(1) < second.serial(2)
+    assert not first.table.expire(serials.SILENT_S)
+    assert first.serial(1, second) < second.serial(2)
+    assert first.table.expire(serials.SILENT_S + 1)
+    assert first.serial(1) == first.serial(1) > second.serial(2)
 
 
 # A lie: whether it names our content, and its serial as a distance from the clock. None: our content changes.

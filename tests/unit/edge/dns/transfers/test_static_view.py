@@ -35,17 +35,17 @@ def view(regions=(EU, US, AP), chain=None, rrsets=None, status=None, **more):
     return static_sets(OWNER, rrsets or {}, service, status or Status())
 
 
-def ends(found, kind=A):
+def ends(rrsets, kind=A):
     """The last numbers of the addresses."""
     return (
-        [ipaddress.ip_address(one).packed[-1] for one in found[kind].rdatas]
-        if kind in found
+        [ipaddress.ip_address(rdata).packed[-1] for rdata in rrsets[kind].rdatas]
+        if kind in rrsets
         else []
     )
 
 
 @pytest.mark.parametrize(
-    ("chain", "wanted"),
+    ("chain", "expected"),
     [
         ((Nearest(),), [1, 2, 3]),
         ((Failover(("us",)),), [2]),
@@ -55,16 +55,17 @@ def ends(found, kind=A):
         ((Failover(("us",)), Limit(2)), [1, 2]),
     ],
 )
-def test_it_has_the_regions_that_have_clients_while_all_are_up(chain, wanted):
-    found = view(chain=chain)
-    assert ends(found) == wanted
-    assert found[A].ttl_s == 30
-    assert view(chain=chain) == found
+def test_it_has_the_regions_that_have_clients_while_all_are_up(chain, expected):
+    rrsets = view(chain=chain)
+    assert ends(rrsets) == expected
+    assert rrsets[A].ttl_s == 30
+    assert view(chain=chain) == rrsets
 
 
 def test_an_answer_has_at_most_eight_addresses():
     regions = tuple(
-        Region(f"r{one}", Location(one, one), (f"192.0.2.{one}",), (), "") for one in range(1, 40)
+        Region(f"r{number}", Location(number, number), (f"192.0.2.{number}",), (), "")
+        for number in range(1, 40)
     )
     assert ends(view(regions)) == list(range(1, 9))
 

@@ -29,57 +29,59 @@ from tests.support.zones import make_zone
 TEXT = " ".join(['"' + "x" * 250 + '"'] * 8)
 
 
-def transfer(records=(), updates=None, kind="AXFR", origin="example.com", services=(), **words):
+def transfer(records=(), updates=None, kind="AXFR", origin="example.com", services=(), **options):
     zone = make_zone(
         origin, {"ns1.example.com": ("127.0.0.1",) if origin == "example.com" else ()}, records, 9
     )
     zone = replace(zone, secondaries=(Secondary(None),))
-    plan = Plan("test", 1, {}, {one.name: one for one in services}, {origin: zone})
+    plan = Plan("test", 1, {}, {service.name: service for service in services}, {origin: zone})
     inputs = TransferInputs(
         aliases={"elsewhere.example.net": AliasTarget(RegionAddresses(("192.0.2.9",)))}
     )
     status = Status(
         updates=SecondaryViews(plan).add_to({origin: updates} if updates else {}, inputs, set())
     )
-    wire = dns.message.make_query(origin, kind, id=1, **words).to_wire()
+    wire = dns.message.make_query(origin, kind, id=1, **options).to_wire()
     return ZoneTransfer(World(plan, status), origin, wire, parse_query(wire))
 
 
 def read(messages):
     """All records in their order, as dnspython reads them."""
-    found = []
+    transferred = []
     for wire in filter(None, messages):
         message = dns.message.from_wire(wire, one_rr_per_rrset=True)
         assert message.rcode() == 0 and not message.authority
-        found += [
-            (str(one.name), dns.rdatatype.to_text(one.rdtype), one.ttl, one[0])
-            for one in message.answer
+        transferred += [
+            (str(rrset.name), dns.rdatatype.to_text(rrset.rdtype), rrset.ttl, rrset[0])
+            for rrset in message.answer
         ]
-    return found
+    return transferred
 
 
 def test_each_record_comes_once_between_two_soa_records():
-    records = [Record(f"n{one}.example.com", "TXT", one, TEXT) for one in range(20)]
+    records = [Record(f"n{number}.example.com", "TXT", number, TEXT) for number in range(20)]
     wires = list(transfer(records, use_edns=0).messages([]))
     assert len(wires) > 5 and max(map(len, wires)) < 2 * MESSAGE_BYTES
-    assert [bool(dns.message.from_wire(one).edns >= 0) for one in wires] == [True] + [False] * (
+    assert [bool(dns.message.from_wire(wire).edns >= 0) for wire in wires] == [True] + [False] * (
         len(wires) - 1
     )
-    found = read(wires)
-    assert found[0] == found[-1] and found[0][1] == "SOA"
-    assert sorted(one[:3] for one in found[1:-1]) == sorted(
-        [(f"n{one}.example.com.", "TXT", one) for one in range(20)]
+    transferred = read(wires)
+    assert transferred[0] == transferred[-1] and transferred[0][1] == "SOA"
+    assert sorted(record[:3] for record in transferred[1:-1]) == sorted(
+        [(f"n{number}.example.com.", "TXT", number) for number in range(20)]
         + [("example.com.", "NS", 3600), ("ns1.example.com.", "A", 3600)]
     )
 
 
 def test_dynamic_records_stand_beside_the_others():
     names = {encode_name(f"{name}.example.com."): {16: (5, (b"\1b",))} for name in "ab"}
-    found = read(
+    transferred = read(
         transfer([Record("a.example.com", "TXT", 60, "a")], ZoneUpdates(1, names, 77)).messages([])
     )
-    assert found[0][3].serial == 77
-    assert sorted((one[0], one[2], one[3].to_text()) for one in found if one[1] == "TXT") == [
+    assert transferred[0][3].serial == 77
+    assert sorted(
+        (record[0], record[2], record[3].to_text()) for record in transferred if record[1] == "TXT"
+    ) == [
         ("a.example.com.", 5, '"a"'),
         ("a.example.com.", 5, '"b"'),
         ("b.example.com.", 5, '"b"'),
@@ -89,7 +91,7 @@ def test_dynamic_records_stand_beside_the_others():
 def test_a_record_that_fits_into_no_message_is_left_out():
     """No answer could have it either."""
     long = " ".join(['"' + "x" * 255 + '"'] * 252)
-    found = read(
+    transferred = read(
         transfer(
             [
                 Record("a.example.com", "TXT", 60, long),
@@ -97,21 +99,21 @@ def test_a_record_that_fits_into_no_message_is_left_out():
             ]
         ).messages([])
     )
-    assert [one[0] for one in found if one[1] in {"TXT", "A"}] in (
+    assert [record[0] for record in transferred if record[1] in {"TXT", "A"}] in (
         ["b.example.com.", "ns1.example.com."],
         ["ns1.example.com.", "b.example.com."],
     )
 
 
 def test_the_root_can_be_a_zone():
-    assert {one[0] for one in read(transfer(origin=".").messages([]))} == {"."}
+    assert {record[0] for record in read(transfer(origin=".").messages([]))} == {"."}
 
 
 @pytest.mark.parametrize("broken", [b"", b"\0", b"\0\0\6", b"\xc0\x0c\0\6\0\1\0\0\0\0\0\1\x40"])
 def test_a_request_for_differences_without_a_serial_is_one_for_all(broken):
-    one = transfer(kind="IXFR")
-    one._wire = one._wire[:8] + b"\0\1" + one._wire[10:] + broken
-    assert one.is_needed
+    zone_transfer = transfer(kind="IXFR")
+    zone_transfer._wire = zone_transfer._wire[:8] + b"\0\1" + zone_transfer._wire[10:] + broken
+    assert zone_transfer.is_needed
 
 
 def test_an_alias_has_the_addresses_of_its_target():
@@ -122,11 +124,13 @@ def test_an_alias_has_the_addresses_of_its_target():
         Record("near.example.com", "ALIAS", 60, "ns1"),
         Record("far.example.com", "ALIAS", 60, "elsewhere.example.net."),
     ]
-    one = transfer(records, services=[service])
-    found = {
-        name: data.to_text() for name, kind, _, data in read(one.messages([service])) if kind == "A"
+    zone_transfer = transfer(records, services=[service])
+    addresses = {
+        name: data.to_text()
+        for name, kind, _, data in read(zone_transfer.messages([service]))
+        if kind == "A"
     }
-    assert found == {
+    assert addresses == {
         "example.com.": "192.0.2.1",
         "www.example.com.": "192.0.2.1",
         "ns1.example.com.": "127.0.0.1",
@@ -146,12 +150,12 @@ def test_a_dynamic_record_hides_no_wildcard(kind, data):
     ]
     owners = ("_acme.a.b", "_acme.own")
     updates = ZoneUpdates(
-        1, {encode_name(f"{one}.example.com."): {16: (5, (b"\1x",))} for one in owners}
+        1, {encode_name(f"{owner}.example.com."): {16: (5, (b"\1x",))} for owner in owners}
     )
-    found = read(transfer(records, updates).messages([]))
+    transferred = read(transfer(records, updates).messages([]))
     with_address = [
         name.removesuffix(".example.com.")
-        for name, _, _, data in found
+        for name, _, _, data in transferred
         if data.to_text() == "192.0.2.9"
     ]
     assert sorted(with_address) == ["*", "*._acme.a.b", "*.a.b", "*.b", "a.b", "b"]
@@ -168,8 +172,13 @@ def test_the_copies_of_a_wildcard_service_are_steered_once(monkeypatch):
     names = {
         encode_name(f"_acme.n{number}.example.com."): {16: (5, (b"\1x",))} for number in range(20)
     }
-    found = read(transfer(updates=ZoneUpdates(1, names), services=[service]).messages([service]))
-    assert len({name for name, _, _, data in found if data.to_text() == "192.0.2.1"}) == 1 + 3 * 20
+    transferred = read(
+        transfer(updates=ZoneUpdates(1, names), services=[service]).messages([service])
+    )
+    assert (
+        len({name for name, _, _, data in transferred if data.to_text() == "192.0.2.1"})
+        == 1 + 3 * 20
+    )
     assert len(decisions) == 2, "one for each family"
 
 

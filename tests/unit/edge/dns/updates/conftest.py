@@ -70,10 +70,10 @@ class Client:
             changes = self.changes(message)
         except WireError as error:
             return result_name(error.rcode)
-        made = self.records.change(
+        changed = self.records.change(
             "example.com", changes, lifetime_ms=3_600_000, signed_s=1, now_ms=NOW_S * 1000
         )
-        assert len(made) == len(changes)
+        assert len(changed) == len(changes)
         return "NOERROR"
 
     def changes(self, message):
@@ -89,7 +89,7 @@ class Client:
         """What is served of the updates, without the length bytes of texts."""
         names = self.zones()["example.com"].names if self.zones() else {}
         wire = dns.name.from_text(f"{name}.example.com").to_wire()
-        return [one[1:].decode() for one in names.get(wire, {}).get(kind, (0, ()))[1]]
+        return [rdata[1:].decode() for rdata in names.get(wire, {}).get(kind, (0, ()))[1]]
 
 
 @pytest.fixture

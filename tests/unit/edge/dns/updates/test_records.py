@@ -32,8 +32,12 @@ def challenges(count, ttl_s=60):
 
 
 def served(records, now_ms):
-    found = records.zones(now_ms)[0].get(ZONE)
-    return [] if found is None else [one for sets in found.names.values() for one in sets[16][1]]
+    zone_updates = records.zones(now_ms)[0].get(ZONE)
+    return (
+        []
+        if zone_updates is None
+        else [rdata for sets in zone_updates.names.values() for rdata in sets[16][1]]
+    )
 
 
 def test_a_record_expires_and_the_revision_never_falls():
@@ -53,32 +57,32 @@ def test_a_record_expires_and_the_revision_never_falls():
 
 
 def test_two_nodes_that_add_at_the_same_time_keep_both():
-    one, two = DynamicRecords("a"), DynamicRecords("b")
-    add(one)
-    add(two, b"\3two")
-    one.merge(two.rows(), 1000)
-    two.merge(one.rows(), 1000)
-    assert sorted(served(one, 1000)) == sorted(served(two, 1000)) == [b"\3one", b"\3two"]
-    add(one, ttl_s=None)
-    two.merge(one.rows(), 1000)
-    assert served(two, 1000) == [b"\3two"]
+    first, second = DynamicRecords("a"), DynamicRecords("b")
+    add(first)
+    add(second, b"\3two")
+    first.merge(second.rows(), 1000)
+    second.merge(first.rows(), 1000)
+    assert sorted(served(first, 1000)) == sorted(served(second, 1000)) == [b"\3one", b"\3two"]
+    add(first, ttl_s=None)
+    second.merge(first.rows(), 1000)
+    assert served(second, 1000) == [b"\3two"]
 
 
 def test_a_replay_is_known_on_every_node():
-    one, two = DynamicRecords("a"), DynamicRecords("b")
-    add(one, signed_s=5)
-    add(one, signed_s=7, ttl_s=None)
-    two.merge(one.rows(), 1000)
-    assert two.is_replay(ZONE, [Change(OWNER, 16, b"\3one", 60)], 5)
-    assert not two.is_replay(ZONE, [Change(OWNER, 16, b"\3one", 60)], 8)
+    first, second = DynamicRecords("a"), DynamicRecords("b")
+    add(first, signed_s=5)
+    add(first, signed_s=7, ttl_s=None)
+    second.merge(first.rows(), 1000)
+    assert second.is_replay(ZONE, [Change(OWNER, 16, b"\3one", 60)], 5)
+    assert not second.is_replay(ZONE, [Change(OWNER, 16, b"\3one", 60)], 8)
 
 
 def test_there_is_a_bound_and_nothing_is_half_done():
     records = DynamicRecords("a")
     for change in challenges(RECORDS_MAX - 1):
         assert records.change(ZONE, [change], lifetime_ms=HOUR_MS, signed_s=1, now_ms=1000)
-    two = [Change(OWNER, 16, b"x", 60), Change(OWNER, 16, b"y", 60)]
-    assert not records.change(ZONE, two, lifetime_ms=HOUR_MS, signed_s=1, now_ms=1000)
+    two_changes = [Change(OWNER, 16, b"x", 60), Change(OWNER, 16, b"y", 60)]
+    assert not records.change(ZONE, two_changes, lifetime_ms=HOUR_MS, signed_s=1, now_ms=1000)
     assert len(served(records, 1000)) == RECORDS_MAX - 1 > 2000, "two for 1,000 certificates"
     assert add(records, b"the last one")
     assert not add(records, b"one too many")
@@ -94,14 +98,14 @@ def test_tombstones_are_limited():
 
 
 def test_the_limit_on_data_also_applies_to_the_records_of_other_edges():
-    ours = DynamicRecords("a")
+    local = DynamicRecords("a")
     for node in range(3):
-        theirs = DynamicRecords(f"edge-{node}")
+        remote = DynamicRecords(f"edge-{node}")
         for number in range(40):
-            assert add(theirs, large(100 * node + number), now_ms=1000 + node)
-        ours.merge(theirs.rows(), 2000)
-    assert len(served(ours, 2000)) == 48, "47 fit, and the zone's last change is always kept"
-    assert large(0) in served(ours, 2000)
+            assert add(remote, large(100 * node + number), now_ms=1000 + node)
+        local.merge(remote.rows(), 2000)
+    assert len(served(local, 2000)) == 48, "47 fit, and the zone's last change is always kept"
+    assert large(0) in served(local, 2000)
 
 
 @given(
@@ -116,25 +120,25 @@ def test_the_limit_on_data_also_applies_to_the_records_of_other_edges():
     )
 )
 def test_the_index_equals_one_that_is_built_from_scratch(steps):
-    ours = DynamicRecords("a")
-    theirs = DynamicRecords("b")
+    local = DynamicRecords("a")
+    remote = DynamicRecords("b")
     now_ms = 1000
     for signed_s, (action, owner, data, ttl_s, elapsed_ms) in enumerate(steps):
         now_ms += elapsed_ms
-        published = ours.zones(now_ms)[0]
+        published = local.zones(now_ms)[0]
         snapshot = repr(published)
-        writer = theirs if action == "merge" else ours
+        writer = remote if action == "merge" else local
         change = Change(encode_name(owner), 16, data, ttl_s)
         writer.change(ZONE, [change], lifetime_ms=1000, signed_s=signed_s, now_ms=now_ms)
         if action == "merge":
-            ours.merge(theirs.rows(), now_ms)
+            local.merge(remote.rows(), now_ms)
         elif action == "purge":
-            ours.purge(now_ms)
+            local.purge(now_ms)
         rebuilt = DynamicRecords("c")
-        rebuilt.merge(ours.rows(), now_ms)
-        assert ours.zones(now_ms)[0][ZONE].names == rebuilt.zones(now_ms)[0][ZONE].names
-        assert ours._index(now_ms).count == len(served(rebuilt, now_ms))
-        assert ours._index(now_ms).characters == rebuilt._index(now_ms).characters
+        rebuilt.merge(local.rows(), now_ms)
+        assert local.zones(now_ms)[0][ZONE].names == rebuilt.zones(now_ms)[0][ZONE].names
+        assert local._index(now_ms).count == len(served(rebuilt, now_ms))
+        assert local._index(now_ms).characters == rebuilt._index(now_ms).characters
         assert repr(published) == snapshot, "what was published doesn't change"
 
 
@@ -162,20 +166,20 @@ def test_invalid_rows_are_refused():
 
 
 def test_unknown_keys_of_a_row_are_ignored():
-    ours = DynamicRecords("a")
-    theirs = DynamicRecords("b")
-    add(theirs)
-    assert ours.merge([{**row, "added_later": 1} for row in theirs.rows()], 1000)
-    assert ours.entries == theirs.entries
+    local = DynamicRecords("a")
+    remote = DynamicRecords("b")
+    add(remote)
+    assert local.merge([{**row, "added_later": 1} for row in remote.rows()], 1000)
+    assert local.entries == remote.entries
 
 
 def test_a_name_that_consists_of_escapes_is_accepted():
-    ours = DynamicRecords("a")
-    theirs = DynamicRecords("b")
+    local = DynamicRecords("a")
+    remote = DynamicRecords("b")
     owner = (b"\x3c" + b"\xff" * 60) * 3 + b"\x3a" + b"\xff" * 58 + encode_name(f"{ZONE}.")
     assert len(owner) == 255
-    theirs.change(ZONE, [Change(owner, 16, b"x", 60)], lifetime_ms=HOUR_MS, signed_s=1, now_ms=1000)
-    assert ours.merge(theirs.rows(), 1000)
+    remote.change(ZONE, [Change(owner, 16, b"x", 60)], lifetime_ms=HOUR_MS, signed_s=1, now_ms=1000)
+    assert local.merge(remote.rows(), 1000)
 
 
 def large(number):
@@ -184,8 +188,8 @@ def large(number):
 
 def test_the_data_of_all_records_has_a_bound():
     records = DynamicRecords("a")
-    taken = [bool(add(records, large(number))) for number in range(50)]
-    assert taken == [True] * 47 + [False] * 3
+    accepted = [bool(add(records, large(number))) for number in range(50)]
+    assert accepted == [True] * 47 + [False] * 3
     assert add(records, large(0), ttl_s=None)
     assert add(records, large(49))
 
@@ -203,23 +207,23 @@ def test_deleted_data_has_a_bound_and_refuses_nothing():
 def test_one_update_replaces_all_records():
     records = DynamicRecords("a")
     old, new = (
-        [Change(OWNER, 16, b"%s%d" % (age, one), 60) for one in range(RECORDS_MAX)]
+        [Change(OWNER, 16, b"%s%d" % (age, number), 60) for number in range(RECORDS_MAX)]
         for age in (b"o", b"n")
     )
-    for changes in (old, new + [one._replace(ttl_s=None) for one in old]):
+    for changes in (old, new + [change._replace(ttl_s=None) for change in old]):
         assert records.change(ZONE, changes, lifetime_ms=HOUR_MS, signed_s=1, now_ms=1000)
-    assert served(records, 1000) == [one.rdata for one in new]
+    assert served(records, 1000) == [change.rdata for change in new]
 
 
 def test_updates_at_two_edges_at_once_do_not_evict_an_earlier_record():
-    one, two = DynamicRecords("a"), DynamicRecords("b")
-    add(one, b"\7earlier")
-    two.merge(one.rows(), 1000)
+    first, second = DynamicRecords("a"), DynamicRecords("b")
+    add(first, b"\7earlier")
+    second.merge(first.rows(), 1000)
     changes = challenges(RECORDS_MAX + 10)
-    assert one.change(ZONE, changes[::2], lifetime_ms=HOUR_MS, signed_s=2, now_ms=2000)
-    assert two.change(ZONE, changes[1::2], lifetime_ms=HOUR_MS, signed_s=2, now_ms=2000)
-    one.merge_entries([*two.entries.values()], 2000)
-    two.merge_entries([*one.entries.values()], 2000)
-    assert one.entries == two.entries
-    assert len(one.entries) == RECORDS_MAX
-    assert b"\7earlier" in served(one, 2000)
+    assert first.change(ZONE, changes[::2], lifetime_ms=HOUR_MS, signed_s=2, now_ms=2000)
+    assert second.change(ZONE, changes[1::2], lifetime_ms=HOUR_MS, signed_s=2, now_ms=2000)
+    first.merge_entries([*second.entries.values()], 2000)
+    second.merge_entries([*first.entries.values()], 2000)
+    assert first.entries == second.entries
+    assert len(first.entries) == RECORDS_MAX
+    assert b"\7earlier" in served(first, 2000)

@@ -113,26 +113,26 @@ def test_an_edge_whose_clock_is_late_takes_the_records_of_others_and_still_refus
         "example.com", change, lifetime_ms=3_600_000, signed_s=1_800_000_000, now_ms=now_ms
     )
     rows = permitted(received(records.rows()), {"example.com": (key,)}, now_ms, late_s)
-    ours = DynamicRecords("edge-1")
-    assert ours.merge_entries(rows, late_s * 1000, now_ms)
-    assert ours.zones(late_s * 1000 + 3_599_000)[0]["example.com"].names
-    assert not ours.zones(late_s * 1000 + 3_600_000)[0]["example.com"].names
+    local = DynamicRecords("edge-1")
+    assert local.merge_entries(rows, late_s * 1000, now_ms)
+    assert local.zones(late_s * 1000 + 3_599_000)[0]["example.com"].names
+    assert not local.zones(late_s * 1000 + 3_600_000)[0]["example.com"].names
     # as late as a signature may be there
-    assert ours.is_replay("example.com", change, late_s + FUDGE_MAX_S)
+    assert local.is_replay("example.com", change, late_s + FUDGE_MAX_S)
 
 
 def test_a_change_waits_for_each_edge_that_is_alive():
-    ours, theirs, edges = DynamicRecords("edge-1"), DynamicRecords("edge-2"), EdgeReports()
+    local, remote, edges = DynamicRecords("edge-1"), DynamicRecords("edge-2"), EdgeReports()
     assert edges.receive("edge-2", PackedRecords(""), 10.0)
-    changed = add(ours, b"\3one")
+    changed = add(local, b"\3one")
     assert edges.behind(changed, 10.0) == ["edge-2"]
     assert edges.behind(changed, 10.1 + FRESH_S) == []  # it is dead
-    theirs.merge(ours.rows(), 1000)
-    assert edges.receive("edge-2", PackedRecords(pack(theirs.rows())), 20.0)
-    edges.serves("edge-2", theirs.entries.values())
+    remote.merge(local.rows(), 1000)
+    assert edges.receive("edge-2", PackedRecords(pack(remote.rows())), 20.0)
+    edges.serves("edge-2", remote.entries.values())
     assert edges.behind(changed, 20.0) == []
-    assert not edges.receive("edge-2", PackedRecords(pack(theirs.rows())), 21.0)
-    assert edges.behind(add(ours, b"\3two"), 21.0) == ["edge-2"]
+    assert not edges.receive("edge-2", PackedRecords(pack(remote.rows())), 21.0)
+    assert edges.behind(add(local, b"\3two"), 21.0) == ["edge-2"]
 
 
 @pytest.mark.parametrize(("count", "size_bytes"), [(250, 255), (7, RDATA_MAX)])

@@ -56,18 +56,18 @@ def test_a_query_counts_by_the_key_of_its_zone_else_by_any_of_that_name(client, 
         key = dataclasses.replace(tools.CERTBOT, secret=name.encode())
         zones[name] = dataclasses.replace(zone, origin=name, updates=(key,))
     verifier = RequestVerifier(dataclasses.replace(client.plan, zones=zones))
-    for asked, secret, result in (
+    for queried, secret, result in (
         (f"www.{names[-1]}", names[-1], 0),
         ("example", names[0], 0),
         ("example", names[-1], 16),
         (names[0], "x", 16),
     ):
-        _, wire, now_s = signed_query(asked, "certbot", secret.encode())
+        _, wire, now_s = signed_query(queried, "certbot", secret.encode())
         assert verifier.query(wire, now_s).result == result
 
 
 @pytest.mark.parametrize(
-    ("words", "late_s", "result", "reason"),
+    ("options", "late_s", "result", "reason"),
     [
         (
             {"key": "certbit"},
@@ -91,8 +91,8 @@ def test_a_query_counts_by_the_key_of_its_zone_else_by_any_of_that_name(client, 
         ({"zone": "example.org"}, 0, "BADKEY", "this node has no zone example.org"),
     ],
 )
-def test_the_reason_names_what_to_mend(client, words, late_s, result, reason):
-    update = client.message(**words)
+def test_the_reason_names_what_to_mend(client, options, late_s, result, reason):
+    update = client.message(**options)
     wire = update.to_wire()
     now_s = update.tsig[0].time_signed + late_s
     request = client.verifier.update(wire, now_s)
