@@ -47,7 +47,8 @@ def address(number: int) -> bytes:
 
 def drive(picker, count: int, concurrent: int) -> list[str]:
     """Requests that end in the order in which they began, `concurrent` at a time."""
-    running, order = [], []
+    running = []
+    order = []
     for number in range(count):
         server = picker.pick(address(number), float(number), ())
         picker.started(server)
@@ -224,7 +225,8 @@ def as_written(default, hint) -> str:
 
 def test_learns_by_what_it_says_it_learns_by(name):
     """The pool has an `observe` or a `report` if, and only if, the algorithm says so, also after a change."""
-    algorithm, other = chosen(name), ALGORITHMS.get("round_robin")()
+    algorithm = chosen(name)
+    other = ALGORITHMS.get("round_robin")()
     state = PoolState(Pool("web", servers([1, 1]), other))
     assert (state.observe, state.report) == (None, None)
     state.update(Pool("web", servers([1, 1]), algorithm), {})

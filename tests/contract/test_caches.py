@@ -138,9 +138,11 @@ def test_the_longest_values_fit(name):
 
 def test_tables_of_sessions_and_limits_hold_no_long_keys():
     state = PoolState(Pool("web", (Server("a", "127.0.0.1", 1),), RoundRobin()), {})
-    table, key = StickTable(Sticky(by="header:X-User")), LimitKey("header:X-User", 64)
+    table = StickTable(Sticky(by="header:X-User"))
+    key = LimitKey("header:X-User", 64)
     rule = RateLimit("each", "header:X-User", 10, 1.0, 10)
-    local, shared = LocalRateLimiter(meter_of(rule)), QuotaSpender(rule, 2)
+    local = LocalRateLimiter(meter_of(rule))
+    shared = QuotaSpender(rule, 2)
     fills = (
         lambda n: table.find(request(b"X-User: " + long(n, 250) + b"\r\n"), state, 1),
         lambda n: local.admit(key.of(request(b"X-User: " + long(n, 2_000) + b"\r\n"), b""), 1.0),

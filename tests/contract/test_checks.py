@@ -24,20 +24,21 @@ REPLIES = st.builds(
 NEEDED = {"exec": {"command": ("/bin/true",)}}  # what has no default that could be meant
 
 
-def made(name):
+def make_check(name):
     return CHECKS.get(name)(**NEEDED.get(name, {}))
 
 
 def test_defaults_are_enough_and_equal_options_are_equal(name):
     """Equal options make equal checks: that is how probes are shared between pools."""
-    first, second = made(name), made(name)
+    first = make_check(name)
+    second = make_check(name)
     assert first == second
     assert hash(first) == hash(second)
     assert first.name == name
 
 
 def test_what_is_asked_is_of_a_known_kind(name):
-    check = made(name)
+    check = make_check(name)
     request = check.request()
     assert request is None or isinstance(request, ProbeRequest | Exchange | Handshake | Command)
     if isinstance(request, ProbeRequest):
@@ -47,8 +48,8 @@ def test_what_is_asked_is_of_a_known_kind(name):
 
 
 @given(REPLIES)
-def test_judges_any_reply_purely(name, reply):
-    check = made(name)
+def test_evaluates_any_reply_without_side_effects(name, reply):
+    check = make_check(name)
     verdict = check.evaluate(reply)
     assert isinstance(verdict, Result)
     assert verdict.reason
@@ -56,7 +57,7 @@ def test_judges_any_reply_purely(name, reply):
     assert verdict == check.evaluate(reply)
 
 
-def test_a_typo_is_told_with_what_is_known(name):
+def test_a_typo_is_reported_with_the_known_names(name):
     with pytest.raises(UnknownName, match=f"did you mean '{name}'"):
         CHECKS.get(name + "x")
 

@@ -1,4 +1,7 @@
-"""What gslb needs of the binding behind Http2Codec: another one, or a new release, must pass these. The peer is h2."""
+"""What gslb needs of the binding behind Http2Codec.
+
+Any other binding or version must pass too. The peer is h2.
+"""
 
 import pytest
 from h2.config import H2Configuration
@@ -20,10 +23,8 @@ class Pair:
     """Our codec, and the other side."""
 
     def __init__(self, *, is_server: bool = True) -> None:
-        self.ours, self.peer = (
-            Http2Codec(is_server=is_server),
-            H2Connection(H2Configuration(client_side=is_server)),
-        )
+        self.ours = Http2Codec(is_server=is_server)
+        self.peer = H2Connection(H2Configuration(client_side=is_server))
         self.peer.initiate_connection()
         for _ in range(2):
             self.back()
@@ -148,7 +149,8 @@ def test_streams_after_the_last_one_of_a_goaway_are_refused():
     assert pair.ours.send_request(REQUEST, end=True) == 0
 
 
-ENDED, OPEN = frame(1, 1, HEAD, flags=5), frame(1, 1, HEAD, flags=4)
+ENDED = frame(1, 1, HEAD, flags=5)
+OPEN = frame(1, 1, HEAD, flags=4)
 CANCELLED = OPEN + frame(3, 1, b"\0\0\0\x08")
 BREACHES = {  # the cases of h2spec that nghttp2 ignores: frames, the kind of answer, and its error
     "data after a reset": (CANCELLED + frame(0, 1, b"x"), StreamReset, ErrorCodes.STREAM_CLOSED),
@@ -175,7 +177,8 @@ BREACHES = {  # the cases of h2spec that nghttp2 ignores: frames, the kind of an
 @pytest.mark.parametrize("size", [1, 10, 1000])
 @pytest.mark.parametrize("breach", BREACHES)
 def test_a_breach_of_the_protocol_is_answered_however_the_bytes_come(breach, size):
-    (data, kind, error), pair = BREACHES[breach], Pair()
+    (data, kind, error) = BREACHES[breach]
+    pair = Pair()
     pair.peer.send_headers(1, REQUEST)  # so that h2 reports the answer
     for at in range(0, len(data), size):
         pair.ours.receive(data[at : at + size])

@@ -34,7 +34,8 @@ def where(state: PoolState) -> dict[bytes, str]:
 
 def test_a_key_has_one_server_whatever_was_asked_before(name):
     pool = pool_of(name, 7)
-    first, second = PoolState(pool), PoolState(pool)
+    first = PoolState(pool)
+    second = PoolState(pool)
     for _ in range(100):
         second.pick(None, 0.0)
     assert where(first) == where(first) == where(second)
@@ -115,7 +116,7 @@ def test_bounded_loads_hold_for_one_hot_key(name, count):
         assert running[server.id] <= 1.25 * number / count + 1
 
 
-def test_wrong_options_are_told(name):
+def test_wrong_options_are_reported(name):
     with pytest.raises((TypeError, ValueError)):
         ALGORITHMS.get(name)(key="colour", balance_factor=0.0)
     if name in BOUNDED:

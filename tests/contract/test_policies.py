@@ -54,7 +54,8 @@ units = st.integers(0, (1 << 49) - 1)
 
 def of_type(hint: Any, keys: tuple[str, ...]) -> st.SearchStrategy[Any]:
     """Values of an option's type; strings are region names."""
-    origin, arguments = get_origin(hint), get_args(hint)
+    origin = get_origin(hint)
+    arguments = get_args(hint)
     if origin is Annotated and get_origin(arguments[0]) is dict:  # with its largest size
         return of_type(arguments[0], keys)
     if origin is dict:
@@ -72,7 +73,8 @@ def of_type(hint: Any, keys: tuple[str, ...]) -> st.SearchStrategy[Any]:
 @cache
 def policies(cls: type[Any]) -> st.SearchStrategy[Policy]:
     """The policy with its defaults, or with any options."""
-    hints, fields = get_type_hints(cls, include_extras=True), dataclasses.fields(cls)
+    hints = get_type_hints(cls, include_extras=True)
+    fields = dataclasses.fields(cls)
     options = {
         field.name: of_type(hints[field.name], KEYS.get(field.name, NAMES[:6])) for field in fields
     }
@@ -88,10 +90,8 @@ def situations(
     Regions come from one drawn seed: fifty drawn one by one would be most of the time these tests take.
     """
     policy = draw(policies(cls))
-    count, seeded = (
-        draw(st.integers(1, 6) | st.integers(1, 50)),
-        Random(draw(st.integers(0, 1 << 32))),
-    )
+    count = draw(st.integers(1, 6) | st.integers(1, 50))
+    seeded = Random(draw(st.integers(0, 1 << 32)))
     # a coarse grid has regions in one place, ties, poles and the antimeridian
     grid = seeded.choice((1, 30))
     all_regions = tuple(

@@ -65,7 +65,8 @@ def test_it_gives_what_the_python_would(server, limit, moves):
     ended = time.time()
     assume(began // 600 == ended // 600)  # else Redis may have been in another window
     # small: exact where Redis rounds
-    meter, now = meter_of(limit), 1_000.0 if limit is BUCKET else ended
+    meter = meter_of(limit)
+    now = 1_000.0 if limit is BUCKET else ended
     state = meter.empty_state
     for request, (given_now, delay) in zip(requests, grants, strict=True):
         state, expected, wait = meter.grant(
@@ -108,7 +109,8 @@ def test_a_bucket_fills_by_redis_s_clock_and_expires(server):
 @pytest.mark.needs("redis-server")
 @pytest.mark.parametrize("limit", [BUCKET, WINDOW], ids=lambda limit: limit.algorithm)
 def test_what_another_program_left_there_is_replaced(server, limit):
-    region, request = f"odd-{limit.algorithm}", QuotaRequest("api", b"x", 30, 0, 0)
+    region = f"odd-{limit.algorithm}"
+    request = QuotaRequest("api", b"x", 30, 0, 0)
     grant(server, region, (limit, request))
     client = Redis.from_url(server.url)
     [key] = client.keys(f"gslb:test:limit:{region}:*")
@@ -134,10 +136,11 @@ def test_what_another_program_left_there_is_replaced(server, limit):
 
 
 @pytest.mark.needs("redis-server")
-async def test_two_nodes_admit_no_more_than_the_bound(server):
+async def test_two_nodes_admit_no_more_than_the_limit(server):
     """Two nodes of two workers each, as fast as they can, through one Redis."""
     limit = RateLimit("both", "all", 200, 1.0, 50, scope="shared", quota=10)
-    began, admitted = time.monotonic(), 0
+    began = time.monotonic()
+    admitted = 0
 
     async def node() -> None:
         nonlocal admitted

@@ -34,8 +34,9 @@ def test_a_problem_is_one_line_that_says_where(problem, line):
     assert str(problem) == line
 
 
-def test_a_config_error_tells_every_problem_in_order():
-    first, second = ConfigProblem("a.yaml", 1, "x", "one"), ConfigProblem("b.yaml", 2, "y", "two")
+def test_a_config_error_lists_every_problem_in_order():
+    first = ConfigProblem("a.yaml", 1, "x", "one")
+    second = ConfigProblem("b.yaml", 2, "y", "two")
     error = ConfigError([first, second])
     assert error.problems == (first, second)
     assert str(error).splitlines() == [str(first), str(second)]

@@ -1,4 +1,4 @@
-"""The client of the admin API: who gives an order, and which nodes may run here."""
+"""The client of the admin API: the author of an override, and which nodes may run on this host."""
 
 import os
 

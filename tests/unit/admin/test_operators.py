@@ -15,7 +15,8 @@ from gslb.admin.operators import (
 )
 from gslb.model import Operator
 
-ADA, BOB = Identity("ada", "operate"), Identity("bob", "read")
+ADA = Identity("ada", "operate")
+BOB = Identity("bob", "read")
 OPERATORS = {
     "ada": Operator(fingerprint("a-token"), "operate"),
     "bob": Operator(fingerprint("b-token")),
@@ -72,7 +73,7 @@ def test_some_paths_are_open_to_everybody_who_reads(path):
     assert refused("POST", path).startswith("sign in: ")
 
 
-def test_the_page_is_open_and_the_metrics_if_the_files_say_so():
+def test_the_dashboard_is_open_and_the_metrics_if_so_configured():
     assert refused("GET", "/", headers={"Accept": "text/html,*/*"}) == ""
     assert refused("GET", "/").startswith("sign in: ")
     assert refused("GET", "/metrics").startswith("sign in: ")
@@ -113,7 +114,7 @@ def test_a_change_needs_the_scope_for_it():
         ({"Origin": "https://", "Host": ""}, False),
     ],
 )
-def test_with_the_cookie_only_the_page_itself_changes_anything(headers, is_allowed):
+def test_with_the_cookie_only_the_dashboard_itself_changes_anything(headers, is_allowed):
     assert refused("POST", "/reload", ADA, headers, cookie=True) == (
         "" if is_allowed else operators.OTHER_SITE
     )
@@ -169,7 +170,8 @@ def guess(wrong_tokens, address, times, now=0.0):
 
 
 def test_a_short_token_can_not_be_guessed_and_a_long_one_always_counts():
-    wrong_tokens, long = WrongTokens(), "x" * operators.GUESSABLE_MAX
+    wrong_tokens = WrongTokens()
+    long = "x" * operators.GUESSABLE_MAX
     guess(wrong_tokens, "192.0.2.1", operators.WRONG_MAX - 1)
     assert wrong_tokens.may_try("sesame", "192.0.2.1", 1.0)
     guess(wrong_tokens, "192.0.2.1", 1)

@@ -1,4 +1,4 @@
-"""What is behind the `?` of a request: what is taken, and what is refused with its name."""
+"""Query parameters of the admin API: which are accepted, and which are refused by name."""
 
 import pytest
 from yarl import URL

@@ -34,7 +34,8 @@ def test_health_comes_first(state, used):
 
 def test_a_new_server_waits_while_another_can_be_used():
     """It doesn't count for the panic threshold either: scaling up from one server to four is no emergency."""
-    pool, new = replace(POOL, panic_threshold=0.5), dict.fromkeys("bcd", State.UNKNOWN)
+    pool = replace(POOL, panic_threshold=0.5)
+    new = dict.fromkeys("bcd", State.UNKNOWN)
     eligibility = eligible(pool, new, {})
     assert (ids(eligibility), eligibility.available, eligibility.total, eligibility.panic) == (
         "a",

@@ -1,4 +1,4 @@
-"""What is known of failed requests, within bounds."""
+"""The record of failed requests, and its size limits."""
 
 import pytest
 

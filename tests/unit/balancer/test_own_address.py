@@ -61,7 +61,8 @@ def test_where_a_connection_has_arrived(peer, port, source, reached):
 
 
 def test_servers_at_own_addresses_are_left_out():
-    good, bad = Server("a", "127.0.0.1", 9001), Server("b", "::ffff:127.0.0.1", 9471)
+    good = Server("a", "127.0.0.1", 9001)
+    bad = Server("b", "::ffff:127.0.0.1", 9471)
     pools = {
         "web": Pool("web", (good, bad), RoundRobin()),
         "api": Pool("api", (good,), RoundRobin()),

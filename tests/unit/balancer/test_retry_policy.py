@@ -25,7 +25,9 @@ def exchange(**options) -> RetryState:
 
 @given(st.integers(1, 6), st.integers(1, 12))
 def test_never_the_same_server_twice_while_another_is_left(servers, attempts):
-    retry, state, budget = exchange(attempts=attempts), pool(servers), RetryBudget(1.0)
+    retry = exchange(attempts=attempts)
+    state = pool(servers)
+    budget = RetryBudget(1.0)
     while retry.may_retry("connect", False, budget, 0, 0.0):
         assert retry.next_server(state, None, 0.0) is not None
     assert len(retry.tried) == min(attempts, ATTEMPTS_MAX)
@@ -42,7 +44,8 @@ def test_nothing_usable_is_none():
 
 
 def test_after_a_failed_connect_every_other_server_is_tried_once():
-    retry, state = exchange(), pool(4)
+    retry = exchange()
+    state = pool(4)
     others = iter(lambda: retry.other_server(state, None, 0.0), None)
     assert sorted(server.id for server in others) == ["s1", "s2", "s3"]
     assert retry.attempts == 1  # so a request that is lost afterwards may still be sent again
@@ -95,7 +98,8 @@ def test_no_try_starts_after_the_deadline():
     st.lists(st.tuples(st.booleans(), st.integers(0, 30)), max_size=200),
 )
 def test_retries_under_way_never_exceed_the_budget_and_none_is_lost(share, active, moves):
-    budget, under_way = RetryBudget(share), []
+    budget = RetryBudget(share)
+    under_way = []
     for start, index in moves:
         if start:
             retry = exchange(attempts=3, on=ALL)

@@ -18,20 +18,23 @@ def pool(name: str, *weights: int) -> Pool:
     return Pool(name, servers, algorithm=None)
 
 
-def word(routes: list[Route], pools: list[Pool], status: Status, draining: bool = False) -> dict:
+def report_of(
+    routes: list[Route], pools: list[Pool], status: Status, draining: bool = False
+) -> dict:
     return json.loads(
         self_report(Balancer("eu", tuple(routes), {p.name: p for p in pools}), status, 7, draining)
     )
 
 
-API, WEB = Route("api", path="/api/*"), Route("web")
+API = Route("api", path="/api/*")
+WEB = Route("web")
 
 
 def test_up_with_its_capacity():
     down = Status(
         servers={"web/web-1": State.DOWN, "web/web-2": State.UNKNOWN, "other/web-3": State.DOWN}
     )
-    assert word([API, WEB], [pool("api", 1), pool("web", 2, 1)], down) == {
+    assert report_of([API, WEB], [pool("api", 1), pool("web", 2, 1)], down) == {
         "region": "eu",
         "state": "up",
         "servers": {"up": 2, "total": 3},
@@ -54,7 +57,7 @@ def test_up_with_its_capacity():
 )
 def test_no_servers(routes, down_pool, state):
     status = Status(servers={f"{down_pool}/{down_pool}-1": State.DOWN})
-    assert word(routes, [pool("api", 1), pool("web", 1)], status)["state"] == state
+    assert report_of(routes, [pool("api", 1), pool("web", 1)], status)["state"] == state
 
 
 def test_with_region_failover_the_loss_of_one_service_is_not_the_loss_of_the_region():
@@ -63,17 +66,18 @@ def test_with_region_failover_the_loss_of_one_service_is_not_the_loss_of_the_reg
     balancer = Balancer(
         "eu", routes, {name: pool(name, 1) for name in ("api", "web")}, region_failover=failover
     )
-    api_down, both = {"api/api-1": State.DOWN}, {"api/api-1": State.DOWN, "web/web-1": State.DOWN}
+    api_down = {"api/api-1": State.DOWN}
+    both = {"api/api-1": State.DOWN, "web/web-1": State.DOWN}
     assert json.loads(self_report(balancer, Status(servers=api_down), 1))["state"] == "up"
     assert json.loads(self_report(balancer, Status(servers=both), 1))["state"] == "no_servers"
 
 
 def test_draining_comes_first_and_a_weight_of_0_is_no_server():
     web_down = Status(servers={"web/web-1": State.DOWN})
-    assert word([WEB], [pool("web", 1)], web_down, draining=True)["state"] == "draining"
-    assert word([WEB], [pool("web", 1)], Status(draining=True))["state"] == "draining"
-    assert word([WEB], [pool("web", 0)], Status())["state"] == "no_servers"
-    assert word([WEB], [pool("web")], Status())["healthy_capacity"] == 0.0
+    assert report_of([WEB], [pool("web", 1)], web_down, draining=True)["state"] == "draining"
+    assert report_of([WEB], [pool("web", 1)], Status(draining=True))["state"] == "draining"
+    assert report_of([WEB], [pool("web", 0)], Status())["state"] == "no_servers"
+    assert report_of([WEB], [pool("web")], Status())["healthy_capacity"] == 0.0
 
 
 @pytest.mark.parametrize(
@@ -83,7 +87,7 @@ def test_a_region_that_can_answer_only_503_has_no_servers(panic, state, capacity
     """Two of four servers are up, and requests get none: fewer than `panic_threshold`."""
     web = replace(pool("web", 1, 1, 1, 1), panic_threshold=0.6, panic=panic)
     down = {"web/web-1": State.DOWN, "web/web-2": State.DOWN}
-    report = word([WEB], [web], Status(servers=down))
+    report = report_of([WEB], [web], Status(servers=down))
     assert (report["state"], report["healthy_capacity"]) == (state, capacity)
     pool_state = PoolState(replace(web, algorithm=RoundRobin()), down)
     assert bool(pool_state.usable) is (state == "up"), "the same rule"

@@ -9,7 +9,8 @@ from gslb.balancer.selection.algorithm import ALGORITHMS
 from gslb.balancer.slow_start import STEPS, WEIGHT_SCALE, SlowStarts
 from gslb.model import Pool, Server, SlowStart, State
 
-A, B = Server("a", "127.0.0.1", 1, 4), Server("b", "127.0.0.1", 2, 2)
+A = Server("a", "127.0.0.1", 1, 4)
+B = Server("b", "127.0.0.1", 2, 2)
 
 
 def test_nobody_ramps_nothing_changes():

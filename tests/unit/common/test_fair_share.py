@@ -33,7 +33,8 @@ def test_amounts_count_and_not_the_number_of_requests():
 
 def stalled_seconds(step_bytes, every_s):
     """The seconds of two minutes in which a client counts as stalled."""
-    progress, stalled = Progress(step_bytes, 0.0), []
+    progress = Progress(step_bytes, 0.0)
+    stalled = []
     for now in range(1, 120):
         progress.observe(step_bytes * (1 + now // every_s), now)
         if progress.stalls_at <= now:

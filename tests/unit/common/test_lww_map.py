@@ -1,4 +1,7 @@
-"""Words that nodes tell each other: whatever the order and however often, all come to the same, and the newest."""
+"""The last-writer-wins map.
+
+All nodes converge on the newest entries, in whatever order and however often they exchange them.
+"""
 
 from dataclasses import asdict, dataclass
 
@@ -36,8 +39,9 @@ def say(lww_map, key, value, now=NOW):
     return [asdict(lww_map.entries[key])]
 
 
-def test_a_word_said_after_another_was_heard_is_newer_though_its_clock_is_behind():
-    ahead, behind = table("a"), table("b")
+def test_an_entry_written_after_another_was_received_is_newer_though_its_clock_is_behind():
+    ahead = table("a")
+    behind = table("b")
     behind.merge(say(ahead, "x", "first", NOW + 1000), NOW)
     ahead.merge(say(behind, "x", "second", NOW), NOW)
     assert ahead.entries["x"].what == behind.entries["x"].what == "second"
@@ -81,7 +85,8 @@ def test_invalid_entries_are_refused_and_counted():
 
 
 def test_an_entry_from_a_clock_that_is_years_ahead_counts_and_the_next_one_replaces_it():
-    lww_map, fast = table(), table("b")
+    lww_map = table()
+    fast = table("b")
     assert lww_map.merge(say(fast, "x", "early", NOW + 10**12), NOW)
     assert fast.merge(say(lww_map, "x", "late", NOW), NOW + 10**12)
     assert lww_map.rows() == fast.rows()
@@ -89,7 +94,8 @@ def test_an_entry_from_a_clock_that_is_years_ahead_counts_and_the_next_one_repla
 
 def test_nobody_can_write_an_entry_that_stays_the_newest_for_ever():
     """One from a host that somebody took over, with the greatest stamps there are."""
-    lww_map, far = table(), NOW + AHEAD_MAX_MS
+    lww_map = table()
+    far = NOW + AHEAD_MAX_MS
     for stamp in ((2**53 - 1, 0, "z"), (far + 1, 0, "z"), (far, 2**53, "z")):
         assert not lww_map.merge([{"key": "x", "what": "evil", "stamp": stamp}], NOW)
     assert lww_map.merge([{"key": "x", "what": "evil", "stamp": (far, 2**53 - 1, "z")}], NOW)
@@ -100,7 +106,8 @@ def test_nobody_can_write_an_entry_that_stays_the_newest_for_ever():
 
 
 def test_the_newest_entries_are_kept_the_same_ones_on_every_node():
-    other, third = table("b", capacity=5), table("c", capacity=9)
+    other = table("b", capacity=5)
+    third = table("c", capacity=9)
     for number, key in enumerate("xyz"):
         say(other, key, "there", NOW + number)
     rows = [*other.rows(), *say(third, "old", "x", NOW - 1), *say(third, "new", "x", NOW + 9)]
@@ -124,7 +131,7 @@ def test_tombstones_take_no_room_and_are_bounded_too():
     assert lww_map.put(Entry("x", "there", (NOW, 9, "a")), NOW)
 
 
-def test_the_newest_are_told_first_within_the_bytes_there_are():
+def test_the_newest_are_sent_first_within_the_size_limit():
     lww_map = table()
     for number, key in enumerate("xyz"):
         say(lww_map, key, "w" * 50, NOW + number)

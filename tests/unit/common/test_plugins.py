@@ -50,7 +50,7 @@ def test_nothing_is_imported_before_it_is_asked_for(package):
     assert f"{package}.ant" in sys.modules
 
 
-def test_an_unknown_name_is_told_with_the_known_ones(package):
+def test_an_unknown_name_is_reported_with_the_known_ones(package):
     with pytest.raises(
         UnknownName, match="unknown plug 'zebar'; did you mean 'zebra'\\? known: ant, zebra"
     ):

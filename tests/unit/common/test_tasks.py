@@ -40,7 +40,9 @@ async def until(condition):
 async def test_a_task_that_fails_is_logged_and_started_again_with_growing_pauses(
     task_failures, caplog, monkeypatch
 ):
-    starts, pauses, sleep = [], [], asyncio.sleep
+    starts = []
+    pauses = []
+    sleep = asyncio.sleep
 
     async def work():
         starts.append(time.monotonic())
@@ -79,7 +81,8 @@ async def test_a_cancelled_task_ends_but_one_whose_helper_is_cancelled_goes_on(t
 
 
 async def test_a_short_job_and_a_thread_that_fail_are_known_too(task_failures):
-    runs, done = [], threading.Event()
+    runs = []
+    done = threading.Event()
 
     async def job():
         raise KeyError("x")

@@ -106,7 +106,8 @@ names = st.lists(st.text('abc.-\t"', min_size=1, max_size=4), max_size=6, unique
     st.integers(0, 5),
 )
 def test_slots_never_move_nor_overlap_even_after_a_restart(plans, restart_at):
-    table, slots_by_key = SeriesTable(), {}
+    table = SeriesTable()
+    slots_by_key = {}
     for number, plan in enumerate(plans):
         if number == restart_at:
             table = pickle.loads(pickle.dumps(table))
@@ -120,7 +121,8 @@ def test_slots_never_move_nor_overlap_even_after_a_restart(plans, restart_at):
 
 
 def test_slots_are_the_same_for_the_same_plans():
-    first, second = SeriesTable(), SeriesTable()
+    first = SeriesTable()
+    second = SeriesTable()
     for plan in region_plan("b", "a"), region_plan("c"):
         assert first.assign(plan) == second.assign(plan)
 
@@ -131,10 +133,8 @@ def test_a_full_table_counts_as_other(monkeypatch):
     slots = table.assign(region_plan(*(f"pool-{number}" for number in range(200))))
     assert max(used(slots)) < 20_000
     counters = Counters(cells(), slots)
-    kept, over = (
-        counters.index("gslb_http_retries_total", pool="pool-0"),
-        counters.index("gslb_http_connections_total"),
-    )
+    kept = counters.index("gslb_http_retries_total", pool="pool-0")
+    over = counters.index("gslb_http_connections_total")
     last = counters.index("gslb_http_request_seconds", pool="pool-199")
     other = counters.index("gslb_http_request_seconds", pool="nobody")
     assert last == other

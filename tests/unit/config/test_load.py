@@ -1,4 +1,4 @@
-"""Folders of files to a Config, or to every mistake in them."""
+"""Loading a configuration folder: the result is a Config, or a list of all errors."""
 
 import copy
 import json
@@ -134,7 +134,7 @@ def test_what_a_person_must_write_is_little(tmp_path):
     "path", ["x" * 300, "x" * 5000, ".", "gslb.yaml/x", '"a\\0b"', '""', '"\\ud800"']
 )
 @pytest.mark.parametrize("setting", ["geo: {database: PATH}", "secrets: {cookie: {file: PATH}}"])
-def test_paths_that_no_system_takes_are_told(tmp_path, path, setting):
+def test_paths_that_no_system_takes_are_reported(tmp_path, path, setting):
     errors = problems(tmp_path, {"gslb.yaml": CLUSTER + setting.replace("PATH", path) + "\n"})
     assert {problem.line for problem in errors} == {CLUSTER.count("\n") + 1}
 
@@ -223,14 +223,14 @@ def test_a_secret_that_is_being_replaced_is_a_list(tmp_path):
         "secrets: [hunter2]",
     ],
 )
-def test_mistakes_around_secrets_do_not_tell_them(tmp_path, setting):
+def test_errors_about_secrets_do_not_reveal_them(tmp_path, setting):
     (tmp_path / "secret").write_text("hunter2")
     errors = problems(tmp_path, {"gslb.yaml": f"{CLUSTER}{setting}\n"}, SECRET="hunter2", EMPTY=" ")
     assert errors
     assert not any("hunter2" in str(problem) for problem in errors)
 
 
-def test_redis_passwords_are_not_told(tmp_path):
+def test_redis_passwords_are_not_revealed(tmp_path):
     for setting in (
         "redis://:hunter2@h:port",
         "[http://:hunter2@h]",
@@ -399,7 +399,7 @@ def test_included_files_are_found_from_a_relative_folder(tmp_path, monkeypatch, 
 # Many mistakes
 
 
-def test_every_mistake_is_told_in_file_order(tmp_path):
+def test_every_mistake_is_reported_in_file_order(tmp_path):
     shared = changed("gslb.yaml", "nearest", "nearst").replace("ttl: 1h", "ttl: 1")
     shared = shared.replace("cluster: test", "cluster: 1").replace(
         "  api.example.com", "  api.example.org"
@@ -529,7 +529,7 @@ KEY_PATHS = [(name, path) for name, tree in TREES.items() for path in places(tre
 
 @settings(suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
 @given(changes=st.lists(st.tuples(st.sampled_from(KEY_PATHS), ANYTHING), min_size=1, max_size=3))
-def test_any_value_anywhere_is_accepted_or_told(tmp_path, changes):
+def test_any_value_anywhere_is_accepted_or_reported(tmp_path, changes):
     trees = copy.deepcopy(TREES)
     for (name, path), value in changes:
         node = trees[name]
@@ -571,7 +571,7 @@ def _holds(node, part):
 
 @settings(suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
 @given(file=st.sampled_from(sorted(FILES)), edits=st.lists(EDITS, min_size=1, max_size=4))
-def test_edited_text_is_accepted_or_told(tmp_path, file, edits):
+def test_edited_text_is_accepted_or_reported(tmp_path, file, edits):
     text = FILES[file]
     for position, length, token in edits:
         start = position % (len(text) + 1)
@@ -587,7 +587,7 @@ def test_edited_text_is_accepted_or_told(tmp_path, file, edits):
     data=st.binary(max_size=60)
     | st.text("ab:-?[]{}&*!|>'\"%@`#, \n\t", max_size=40).map(str.encode)
 )
-def test_any_bytes_are_told(tmp_path, data):
+def test_any_bytes_are_reported(tmp_path, data):
     assert problems(tmp_path, {"gslb.yaml": data})
 
 

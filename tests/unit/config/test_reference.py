@@ -13,13 +13,13 @@ from gslb.model.keys import Section, fields_of
 PAGE = Path(__file__).resolve().parents[3] / "docs/configuration.md"
 
 
-def test_the_page_is_the_one_that_is_made():
+def test_the_reference_document_is_up_to_date():
     assert PAGE.read_text() == reference(), (
         "make it anew: python -m gslb.config.reference > docs/configuration.md"
     )
 
 
-def test_every_key_is_on_the_page():
+def test_every_key_is_in_the_reference_document():
     text = reference()
     for model in (ClusterFile, RegionFile):
         for key, field in fields_of(model).items():
@@ -41,10 +41,11 @@ def test_the_statuses_that_a_check_accepts_differ_by_its_place():
     assert f"For regions and services the default is `{rule.check.expect}`" in row
 
 
-def test_keys_are_written_as_in_the_files():
+def test_keys_are_written_as_in_the_configuration():
     """Not by the names that the code has for them, as `wait` for `for`."""
     keys = set(re.findall(r"^\| `(\w+)` \|", PAGE.read_text(), re.MULTILINE))
-    models, aliases = [Section], {}
+    models = [Section]
+    aliases = {}
     for model in models:
         models += model.__subclasses__()
         if model.__module__.startswith("gslb.config."):

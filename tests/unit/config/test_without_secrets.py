@@ -1,4 +1,4 @@
-"""A repository has the files, and none of the secrets that they name: `--without-secrets` checks it nevertheless."""
+"""`--without-secrets` checks a configuration whose secrets are absent, as in a repository."""
 
 import re
 

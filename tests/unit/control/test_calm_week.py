@@ -44,7 +44,10 @@ from gslb.store.store import Report
 from gslb.store.unreachable_nodes import UnreachableNodes
 from tests.support.reports import region_report
 
-STEP, MINUTE, HOUR, DAY = 10, 60, 3600, 86_400
+STEP = 10
+MINUTE = 60
+HOUR = 3600
+DAY = 86_400
 # The shop
 
 # the local time, and the size
@@ -66,12 +69,16 @@ RULES = alert_rules(CONFIG)
 
 DEPLOYS = [day * DAY + hour * HOUR for day in range(7) for hour in (8, 18)]
 # a server is away, then its caches get warm; meanwhile the next one follows
-AWAY_S, COLD_S, NEXT_S = 20, 120, 30
-CAREFUL, CAREFUL_S = DEPLOYS[4], 180  # this deploy waits for warm caches
+AWAY_S = 20
+COLD_S = 120
+NEXT_S = 30
+CAREFUL = DEPLOYS[4]  # this deploy waits for warm caches
+CAREFUL_S = 180
 JOBS = [day * DAY + HOUR for day in range(7)]  # half an hour of requests that take 6 to 10 s
 BROKEN_PAGE = DAY + 3 * HOUR  # somebody reloads it eight times
 MAIL = 2 * DAY + 11 * HOUR  # to all customers in Europe
-DEAD, REPLACED = 3 * DAY + 13 * HOUR, 3 * DAY + 13 * HOUR + 8 * MINUTE  # a server in us-east
+DEAD = 3 * DAY + 13 * HOUR  # a server in us-east
+REPLACED = 3 * DAY + 13 * HOUR + 8 * MINUTE
 LOSSES = {
     DAY + 5 * HOUR: ("edge-1", "us-east"),
     3 * DAY + 20 * HOUR: ("edge-2", "ap-south"),
@@ -145,11 +152,15 @@ def rate(region, pool, at):
 @cache
 def sums(region, at, span_s):
     """What the history has of a minute or an hour."""
-    by_service, (since, next_s), first = {}, deploy(at), 0
+    by_service = {}
+    (since, next_s) = deploy(at)
+    first = 0
     for pool, (_, usual_s, failing, count) in POOLS.items():
-        now, total = rate(region, pool, at), sum(rate(name, pool, at) for name in REGIONS)
+        now = rate(region, pool, at)
+        total = sum(rate(name, pool, at) for name in REGIONS)
         is_cold = first * next_s <= since < (first + count - 1) * next_s + COLD_S
-        cold, first = 4 if span_s == MINUTE and is_cold else 1, first + count
+        cold = 4 if span_s == MINUTE and is_cold else 1
+        first = first + count
         p95_s = 3 * usual_s * cold * slowness(region, at) * (0.8 + at // MINUTE * 37 % 41 / 100)
         by_service[f"{pool}.example.com"] = ServiceTraffic(
             now, failing, p95_s, now / total, total / 10
@@ -166,9 +177,12 @@ def random_count(chance, mean):
     """By Poisson's distribution."""
     if mean > 20:
         return max(0, round(chance.gauss(mean, math.sqrt(mean))))
-    count, left, threshold = 0, chance.random(), math.exp(-mean)
+    count = 0
+    left = chance.random()
+    threshold = math.exp(-mean)
     while left > threshold:
-        count, left = count + 1, left * chance.random()
+        count = count + 1
+        left = left * chance.random()
     return count
 
 
@@ -179,13 +193,16 @@ class RegionNode:
     """The node of a region, and its servers."""
 
     def __init__(self, shop, name):
-        self.shop, self.name, self.chance = shop, name, random.Random(name)
+        self.shop = shop
+        self.name = name
+        self.chance = random.Random(name)
         # of each server: answers, 5xx, lost, µs, 4xx
         self.counts = defaultdict(lambda: [0, 0, 0, 0, 0])
         # requests, failures, times
         self.pools = {pool: [0, 0, [0] * (len(TIMES) + 2)] for pool in POOLS}
         self.samples = deque(maxlen=MINUTE // STEP + 1)
-        self.down, self.unusual = {}, []
+        self.down = {}
+        self.unusual = []
         self.plans = SimpleNamespace(config=CONFIG, locator=Locator(None, {}, {}), plan=None)
         self.publisher = SimpleNamespace(on=lambda *_: None, status=Status())
         context = SimpleNamespace(
@@ -238,13 +255,17 @@ class RegionNode:
 
     def live(self, at, fault):
         """Ten seconds of requests."""
-        now, chance, self.down, number = self.shop.now, self.chance, {}, 0
+        now = self.shop.now
+        chance = self.chance
+        self.down = {}
+        number = 0
         replaced = self.name == "us-east" and at >= REPLACED
         if replaced != self.replaced:
             self.configure(replaced)
         for pool, (_, *usual, _) in POOLS.items():
             usual_s, failing = fault.get(pool, usual)
-            working, expected = {}, STEP * rate(self.name, pool, at)
+            working = {}
+            expected = STEP * rate(self.name, pool, at)
             for server in self.plans.plan.balancer.pools[pool].servers:
                 ago_s, away_s = self.gone_since(server.id, number, at)
                 if 0 <= ago_s < away_s:
@@ -280,7 +301,8 @@ class RegionNode:
         self.compare(at)
 
     def answer(self, pool, server, count, took_s, shape=SHAPE):
-        of_server, all_of_pool = self.counts[server], self.pools[pool]
+        of_server = self.counts[server]
+        all_of_pool = self.pools[pool]
         of_server[0] += count
         # old links and log-ins
         of_server[4] += max(0, round(self.chance.gauss(0.05 * count, (0.05 * count) ** 0.5)))
@@ -346,7 +368,9 @@ class Shop:
         self.nodes = [RegionNode(self, name) for name in REGIONS]
         self.health = RegionHealth("edge-1", ProbeOptions())
         self.health.configure([*REGIONS], ProbeOptions())
-        self.lost, self.orders, self.out = UnreachableNodes(15.0), Overrides("edge-1"), {}
+        self.lost = UnreachableNodes(15.0)
+        self.orders = Overrides("edge-1")
+        self.out = {}
         self.publisher = SimpleNamespace(status=Status())
         plans = SimpleNamespace(
             config=CONFIG, plan=SimpleNamespace(regions=REGION_PLANS, services={})
@@ -381,7 +405,8 @@ class Shop:
 
     def live(self, at, dead="", fault=None):
         """The alerts that begin in these ten seconds. `fault`: by pool of eu-west, the time and the failures."""
-        self.now, self.at = self.now + STEP, at
+        self.now = self.now + STEP
+        self.at = at
         if at in {DRAIN, DRAIN + HOUR}:
             self.orders.set(
                 "us-east",
@@ -408,7 +433,8 @@ class Shop:
 
     def observe(self, dead, observer, region, *, restarts):
         """What all observers see; one of them may have lost a region."""
-        health, now = self.health, self.now
+        health = self.health
+        now = self.now
 
         def view(name):
             lost = {dead, region if name == observer else ""}
@@ -453,7 +479,8 @@ def test_a_calm_week_pages_nobody(monkeypatch):
     ],
 )
 def test_a_real_fault_pages_once_and_in_time(monkeypatch, hour, rule, subject, fault, noticed_s):
-    shop, begin = Shop(monkeypatch), DAY + hour * HOUR + 20 * MINUTE
+    shop = Shop(monkeypatch)
+    begin = DAY + hour * HOUR + 20 * MINUTE
     assert [event for at in range(begin - MINUTE, begin, STEP) for event in shop.live(at)] == []
     fired = [
         event for at in range(begin, begin + 3 * MINUTE, STEP) for event in shop.live(at, **fault)

@@ -108,7 +108,8 @@ def test_whatever_comes_it_is_a_quarter_or_more_in_quarters_and_has_its_reason(o
         assert bool(controller.reason) == (share < 1.0)
 
 
-OVERLOADED, FAILING = CapacitySample(1.0, 1.5, 100, 0), CapacitySample(1.0, 0.5, 100, 100)
+OVERLOADED = CapacitySample(1.0, 1.5, 100, 0)
+FAILING = CapacitySample(1.0, 0.5, 100, 100)
 
 
 @given(st.lists(st.sampled_from([WHOLE, OVERLOADED, FAILING]), min_size=60, max_size=60))
@@ -129,7 +130,8 @@ def test_servers_that_come_back_after_none_was_left_are_not_held_to_what_failed_
 
 @pytest.mark.parametrize("requests", [24, 40, 100])
 def test_the_share_settles_although_fewer_clients_send_fewer_requests(requests):
-    controller, shares = ShareController(), []
+    controller = ShareController()
+    shares = []
     for second in range(300):
         admitted = int(requests * controller.share)
         shares.append(

@@ -52,7 +52,9 @@ def leaves(setup: Setup, before: tuple[str, ...]) -> bool:
 
 def simulate(setup: Setup, order: tuple[str, ...], seed: int) -> tuple[list[str], float | None]:
     """What was answered wrongly, and for how long the lost region was still answered."""
-    simulation, violations, took_s = Simulation(setup, seed), [], None
+    simulation = Simulation(setup, seed)
+    violations = []
+    took_s = None
     right = frozenset(simulation.regions)
     simulation.run(5.0)
     for number, event in enumerate(order):
@@ -122,11 +124,14 @@ def setups() -> list[Setup]:
 
 
 if __name__ == "__main__":
-    runs, mistakes, times = 0, 0, defaultdict(list)
+    runs = 0
+    mistakes = 0
+    times = defaultdict(list)
     for seed, setup in enumerate(setups()):
         for order in itertools.permutations(EVENTS):
             violations, took_s = simulate(setup, order, seed)
-            runs, mistakes = runs + 1, mistakes + bool(violations)
+            runs = runs + 1
+            mistakes = mistakes + bool(violations)
             print(*violations, sep="\n", end="\n" if violations else "", flush=True)
             if took_s is not None:
                 times[limit_s(setup, order)].append(took_s)

@@ -1,4 +1,4 @@
-"""HAProxy's agent words: what holds after each line, whatever an agent says."""
+"""HAProxy's agent protocol: the state after each line, whatever an agent sends."""
 
 import pytest
 from hypothesis import given
@@ -40,7 +40,7 @@ def test_words(lines, share, state):
     assert (reply.share, reply.state) == (share, state)
 
 
-def test_what_is_not_obeyed_or_not_understood_is_told():
+def test_what_is_not_obeyed_or_not_understood_is_reported():
     reply = after(b"maxconn:30 wibble 80%\n")
     assert "maxconn:30 is ignored" in reply.text
     assert "'wibble' is not recognized" in reply.text
@@ -50,7 +50,7 @@ def test_what_is_not_obeyed_or_not_understood_is_told():
 
 
 @given(st.lists(st.binary(max_size=600), max_size=5))
-def test_whatever_an_agent_says_it_stays_within_its_bounds(lines):
+def test_whatever_an_agent_says_it_stays_within_its_limits(lines):
     reply = after(*lines)
     assert 0 <= reply.share <= PERCENT_MAX / 100
     assert reply.state in {None, State.DOWN, State.DRAINING}

@@ -17,7 +17,7 @@ HOLD_S = ProbeOptions().hold_s
 REGIONS = tuple(Region(name, Location(0, 0), (), (), "") for name in NAMES)
 
 
-def found(health, now, mode=WhenAllDown.LAST_GOOD, services=(), **regions):
+def last_resort_of(health, now, mode=WhenAllDown.LAST_GOOD, services=(), **regions):
     status = Status(regions={**DOWN, **regions}, services=dict(services))
     return last_resort(
         [Service("www.test", REGIONS, (), when_all_down=mode)], status, health, now
@@ -35,38 +35,45 @@ def health():
 
 
 def test_regions_that_still_answer_are_better_than_those_that_were_up_last(health):
-    assert found(health, 110.0) == NAMES
+    assert last_resort_of(health, 110.0) == NAMES
     health.record_probe("us", True, "", None, 110.0)
     health.record_probe("ap", True, "", None, 110.0)
     health.record_probe("us", False, "", None, 111.0)
-    assert found(health, 112.0) == found(health, 112.0, WhenAllDown.ALL) == ("us", "ap")
-    assert found(health, 112.0, WhenAllDown.PRIMARY) == ("us",)
-    assert found(health, 112.0, WhenAllDown.FALLBACK) == ()
+    assert (
+        last_resort_of(health, 112.0)
+        == last_resort_of(health, 112.0, WhenAllDown.ALL)
+        == ("us", "ap")
+    )
+    assert last_resort_of(health, 112.0, WhenAllDown.PRIMARY) == ("us",)
+    assert last_resort_of(health, 112.0, WhenAllDown.FALLBACK) == ()
     health.record_probe("ap", True, "", b'{"state": "no_servers"}', 112.0)
-    assert found(health, 112.0) == ("us",)
+    assert last_resort_of(health, 112.0) == ("us",)
     health.record_probe("eu", True, "", None, 110.1 + BEHIND_S)
-    assert found(health, 114.0) == ("eu",), "us is dead"
-    assert found(health, 114.0 + SILENT_S) == NAMES
-    assert found(health, 114.0 + SILENT_S, WhenAllDown.ALL) == (), "the steering engine uses all"
+    assert last_resort_of(health, 114.0) == ("eu",), "us is dead"
+    assert last_resort_of(health, 114.0 + SILENT_S) == NAMES
+    assert last_resort_of(health, 114.0 + SILENT_S, WhenAllDown.ALL) == (), (
+        "the steering engine uses all"
+    )
 
 
 def test_while_a_region_can_be_used_nothing_replaces_health(health):
     for state in (State.UP, State.UNKNOWN, State.DRAINING):
-        assert found(health, 110.0, us=RegionStatus(state)) == ()
+        assert last_resort_of(health, 110.0, us=RegionStatus(state)) == ()
 
 
 def test_what_an_operator_forced_down_is_never_used(health):
     forced = RegionStatus(State.DOWN, forced=True)
-    assert found(health, 110.0, eu=forced) == ("us", "ap")
-    assert found(health, 110.0, services={"www.test@us": forced}) == ("eu", "ap")
+    assert last_resort_of(health, 110.0, eu=forced) == ("us", "ap")
+    assert last_resort_of(health, 110.0, services={"www.test@us": forced}) == ("eu", "ap")
 
 
 def test_the_last_known_states_of_an_isolated_node_count_for_the_hold(health):
-    health.isolated, last_known = True, RegionStatus(State.UP)
-    assert found(health, 99.0 + HOLD_S, ap=last_known) == ()
-    assert found(health, 100.0 + HOLD_S, ap=last_known) == NAMES
-    assert found(health, 100.0 + HOLD_S, WhenAllDown.ALL, ap=last_known) == (), "as before"
-    assert found(health, 100.0 + HOLD_S, ap=RegionStatus(State.UP, forced=True)) == (), (
+    health.isolated = True
+    last_known = RegionStatus(State.UP)
+    assert last_resort_of(health, 99.0 + HOLD_S, ap=last_known) == ()
+    assert last_resort_of(health, 100.0 + HOLD_S, ap=last_known) == NAMES
+    assert last_resort_of(health, 100.0 + HOLD_S, WhenAllDown.ALL, ap=last_known) == (), "as before"
+    assert last_resort_of(health, 100.0 + HOLD_S, ap=RegionStatus(State.UP, forced=True)) == (), (
         "an operator knows better"
     )
 
@@ -91,7 +98,8 @@ class Fall(Simulation):
     def evaluate_at(self, node: str) -> None:
         if node not in self.edges:
             return
-        health, before = self.health[node], self.found[node]
+        health = self.health[node]
+        before = self.found[node]
         self.found[node] = self.answer_of(node, WhenAllDown.LAST_GOOD)
         if not health.stale and (
             before != self.found[node] or self.now - self.saved[node].clock_s >= GOOD_S

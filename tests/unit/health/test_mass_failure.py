@@ -13,7 +13,7 @@ BIG = {**CAPACITIES, "eu": 1000.0}
 BEGAN = 10.0
 
 
-def found(*down, names=NAMES, forced=()):
+def statuses_with_down(*down, names=NAMES, forced=()):
     return {
         name: RegionStatus(
             State.DOWN if name in down else State.UP, "2 of 2", forced=name in forced
@@ -32,7 +32,7 @@ def probes(now, names=NAMES, **failing_since):
 
 def up_before(names=NAMES, **options):
     guard = MassFailureGuard(**options)
-    guard.hold(found(names=names), CAPACITIES, probes(0.0, names), 0.0)
+    guard.hold(statuses_with_down(names=names), CAPACITIES, probes(0.0, names), 0.0)
     return guard
 
 
@@ -45,7 +45,9 @@ def down_of(statuses):
 def test_a_region_that_fails_alone_is_down_at_once_whatever_its_size(names, capacities):
     guard = up_before(names)
     assert down_of(
-        guard.hold(found("eu", names=names), capacities, probes(11.0, names, eu=BEGAN), 11.0)
+        guard.hold(
+            statuses_with_down("eu", names=names), capacities, probes(11.0, names, eu=BEGAN), 11.0
+        )
     ) == {"eu"}
     assert not guard.held
 
@@ -56,10 +58,10 @@ def test_a_region_is_not_down_until_another_has_answered_since_its_first_failure
     early = {name: LastProbes(BEGAN + IN_FLIGHT_S / 2) for name in NAMES} | {
         "eu": LastProbes(9.0, BEGAN)
     }
-    assert down_of(guard.hold(found("eu"), CAPACITIES, early, 10.7)) == set()
+    assert down_of(guard.hold(statuses_with_down("eu"), CAPACITIES, early, 10.7)) == set()
     assert not guard.held, "no alarm within one round of probes"
     assert down_of(
-        guard.hold(found("eu"), CAPACITIES, {**early, "us": LastProbes(10.8)}, 10.8)
+        guard.hold(statuses_with_down("eu"), CAPACITIES, {**early, "us": LastProbes(10.8)}, 10.8)
     ) == {"eu"}
 
 
@@ -67,8 +69,10 @@ def test_a_large_region_waits_until_all_others_have_answered():
     """They may have failed with it, and not have been probed since."""
     guard = up_before()
     partly_failing = probes(10.9, eu=BEGAN) | {"sa": LastProbes(9.9)}
-    assert down_of(guard.hold(found("eu"), BIG, partly_failing, 10.9)) == set()
-    assert down_of(guard.hold(found("eu"), BIG, probes(11.0, eu=BEGAN), 11.0)) == {"eu"}
+    assert down_of(guard.hold(statuses_with_down("eu"), BIG, partly_failing, 10.9)) == set()
+    assert down_of(guard.hold(statuses_with_down("eu"), BIG, probes(11.0, eu=BEGAN), 11.0)) == {
+        "eu"
+    }
 
 
 def test_more_than_half_of_the_capacity_together_is_held_with_an_alarm_and_down_in_the_end():
@@ -76,13 +80,19 @@ def test_more_than_half_of_the_capacity_together_is_held_with_an_alarm_and_down_
     together = {"eu": BEGAN, "us": BEGAN + 1.0, "ap": BEGAN + 1.9}
     assert (
         len(
-            down_of(guard.hold(found("eu", "us", "ap"), CAPACITIES, probes(13.0, **together), 13.0))
+            down_of(
+                guard.hold(
+                    statuses_with_down("eu", "us", "ap"), CAPACITIES, probes(13.0, **together), 13.0
+                )
+            )
         )
         == 2
     )
     for second in range(15, 43):
         now = float(second)
-        statuses = guard.hold(found("eu", "us", "ap"), CAPACITIES, probes(now, **together), now)
+        statuses = guard.hold(
+            statuses_with_down("eu", "us", "ap"), CAPACITIES, probes(now, **together), now
+        )
         assert len(down_of(statuses)) == 2
         (name,) = guard.held
         assert statuses[name].state is State.UP
@@ -90,7 +100,11 @@ def test_more_than_half_of_the_capacity_together_is_held_with_an_alarm_and_down_
         assert statuses[name].changes_in_s == 0.0, "answers live as short as they may"
     assert (
         len(
-            down_of(guard.hold(found("eu", "us", "ap"), CAPACITIES, probes(43.0, **together), 43.0))
+            down_of(
+                guard.hold(
+                    statuses_with_down("eu", "us", "ap"), CAPACITIES, probes(43.0, **together), 43.0
+                )
+            )
         )
         == 3
     )
@@ -98,27 +112,36 @@ def test_more_than_half_of_the_capacity_together_is_held_with_an_alarm_and_down_
 
 
 def test_regions_that_fail_one_after_another_are_down_at_once():
-    guard, down = up_before(), {}
+    guard = up_before()
+    down = {}
     for number, name in enumerate(NAMES[:3]):
         began = BEGAN + number * (guard.together_s + 0.1)
         down[name] = began
         now = began + 0.7
         assert (
-            down_of(guard.hold(found(*down), CAPACITIES, probes(now, **down), now)) == down.keys()
+            down_of(guard.hold(statuses_with_down(*down), CAPACITIES, probes(now, **down), now))
+            == down.keys()
         )
 
 
 def test_what_observers_agree_on_is_down_at_once_if_this_one_sees_a_region_up():
     together = dict.fromkeys(("eu", "us", "ap"), BEGAN)
     agreed = up_before().hold(
-        found(*together), CAPACITIES, probes(11.0, **together), 11.0, agreed=together
+        statuses_with_down(*together), CAPACITIES, probes(11.0, **together), 11.0, agreed=together
     )
     assert down_of(agreed) == together.keys()
-    guard, all_failing = up_before(), dict.fromkeys(NAMES, BEGAN)
+    guard = up_before()
+    all_failing = dict.fromkeys(NAMES, BEGAN)
     for now in (11.0, 14.0):
         assert (
             down_of(
-                guard.hold(found(*NAMES), CAPACITIES, probes(now, **all_failing), now, agreed=NAMES)
+                guard.hold(
+                    statuses_with_down(*NAMES),
+                    CAPACITIES,
+                    probes(now, **all_failing),
+                    now,
+                    agreed=NAMES,
+                )
             )
             == set()
         )
@@ -128,24 +151,29 @@ def test_what_observers_agree_on_is_down_at_once_if_this_one_sees_a_region_up():
 def test_a_region_that_reports_that_it_has_no_servers_is_down_at_once():
     all_failing = dict.fromkeys(NAMES, BEGAN)
     statuses = up_before().hold(
-        found(*NAMES), CAPACITIES, probes(11.0, **all_failing), 11.0, reported=NAMES
+        statuses_with_down(*NAMES), CAPACITIES, probes(11.0, **all_failing), 11.0, reported=NAMES
     )
     assert down_of(statuses) == set(NAMES)
 
 
 def test_an_override_counts_at_once_and_takes_nothing_from_what_probes_may_withdraw():
-    guard, forced = up_before(), ("eu", "us", "ap")
-    assert down_of(guard.hold(found(*forced, forced=forced), CAPACITIES, probes(1.0), 1.0)) == set(
-        forced
+    guard = up_before()
+    forced = ("eu", "us", "ap")
+    assert down_of(
+        guard.hold(statuses_with_down(*forced, forced=forced), CAPACITIES, probes(1.0), 1.0)
+    ) == set(forced)
+    statuses = guard.hold(
+        statuses_with_down(*NAMES, forced=forced), CAPACITIES, probes(11.0, sa=BEGAN), 11.0
     )
-    statuses = guard.hold(found(*NAMES, forced=forced), CAPACITIES, probes(11.0, sa=BEGAN), 11.0)
     assert down_of(statuses) == set(NAMES)
 
 
 def test_a_single_region_has_nothing_to_be_compared_with():
     guard = up_before(("eu",))
     assert down_of(
-        guard.hold(found("eu", names=("eu",)), {}, probes(11.0, ("eu",), eu=BEGAN), 11.0)
+        guard.hold(
+            statuses_with_down("eu", names=("eu",)), {}, probes(11.0, ("eu",), eu=BEGAN), 11.0
+        )
     ) == {"eu"}
 
 
@@ -153,13 +181,17 @@ def test_capacities_count_only_if_every_region_has_one():
     together = {"eu": BEGAN, "us": BEGAN}
     for capacities, down in ((BIG, {"us"}), ({**BIG, "ap": 0.0}, {"eu", "us"})):
         guard = up_before()
-        statuses = guard.hold(found(*together), capacities, probes(11.0, **together), 11.0)
+        statuses = guard.hold(
+            statuses_with_down(*together), capacities, probes(11.0, **together), 11.0
+        )
         assert down_of(statuses) == down
 
 
 def test_what_was_down_before_is_not_new():
     all_failing = dict.fromkeys(NAMES, BEGAN)
-    statuses = MassFailureGuard().hold(found(*NAMES), CAPACITIES, probes(11.0, **all_failing), 11.0)
+    statuses = MassFailureGuard().hold(
+        statuses_with_down(*NAMES), CAPACITIES, probes(11.0, **all_failing), 11.0
+    )
     assert down_of(statuses) == set(NAMES), "a start knows no better"
 
 
@@ -171,11 +203,12 @@ def test_what_was_down_before_is_not_new():
 def test_nothing_is_held_for_longer_than_it_may_and_nothing_is_taken_down_that_is_up(
     turns, withdraw_max, hold_s
 ):
-    guard, since = up_before(withdraw_max=withdraw_max, hold_s=hold_s), {}
+    guard = up_before(withdraw_max=withdraw_max, hold_s=hold_s)
+    since = {}
     for number, down in enumerate(turns, 1):
         now = number * 2.0
         since = {name: since.get(name, now) for name in down}
-        statuses = guard.hold(found(*down), CAPACITIES, probes(now, **since), now)
+        statuses = guard.hold(statuses_with_down(*down), CAPACITIES, probes(now, **since), now)
         assert down_of(statuses) <= down
         assert statuses.keys() == set(NAMES)
         assert guard.held.keys() <= down - down_of(statuses)

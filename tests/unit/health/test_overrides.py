@@ -1,4 +1,4 @@
-"""Operators' words: the newest on each target wins on every node, whatever the clocks and the order say."""
+"""Overrides: the newest for each target wins on every node, despite clock skew and reordering."""
 
 import random
 from dataclasses import replace
@@ -78,7 +78,7 @@ def test_the_most_wildcards_that_are_taken_are_matched_without_going_back():
 @pytest.mark.parametrize(
     "target", [MANY_STARS, f"eu/{MANY_STARS}", f"eu/web/{MANY_STARS}", f"www@{MANY_STARS}"]
 )
-def test_a_person_who_writes_too_many_wildcards_is_told(target):
+def test_a_target_with_too_many_wildcards_is_refused(target):
     overrides = Overrides("a")
     with pytest.raises(ValueError, match=f"more than {WILDCARDS_MAX} wildcards"):
         overrides.set(target, "drain", reason="", author="", now_ms=NOW)
@@ -154,8 +154,9 @@ def test_all_nodes_come_to_the_same_in_any_order(writes, chance: random.Random):
 
 
 @given(st.integers(-280_000, 280_000), st.integers(-280_000, 280_000))
-def test_who_has_heard_a_word_speaks_after_it_whatever_the_clocks_say(first, second):
-    first_node, second_node = Overrides("a"), Overrides("b")
+def test_an_override_set_after_another_was_received_wins_despite_clock_skew(first, second):
+    first_node = Overrides("a")
+    second_node = Overrides("b")
     first_node.set("eu", "drain", reason="", author="", now_ms=NOW + first)
     assert second_node.merge(first_node.rows(), NOW)
     second_node.set("eu", "auto", reason="", author="", now_ms=NOW + second)
@@ -165,10 +166,8 @@ def test_who_has_heard_a_word_speaks_after_it_whatever_the_clocks_say(first, sec
 
 @pytest.mark.parametrize("ahead_ms", [3_600_000, -3_600_000, -NOW + 60_000])
 def test_each_node_counts_the_time_that_is_left_on_its_own_clock(ahead_ms):
-    first, second = (
-        with_override(expires_ms=NOW + 600_000, sessions_until_ms=NOW + 300_000),
-        Overrides("b"),
-    )
+    first = with_override(expires_ms=NOW + 600_000, sessions_until_ms=NOW + 300_000)
+    second = Overrides("b")
     their_now = NOW + ahead_ms
     second.merge(first.rows(), their_now, NOW)
     assert second.of_region("eu", their_now + 599_999)
@@ -181,7 +180,8 @@ def test_each_node_counts_the_time_that_is_left_on_its_own_clock(ahead_ms):
 
 def test_after_a_restart_the_first_other_node_says_how_much_time_is_left():
     """The host was off for a minute, and its clock shows that it was an hour."""
-    first, second = with_override(expires_ms=NOW + 600_000), Overrides("b")
+    first = with_override(expires_ms=NOW + 600_000)
+    second = Overrides("b")
     second.restore(first.rows(), NOW + 60_000, NOW + 3_600_000)
     assert second.of_region("eu", NOW + 60_000) is None
     assert second.merge(first.rows(), NOW + 60_000, NOW + 60_000)
@@ -199,14 +199,16 @@ def test_what_a_node_with_a_late_clock_takes_back_is_remembered():
 
 
 def test_hearing_the_same_again_is_no_news():
-    first, second = with_override(), Overrides("b")
+    first = with_override()
+    second = Overrides("b")
     assert second.merge(first.rows(), NOW)
     assert not second.merge(first.rows(), NOW)
     assert second.of_region("eu", NOW).author == "me"
 
 
-def test_what_was_taken_back_is_not_brought_back_by_who_has_not_heard():
-    first, second = with_override(), Overrides("b")
+def test_a_cleared_override_is_not_restored_by_a_node_that_missed_the_clearing():
+    first = with_override()
+    second = Overrides("b")
     second.merge(first.rows(), NOW)
     first.set("eu", "auto", reason="", author="", now_ms=NOW)
     first.merge(second.rows(), NOW)
@@ -241,7 +243,7 @@ def test_what_is_no_override_is_refused_and_counted(change):
     assert overrides.rows() == []
 
 
-def test_there_is_a_bound_and_tombstones_are_forgotten_in_time():
+def test_there_is_a_limit_and_tombstones_are_forgotten_in_time():
     overrides = Overrides("a")
     for number in range(OVERRIDES_MAX):
         overrides.set(f"r{number}", "drain", reason="", author="", now_ms=NOW)
@@ -309,8 +311,9 @@ def test_a_weight_holds_beside_a_state_and_each_is_taken_back_by_itself():
     assert [override.weight for override in overrides.weights(8)] == [0.5]
 
 
-def test_weights_are_told_on_and_the_newest_counts():
-    first, second = Overrides("a"), Overrides("b")
+def test_weights_are_propagated_and_the_newest_counts():
+    first = Overrides("a")
+    second = Overrides("b")
     first.set("eu/web/*", "weight:50", reason="", author="ada", now_ms=1)
     assert second.merge(first.rows(), 2)
     second.set("eu/web/*", "weight:0", reason="", author="bob", now_ms=1)
@@ -383,7 +386,7 @@ def test_a_row_with_an_invalid_time_for_sessions_is_refused():
     assert other.refused == 1
 
 
-def test_orders_about_one_region_crowd_out_none_about_another():
+def test_overrides_for_one_region_crowd_out_none_for_another():
     """A host of a region that somebody took over can write as many as it likes, and always newer ones."""
     local = Overrides("edge-1")
     for target in ("us", "ap/web"):
@@ -415,9 +418,10 @@ def test_orders_about_one_region_crowd_out_none_about_another():
 # Renamed regions
 
 
-def test_orders_follow_a_region_to_its_new_name():
+def test_overrides_follow_a_region_to_its_new_name():
     targets = "eu", "eu/web/eu:80", "www.test@eu", "us"
-    overrides, other = Overrides("a"), Overrides("b")
+    overrides = Overrides("a")
+    other = Overrides("b")
     for pattern in targets:
         overrides.set(pattern, "drain", reason="x", author="me", now_ms=NOW)
     other.merge(overrides.rows(), NOW)

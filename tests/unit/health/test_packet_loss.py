@@ -14,7 +14,9 @@ from gslb.model import State
 from tests.support.reports import region_report
 
 NAMES = ("eu", "us", "ap")
-STEP_S, REPORT_S, SECONDS = 0.1, 0.5, 600
+STEP_S = 0.1
+REPORT_S = 0.5
+SECONDS = 600
 OBSERVERS = (1, 2, 3, 5)
 
 
@@ -30,7 +32,8 @@ def transitions(observers: int, seed: int, loss: float = 0.5) -> list[int]:
         for name in NAMES:
             health.record_probe(name, True, "", None, 0.0)
     due = {(node, name): rng.random() for node in healths for name in NAMES}
-    last, count = dict.fromkeys(due, State.UP), dict.fromkeys(due, 0)
+    last = dict.fromkeys(due, State.UP)
+    count = dict.fromkeys(due, 0)
     for step in range(1, int(SECONDS / STEP_S)):
         now = step * STEP_S
         for (node, name), at in due.items():
@@ -77,5 +80,6 @@ if __name__ == "__main__":
     )
     stable_runs = sum(runs for count, runs in histogram.items() if count <= 2)
     print(
-        f"at most 2 changes in {stable_runs / histogram.total():.2%} of {histogram.total()}: {sorted(histogram.items())}"
+        f"at most 2 changes in {stable_runs / histogram.total():.2%} of {histogram.total()}: "
+        f"{sorted(histogram.items())}"
     )

@@ -7,7 +7,10 @@ import pytest
 from gslb.health.quorum import SelfReportState, decide_status
 from gslb.model import State
 
-UP, DOWN, DRAINING, UNKNOWN = State.UP, State.DOWN, State.DRAINING, State.UNKNOWN
+UP = State.UP
+DOWN = State.DOWN
+DRAINING = State.DRAINING
+UNKNOWN = State.UNKNOWN
 OVERRIDES = (None, (UP, "maintenance over"), (DOWN, "maintenance"), (DRAINING, "moving"))
 SELF_REPORTS = (None, *SelfReportState)
 VIEWS = [
@@ -143,7 +146,7 @@ def test_the_reason_names_the_evidence(case, reason):
     assert decide_status(**{**plain, **case}).reason == reason
 
 
-def test_the_soonest_change_is_told_unless_forced():
+def test_the_soonest_change_is_reported_unless_forced():
     plain = {
         "self_report": None,
         "views": {"a": UP},

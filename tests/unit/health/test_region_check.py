@@ -51,7 +51,7 @@ def test_control_gets_only_what_was_checked_and_only_of_our_nodes():
 @pytest.mark.parametrize(
     ("region", "former_name"), [("dublin", "west"), ("west", ""), ("cork", "dublin")]
 )
-def test_a_renamed_region_is_known_to_nodes_with_the_old_files_and_the_new_ones(
+def test_a_renamed_region_is_known_to_nodes_with_the_old_and_the_new_configuration(
     region, former_name
 ):
     reply = ProbeReply(200, body=b'{"region": "dublin", "was": "west"}')

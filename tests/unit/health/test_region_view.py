@@ -1,4 +1,4 @@
-"""What an observer knows of every region: blindness, stale words, peers, restarted nodes."""
+"""An observer's view of the regions: isolation, stale reports, peers, restarted nodes."""
 
 import json
 
@@ -333,7 +333,7 @@ def test_there_is_room_for_a_new_observer_and_the_longest_silent_makes_it():
     assert "edge-2" not in regions.views
 
 
-def test_a_region_whose_nodes_get_new_names_is_still_heard():
+def test_the_reports_of_a_region_whose_nodes_get_new_names_still_count():
     """As in Kubernetes, where each new pod has another one."""
     regions = healthy()
     for number in range(PEERS_MAX + 5):
@@ -383,7 +383,7 @@ def test_a_share_that_can_be_none_is_all_of_them(share):
     assert shares(regions, 3)["eu"] == 1.0
 
 
-def test_spill_bounds_what_a_region_may_send_elsewhere_and_an_operators_word_is_above_it():
+def test_spill_limits_what_a_region_may_send_elsewhere_and_an_override_takes_precedence():
     regions = picture()
     regions.configure(NAMES, ProbeOptions(rise=2, fall=3, spill=0.25))
     probe(regions, 0, eu=True, us=True, ap=True)

@@ -7,7 +7,10 @@ import pytest
 from gslb.health.tracker import server_state
 from gslb.model import State
 
-UP, UNKNOWN, DRAINING, DOWN = State.UP, State.UNKNOWN, State.DRAINING, State.DOWN
+UP = State.UP
+UNKNOWN = State.UNKNOWN
+DRAINING = State.DRAINING
+DOWN = State.DOWN
 ALL = list(
     product((UP, UNKNOWN, DOWN), (False, True), (None, DRAINING, DOWN), (None, UP, DRAINING, DOWN))
 )
@@ -17,7 +20,8 @@ ALL = list(
 def test_every_combination(checks, maintenance, agent, forced):
     """Written the other way round than the table: what has to be true for each state."""
     state = server_state(checks, maintenance=maintenance, agent=agent, forced=forced)
-    dead, leaving = DOWN in {checks, agent}, maintenance or agent is DRAINING
+    dead = DOWN in {checks, agent}
+    leaving = maintenance or agent is DRAINING
     assert (state is DOWN) == (forced is DOWN or (forced is None and dead))
     assert (state is DRAINING) == (forced is DRAINING or (forced is None and not dead and leaving))
     assert (state is UP) == (

@@ -7,7 +7,8 @@ from gslb.health.probe_options import ProbeOptions
 from gslb.health.targets import Targets, options_of
 from gslb.model import RegionAddresses, State
 
-A, B = "192.0.2.1", "192.0.2.2"
+A = "192.0.2.1"
+B = "192.0.2.2"
 
 
 def targets(*addresses, fall=3):
@@ -80,7 +81,8 @@ SIX = "2001:db8::1"
 
 @pytest.mark.parametrize("dead", [A, SIX])
 def test_a_region_is_lost_for_the_family_of_which_no_address_answers(dead):
-    both, alive = Targets(), SIX if dead == A else A
+    both = Targets()
+    alive = SIX if dead == A else A
     both.configure(RegionAddresses((A,), (SIX,)), ProbeOptions(rise=2, fall=1))
     assert both.usable() == RegionAddresses((A,), (SIX,))
     both.record_probe(alive, True, "status 200", 1.0, 0.1)
@@ -103,7 +105,8 @@ def test_a_host_without_ipv6_knows_nothing_about_it():
 
 def test_a_node_that_drains_leaves_the_answers_while_another_one_serves():
     both = targets(A, B)
-    leaving, serving = b'{"state": "draining"}', b'{"state": "up"}'
+    leaving = b'{"state": "draining"}'
+    serving = b'{"state": "up"}'
     both.record_probe(A, True, "status 200", 1.0, 0.1, leaving)
     # the region's best counts
     assert both.record_probe(B, True, "status 200", 1.0, 0.1, serving).body == serving

@@ -7,7 +7,9 @@ from hypothesis import strategies as st
 from gslb.health.tracker import Tracker
 from gslb.model import State
 
-UP, DOWN, UNKNOWN = State.UP, State.DOWN, State.UNKNOWN
+UP = State.UP
+DOWN = State.DOWN
+UNKNOWN = State.UNKNOWN
 
 
 def feed(tracker: Tracker, results: str) -> list[State | None]:
@@ -75,21 +77,28 @@ def test_the_soonest_change(initial, results, seconds):
 def test_against_gdnsd(rise, fall, ok, results):
     """gdnsd's mon_state_updater, transcribed, from its first result on."""
     tracker = Tracker(rise, fall, ok, initial=UP, rise_max=rise)
-    up, failures, successes = True, 0, 0
+    up = True
+    failures = 0
+    successes = 0
     for result in results:
         if not up:
             successes = successes + 1 if result == "+" else 0
             if successes == rise:
-                up, failures, successes = True, 0, 0
+                up = True
+                failures = 0
+                successes = 0
         elif result == "+":
             if failures:
                 successes += 1
                 if successes == ok:
                     failures = successes = 0
         else:
-            successes, failures = 0, failures + 1
+            successes = 0
+            failures = failures + 1
             if failures == fall:
-                up, failures, successes = False, 0, 0
+                up = False
+                failures = 0
+                successes = 0
         tracker.observe(result == "+", 0.0)
         assert (tracker.state is UP) == up
 
@@ -98,7 +107,8 @@ def test_against_gdnsd(rise, fall, ok, results):
 def test_no_change_comes_sooner_than_said(results, rise, fall):
     tracker = Tracker(rise, fall)
     for i in range(len(results)):
-        soonest, ahead = tracker.changes_in(1.0), Tracker(rise, fall)
+        soonest = tracker.changes_in(1.0)
+        ahead = Tracker(rise, fall)
         feed(ahead, results[:i])
         for step, result in enumerate(results[i:], start=1):
             if ahead.observe(result == "+", float(i)) is not None:
@@ -138,7 +148,8 @@ def test_a_target_that_was_only_dead_comes_back_as_soon_as_ever():
 
 
 def test_one_that_goes_down_again_and_again_needs_longer_and_is_forgiven_in_time():
-    tracker, needed = Tracker(rise=2, fall=3, initial=UP), []
+    tracker = Tracker(rise=2, fall=3, initial=UP)
+    needed = []
     for cycle in range(40):
         for _ in range(3):
             tracker.observe(False, float(cycle))

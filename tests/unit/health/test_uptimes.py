@@ -56,7 +56,8 @@ def test_a_region_that_an_operator_took_out_is_out_until_it_was_up_for_a_minute_
 def test_a_restart_forgets_nothing():
     """Another boot has another monotonic clock."""
     uptimes = seen((61, "eu us"), (59, "us ap"))
-    saved, later = uptimes.saved_state(1120.0, 5000.0), Uptimes()
+    saved = uptimes.saved_state(1120.0, 5000.0)
+    later = Uptimes()
     later.restore(saved, 7.0, 5030.0)
     assert later.good_before_fall(NAMES) == ("eu", "us")
     later.observe({"ap": True}, (), 8.0)

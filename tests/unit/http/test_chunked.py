@@ -1,4 +1,7 @@
-"""The chunked coding: any split of the bytes gives the same, judged by the standard library's reader."""
+"""The chunked coding.
+
+Any split of the bytes gives the same result as the standard library's reader.
+"""
 
 from __future__ import annotations
 
@@ -39,7 +42,9 @@ def run(
 ) -> tuple[bytes, int, bool]:
     """Feeds `data` cut at `cuts`; returns what was forwarded, how much was used, whether it is done."""
     body = ChunkedBody(blame, payload_only)
-    out, used, start = b"", 0, 0
+    out = b""
+    used = 0
+    start = 0
     for cut in [*sorted({cut for cut in cuts if 0 < cut < len(data)}), len(data)]:
         if body.done:
             break
@@ -57,7 +62,8 @@ EXTENSIONS = [b"", b";a", b";a=b", b' ; a = "b;\\"c"']
 @st.composite
 def bodies(draw: st.DrawFn) -> tuple[bytes, bytes]:
     """A chunked body with extensions and trailers, and its payload."""
-    framed, payload = b"", b""
+    framed = b""
+    payload = b""
     for chunk in draw(st.lists(st.binary(min_size=1, max_size=40), max_size=5)):
         size = draw(st.sampled_from([b"%x", b"%X", b"00%x"])) % len(chunk)
         framed += size + draw(st.sampled_from(EXTENSIONS)) + b"\r\n"
@@ -126,17 +132,17 @@ def test_chunks_of_all_sizes(size, line):
 )
 def test_one_call_does_little_work_for_many_chunks(chunk, payload_only):
     """The caller comes again with the rest, after other connections had their turn."""
-    body, data, out, calls = (
-        ChunkedBody("server", payload_only),
-        chunk * 5_000 + b"0\r\n\r\n",
-        b"",
-        0,
-    )
+    body = ChunkedBody("server", payload_only)
+    data = chunk * 5_000 + b"0\r\n\r\n"
+    out = b""
+    calls = 0
     while data:
         pieces, consumed = body.feed(data)
         assert consumed > 0
         assert len(pieces) <= 2 * STEPS_MAX + 1
-        out, data, calls = out + b"".join(pieces), data[consumed:], calls + 1
+        out = out + b"".join(pieces)
+        data = data[consumed:]
+        calls = calls + 1
     assert body.done
     size = chunk.count(b"X")
     assert (out if payload_only else decoded(out)) == b"X" * size * 5_000

@@ -120,7 +120,8 @@ def decoder(name):
 )
 def test_what_is_fed_comes_out_at_once(name, parts, level):
     coder = Compression(CompressionRule(level=level)).coder(name)
-    decode, whole = decoder(name), b""
+    decode = decoder(name)
+    whole = b""
     for pieces in parts:
         coded = coder.feed([memoryview(piece) for piece in pieces])
         text = decode(coded) if coded else b""

@@ -31,10 +31,8 @@ def test_a_cookie_is_taken_out_and_nothing_else(before, after):
     assert without_cookie(HEAD % before, b"gslb") == HEAD % after
 
 
-NAMES, VALUES = (
-    st.sampled_from([b"gslb", b"a", b"gslbx", b"x-gslb"]),
-    st.from_regex(rb"[!-:<-~]{0,6}", fullmatch=True),
-)
+NAMES = st.sampled_from([b"gslb", b"a", b"gslbx", b"x-gslb"])
+VALUES = st.from_regex(rb"[!-:<-~]{0,6}", fullmatch=True)
 PAIRS = st.lists(st.tuples(NAMES, VALUES))
 
 
@@ -76,7 +74,8 @@ def test_what_a_server_sets():
     assert cookie_set(head.replace(b" abc ", b""), b"SID") is None
 
 
-FUTURE, PAST = "Thu, 01 Jan 2037 00:00:00 GMT", "Thu, 01 Jan 2015 00:00:00 GMT"
+FUTURE = "Thu, 01 Jan 2037 00:00:00 GMT"
+PAST = "Thu, 01 Jan 2015 00:00:00 GMT"
 
 
 @pytest.mark.parametrize(

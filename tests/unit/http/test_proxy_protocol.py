@@ -28,7 +28,9 @@ PAIRS = st.one_of(
 
 def taken(stream: bytes, sizes=None) -> tuple[ConnectionAddresses | None, bytes]:
     """The header at the start of `stream`, seen in pieces of these sizes, and what was left in the socket."""
-    header, at, sizes = ProxyHeader(), 0, list(sizes or [])
+    header = ProxyHeader()
+    at = 0
+    sizes = list(sizes or [])
     while header.ends is None:
         seen = stream[at : at + (sizes.pop() if sizes else 5000)]
         if not seen:
@@ -53,7 +55,8 @@ def test_what_is_written_is_read_back_and_not_a_byte_more(pair, ports, version, 
 
 @given(st.binary(max_size=400))
 def test_no_bytes_do_anything_but_wait_name_or_refuse(data):
-    addresses, left = None, b""
+    addresses = None
+    left = b""
     with contextlib.suppress(HttpError):  # and nothing else may come out
         addresses, left = taken(data)
     assert addresses is not None or left == b""

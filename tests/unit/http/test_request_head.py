@@ -241,7 +241,8 @@ REQUEST_LINES = [
 def test_what_is_plain_is_what_the_long_way_calls_plain(rng):
     """The expression may take less than `parse_request` does, never more, and reads the same out of it."""
     for _ in range(200):
-        line, lines = rng.choice(REQUEST_LINES), rng.choices(LINES, k=rng.randint(0, 5))
+        line = rng.choice(REQUEST_LINES)
+        lines = rng.choices(LINES, k=rng.randint(0, 5))
         data = head(*lines, line=line, host=rng.choice((b"Host: a", b"hoSt:A:80", b"")))
         match = PLAIN_REQUEST(data)
         if match is None:
@@ -259,7 +260,9 @@ def test_what_is_plain_is_what_the_long_way_calls_plain(rng):
 @given(RANDOMS)
 def test_nothing_but_http_error_comes_out(rng):
     for _ in range(30):
-        data, at, size = noise(rng, 80), rng.randint(0, len(BROWSER)), rng.randint(0, 5)
+        data = noise(rng, 80)
+        at = rng.randint(0, len(BROWSER))
+        size = rng.randint(0, 5)
         for candidate in (data, data + b"\r\n\r\n", BROWSER[:at] + data + BROWSER[at + size :]):
             with contextlib.suppress(HttpError):
                 parse_request(candidate)

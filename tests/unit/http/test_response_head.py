@@ -193,7 +193,8 @@ STATUS_LINES = [
 @given(RANDOMS)
 def test_what_is_plain_is_what_the_long_way_calls_plain(rng):
     for _ in range(200):
-        line, lines = rng.choice(STATUS_LINES), rng.choices(LINES, k=rng.randint(0, 5))
+        line = rng.choice(STATUS_LINES)
+        lines = rng.choices(LINES, k=rng.randint(0, 5))
         data = head(*lines, line=line)
         match = PLAIN_RESPONSE(data)
         if match is None:
@@ -215,7 +216,8 @@ def test_what_is_plain_is_what_the_long_way_calls_plain(rng):
 @given(RANDOMS)
 def test_what_is_parsed_is_clean_and_means_the_same_again(rng):
     for _ in range(30):
-        line, lines = rng.choice(STATUS_LINES), rng.choices(LINES, k=rng.randint(0, 5))
+        line = rng.choice(STATUS_LINES)
+        lines = rng.choices(LINES, k=rng.randint(0, 5))
         end = rng.choice((b"\r\n", b"\n"))
         try:
             response = parse_response(head(*lines, line=line).replace(b"\r\n", end) + b"body")
@@ -235,7 +237,9 @@ def test_what_is_parsed_is_clean_and_means_the_same_again(rng):
 @given(RANDOMS)
 def test_nothing_but_http_error_comes_out(rng):
     for _ in range(30):
-        data, at, size = noise(rng, 80), rng.randint(0, len(NGINX)), rng.randint(0, 5)
+        data = noise(rng, 80)
+        at = rng.randint(0, len(NGINX))
+        size = rng.randint(0, 5)
         for candidate in (data, data + b"\r\n\r\n", NGINX[:at] + data + NGINX[at + size :]):
             with contextlib.suppress(HttpError):
                 parse_response(candidate)

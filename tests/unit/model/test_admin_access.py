@@ -10,7 +10,7 @@ from gslb.model.admin_access import AdminAccess, Operator
 from tests.support.config_files import CLUSTER, loaded, problems
 
 
-def test_the_files_name_operators_by_the_fingerprint_of_their_token(tmp_path):
+def test_the_configuration_names_operators_by_the_fingerprint_of_their_token(tmp_path):
     assert loaded(tmp_path).admin == AdminAccess()
     row = f'{{token: "{fingerprint("x")}", scope: operate}}'
     config = loaded(

@@ -1,4 +1,4 @@
-"""One definition of a key is enough: its name in the files, its type, its default, its meaning."""
+"""One definition of a configuration key gives its name, type, default and description."""
 
 import re
 from dataclasses import dataclass

@@ -24,7 +24,7 @@ def test_a_noun_is_frozen_and_has_slots(noun):
     assert "__slots__" in vars(noun)
 
 
-def test_a_region_tells_its_addresses_by_family():
+def test_a_region_returns_its_addresses_by_family():
     assert REGION.addresses(4) == ("192.0.2.1",)
     assert REGION.addresses(6) == ("2001:db8::1",)
 
@@ -41,7 +41,7 @@ def test_a_region_is_named_by_its_urls_authority_in_lower_case(url, authority):
     assert dataclasses.replace(REGION, url=url).authority == authority
 
 
-def test_states_are_told_best_first():
+def test_states_are_listed_best_first():
     assert [state.value for state in State] == ["up", "unknown", "draining", "down"]
 
 

@@ -1,4 +1,7 @@
-"""Values of the files in their canonical form; tests/unit/config/test_problems.py has what is refused, and how."""
+"""Configuration values in canonical form.
+
+tests/unit/config/test_problems.py covers invalid values.
+"""
 
 import math
 

@@ -3,7 +3,8 @@
 from gslb.model import State
 from gslb.model.world import RegionStatus, Status
 
-UP, DOWN = RegionStatus(State.UP), RegionStatus(State.DOWN, "an operator", forced=True)
+UP = RegionStatus(State.UP)
+DOWN = RegionStatus(State.DOWN, "an operator", forced=True)
 
 
 def test_what_was_said_of_a_service_in_a_region_goes_before_the_region():

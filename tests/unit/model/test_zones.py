@@ -6,7 +6,8 @@ from gslb.model.zones import SharedBytes
 
 
 def test_a_shared_value_is_pickled_out_of_band():
-    value, buffers = SharedBytes(b"x" * 10_000), []
+    value = SharedBytes(b"x" * 10_000)
+    buffers = []
     small = pickle.dumps(value, 5, buffer_callback=buffers.append)
     assert len(small) < 200
     again = pickle.loads(small, buffers=[memoryview(buffer) for buffer in buffers])

@@ -7,7 +7,8 @@ import pytest
 from gslb.runtime import clock
 from gslb.runtime.clock import NodeClock
 
-MINUTE_MS, HOUR_S = 60_000, 3600
+MINUTE_MS = 60_000
+HOUR_S = 3600
 
 
 def left_ms(resumed, ends_ms):
@@ -28,7 +29,8 @@ def test_who_sets_the_clock_of_a_host_changes_nothing_not_even_over_a_restart_of
     wall, by_s
 ):
     first = NodeClock()
-    began_ms, mark = first.now_ms(), first.mark()
+    began_ms = first.now_ms()
+    mark = first.mark()
     wall(by_s)
     assert began_ms <= first.now_ms() < began_ms + MINUTE_MS
     assert left_ms(NodeClock().resume(mark), began_ms + 10 * MINUTE_MS) == pytest.approx(
@@ -38,7 +40,8 @@ def test_who_sets_the_clock_of_a_host_changes_nothing_not_even_over_a_restart_of
 
 def test_while_the_host_was_off_only_its_clock_went_on(wall, monkeypatch, tmp_path):
     first = NodeClock()
-    began_ms, mark = first.now_ms(), first.mark()
+    began_ms = first.now_ms()
+    mark = first.mark()
     (tmp_path / "boot_id").write_text("another\n")
     monkeypatch.setattr(clock, "BOOT_ID", tmp_path / "boot_id")
     for by_s, wanted_ms in ((300, 5 * MINUTE_MS), (-HOUR_S, 10 * MINUTE_MS)):

@@ -30,14 +30,16 @@ def test_a_decision_that_expires_is_made_again():
     status = Status(
         1, {"eu": RegionStatus(State.UP, changes_in_s=1.0), "us": RegionStatus(State.UP)}
     )
-    decisions, client = cache(status=status), ip_address("192.0.2.1")
+    decisions = cache(status=status)
+    client = ip_address("192.0.2.1")
     first = decisions.find(NAME, client, 0.0)
     assert decisions.find(NAME, client, first.valid_until - 0.1) is first
     assert decisions.find(NAME, client, first.valid_until) is not first
 
 
 def test_a_status_of_another_generation_drops_the_decisions():
-    decisions, client = cache(), ip_address("192.0.2.1")
+    decisions = cache()
+    client = ip_address("192.0.2.1")
     first = decisions.find(NAME, client, 0.0)
     decisions.update(Status(regions={"eu": RegionStatus(State.UP)}))
     assert decisions.find(NAME, client, 0.0) is first

@@ -58,13 +58,15 @@ def test_is_symmetric_and_bounded(first: Location, second: Location) -> None:
 
 def _by_vectors(first: Location, second: Location) -> float:
     def vector(location: Location) -> tuple[float, float, float]:
-        latitude, longitude = math.radians(location.latitude), math.radians(location.longitude)
+        latitude = math.radians(location.latitude)
+        longitude = math.radians(location.longitude)
         return (
             math.cos(latitude) * math.cos(longitude),
             math.cos(latitude) * math.sin(longitude),
             math.sin(latitude),
         )
 
-    (x, y, z), (a, b, c) = vector(first), vector(second)
+    (x, y, z) = vector(first)
+    (a, b, c) = vector(second)
     cross = math.hypot(y * c - z * b, z * a - x * c, x * b - y * a)
     return EARTH_RADIUS_KM * math.atan2(cross, x * a + y * b + z * c)

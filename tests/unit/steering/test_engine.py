@@ -396,7 +396,7 @@ def test_a_change_of_a_region_without_the_family_moves_nothing() -> None:
     )
 
 
-def test_ttl_with_bounds_that_are_no_whole_seconds() -> None:
+def test_ttl_with_limits_that_are_no_whole_seconds() -> None:
     service = replace(SERVICE, ttl_min_s=0.0, ttl_max_s=1.5)
     assert decide(service, cluster_status=status(eu=moving(0.0))).ttl_s == 0
     assert decide(service, cluster_status=status(eu=moving(0.2))).ttl_s == 1
@@ -587,7 +587,8 @@ def test_a_region_with_a_share_keeps_that_share_of_its_clients_and_the_same_ones
             if names(decide(unit=unit, cluster_status=sharing(share))) == ["eu"]
         }
 
-    half, quarter = kept(0.5), kept(0.25)
+    half = kept(0.5)
+    quarter = kept(0.25)
     assert 900 < len(half) < 1100
     assert 430 < len(quarter) < 570
     assert quarter < half
@@ -623,8 +624,10 @@ def test_places_have_chains_of_their_own() -> None:
         "continent AS": (Failover(("ap", "us")),),
     }
     service = replace(SERVICE, chains_by_location=chains)
-    munich, berlin = Location(48.1, 11.6, "DE", "EU", "BY"), Location(52.5, 13.4, "DE", "EU", "BE")
-    paris, tokyo = Location(48.9, 2.4, "FR", "EU"), Location(35.7, 139.7, "JP", "AS")
+    munich = Location(48.1, 11.6, "DE", "EU", "BY")
+    berlin = Location(52.5, 13.4, "DE", "EU", "BE")
+    paris = Location(48.9, 2.4, "FR", "EU")
+    tokyo = Location(35.7, 139.7, "JP", "AS")
     answers = [
         names(decide(service, location)) for location in (munich, berlin, tokyo, paris, None)
     ]

@@ -59,7 +59,8 @@ def test_shares_follow_the_weights() -> None:
 
 
 def test_moving_a_weight_moves_clients_one_way_only() -> None:
-    before, after = shares({"a": 1, "b": 1, "c": 1}), shares({"a": 2, "b": 1, "c": 1})
+    before = shares({"a": 1, "b": 1, "c": 1})
+    after = shares({"a": 2, "b": 1, "c": 1})
     moved = [(old, new) for old, new in zip(before, after, strict=True) if old != new]
     assert {new for _, new in moved} == {"a"}
     # from a third to a half of all
@@ -67,7 +68,8 @@ def test_moving_a_weight_moves_clients_one_way_only() -> None:
 
 
 def test_losing_a_region_moves_its_clients_only_and_spreads_them() -> None:
-    before, after = shares({"a": 1, "b": 1, "c": 1}), shares({"a": 1, "b": 1})
+    before = shares({"a": 1, "b": 1, "c": 1})
+    after = shares({"a": 1, "b": 1})
     moved = Counter((old, new) for old, new in zip(before, after, strict=True) if old != new)
     assert {old for old, _ in moved} == {"c"}
     assert moved["c", "a"] == pytest.approx(moved["c", "b"], rel=0.1)

@@ -48,7 +48,7 @@ def default(field: dataclasses.Field[Any]) -> str:
 
 
 @pytest.mark.parametrize("name", POLICIES.known())
-def test_the_page_has_every_option_as_the_code_has_it(name: str) -> None:
+def test_the_documentation_has_every_option_as_the_code_has_it(name: str) -> None:
     section = re.search(rf"^## `{name}`\n(.*?)(?=^## )", PAGE, re.MULTILINE | re.DOTALL)
     assert section, f"docs/steering.md has no section of {name}"
     rows = [
@@ -63,7 +63,7 @@ def test_the_page_has_every_option_as_the_code_has_it(name: str) -> None:
     ]
 
 
-def test_the_pages_example_is_a_policy(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_documented_example_is_a_policy(monkeypatch: pytest.MonkeyPatch) -> None:
     example = PAGE.split("## Adding a policy")[1].split("```python\n")[1].split("```")[0]
     registry: Registry[Any] = Registry("policy", "gslb.steering.policies")
     monkeypatch.setattr(policy, "POLICIES", registry)

@@ -29,7 +29,8 @@ REGIONS = tuple(
 )
 SERVICE = Service("www.test", REGIONS, (Fence(countries={"DE": ("north", "west")}), Failover()))
 GERMAN, AMERICAN = (ClientNetwork(Location(0, 0, country)) for country in ("DE", "US"))
-DOWN, FULL = RegionStatus(State.DOWN), RegionStatus(State.UP, share=0.0)
+DOWN = RegionStatus(State.DOWN)
+FULL = RegionStatus(State.UP, share=0.0)
 
 
 def status(**regions):
@@ -89,10 +90,8 @@ def test_last_good_applies_inside_while_regions_outside_are_up():
     health.configure(NAMES, ProbeOptions())
     for now in (0.0, 100.0):
         health.uptimes.observe({"us": True, "west": False, "north": True}, (), now)
-    service, cluster_status = (
-        replace(SERVICE, when_all_down=WhenAllDown.LAST_GOOD),
-        status(west=DOWN, north=DOWN),
-    )
+    service = replace(SERVICE, when_all_down=WhenAllDown.LAST_GOOD)
+    cluster_status = status(west=DOWN, north=DOWN)
     cluster_status = replace(
         cluster_status,
         last_resort=last_resort([service], cluster_status, health, 110.0, groups_by_key([service])),
@@ -104,7 +103,8 @@ def test_last_good_applies_inside_while_regions_outside_are_up():
 
 
 def test_without_the_geoip_database_every_client_obeys_all_rules():
-    blind, nowhere = replace(status(), geo_missing=True), ClientNetwork()
+    blind = replace(status(), geo_missing=True)
+    nowhere = ClientNetwork()
     assert (answer(SERVICE, status(), nowhere), answer(SERVICE, blind, nowhere)) == (
         ["us"],
         ["west"],

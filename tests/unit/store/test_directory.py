@@ -122,7 +122,8 @@ def test_on_a_read_only_disk_the_saved_state_is_used(tmp_path, memory, monkeypat
     state_directory.save("alerts", STATE)
     (state_directory.path / "alerts").chmod(0o666)  # somebody else may have written it
     state_directory.close()
-    lstat, chmod = os.lstat, os.chmod
+    lstat = os.lstat
+    chmod = os.chmod
 
     def refuse(path, mode, **_):
         if str(path).startswith(str(state_directory.path)):
@@ -152,17 +153,16 @@ def test_it_rises_at_every_start_and_on_demand(tmp_path):
     last = 0
     for at_least in (0, 0, 5, 2**40, 3):
         state_directory = StateDirectory(tmp_path, "edge-1")
-        first, second = (
-            state_directory.raise_incarnation(at_least),
-            state_directory.raise_incarnation(),
-        )
+        first = state_directory.raise_incarnation(at_least)
+        second = state_directory.raise_incarnation()
         state_directory.close()
         assert max(last, at_least) < first < second
         last = second
 
 
 def test_a_lost_directory_does_not_roll_back(tmp_path):
-    state_directory, began = StateDirectory(tmp_path / "a", "edge-1"), int(time.time())
+    state_directory = StateDirectory(tmp_path / "a", "edge-1")
+    began = int(time.time())
     for _ in range(5):
         before = state_directory.raise_incarnation()
     state_directory.close()

@@ -15,11 +15,14 @@ class Node:
     """A node with its clocks, and its guard."""
 
     def __init__(self, name, monotonic=0.0, wall=0.0):
-        self.name, self.monotonic, self.wall = name, monotonic, wall
+        self.name = name
+        self.monotonic = monotonic
+        self.wall = wall
         self.start()
 
     def start(self, incarnation=1):
-        self.guard, self.incarnation = ReplayGuard(lambda: f"t{next(_tokens)}"), incarnation
+        self.guard = ReplayGuard(lambda: f"t{next(_tokens)}")
+        self.incarnation = incarnation
         self.sequence = itertools.count(1)
 
     def report(self, now):
@@ -36,7 +39,8 @@ def meet(node, other, now):
     """Rounds of reports until both accept each other's; returns the time then."""
     for _ in range(5):
         now += 0.1
-        first, second = node.report(now), other.report(now)
+        first = node.report(now)
+        second = other.report(now)
         if all([node.accepts(second, now), other.accepts(first, now)]):
             return now
     raise AssertionError("they don't accept each other")
@@ -44,7 +48,8 @@ def meet(node, other, now):
 
 @pytest.mark.parametrize("wall", [0.0, 1e9, -1e9])
 def test_nodes_accept_each_other_after_two_rounds_whatever_their_clocks_show(wall):
-    first, second = Node("a"), Node("b", monotonic=5e6, wall=wall)
+    first = Node("a")
+    second = Node("b", monotonic=5e6, wall=wall)
     now = meet(first, second, 0.0)
     assert now <= 0.4
     assert first.guard.clock_ahead_s(now, now) == pytest.approx((-wall / 2, 0.0))
@@ -83,7 +88,8 @@ def test_the_nodes_of_a_region_have_one_vote_about_the_clock():
 
 
 def test_a_replay_is_refused_before_and_after_a_restart():
-    first, second = Node("a"), Node("b")
+    first = Node("a")
+    second = Node("b")
     now = meet(first, second, 0.0)
     recorded = [second.report(now + number / 2) for number in range(100)]
     assert [first.accepts(report, now + 50) for report in recorded[60:61]] == [False]  # 20 s late
@@ -96,7 +102,8 @@ def test_a_replay_is_refused_before_and_after_a_restart():
 
 
 def test_reports_cannot_be_delayed_more_and_more():
-    first, second = Node("a"), Node("b")
+    first = Node("a")
+    second = Node("b")
     began = now = meet(first, second, 0.0)
     recorded = [second.report(began + number / 2) for number in range(200)]
     late_s = [
@@ -108,7 +115,8 @@ def test_reports_cannot_be_delayed_more_and_more():
 
 
 def test_a_sender_that_starts_again_or_slept_answers_once_more():
-    first, second = Node("a"), Node("b")
+    first = Node("a")
+    second = Node("b")
     now = meet(first, second, 0.0)
     second.start(incarnation=2)
     now = meet(first, second, now + CHALLENGE_MAX_S * 3)
@@ -137,7 +145,9 @@ def test_a_field_that_is_wrong_shows_nothing(field):
 
 def test_a_thousand_nodes_that_start_together_accept_each_other():
     nodes = [Node(f"n{number}") for number in range(600)]
-    watched, now, accepted = nodes[0], 0.0, set()
+    watched = nodes[0]
+    now = 0.0
+    accepted = set()
     while len(accepted) < len(nodes) - 1:
         now += 0.5
         assert now < 60

@@ -1,4 +1,7 @@
-"""Who may say what in the shared store: an edge everything but another's word, a region what is its own."""
+"""Who may report what in the shared store.
+
+An edge anything but another node's report, a region only what concerns itself.
+"""
 
 import pytest
 
@@ -56,7 +59,7 @@ KEYS = {"edge-1": frozenset({b"1"}), "eu": frozenset({b"2"}), "us": frozenset({b
         ("view", "edge-1/a", False),
     ],
 )
-def test_only_listed_nodes_are_heard(kind, node, listed):
+def test_only_reports_of_listed_nodes_are_accepted(kind, node, listed):
     senders = Senders(frozenset({"edge-1"}), frozenset({"eu", "us"}))
     assert senders.lists(kind, node) is listed
     assert Senders().lists(kind, node), "without a list, every name is accepted"
@@ -66,7 +69,7 @@ def test_a_region_is_no_edge_where_only_regions_have_keys():
     assert not Senders(None, frozenset({"eu"}), {"eu": frozenset({b"1"})}).lists("view", "eu")
 
 
-def test_a_region_gives_no_orders_to_others():
+def test_a_region_sets_no_overrides_for_others():
     authorized = Senders(keys=KEYS, home="us").authorized("region", "eu/a", REPORT)
     assert [override["target"] for override in authorized["overrides"]] == [
         "eu",
@@ -89,11 +92,11 @@ def test_a_region_gives_no_orders_to_others():
         "summary",
     ],
 )
-def test_what_the_dashboard_shows_of_a_region_is_heard_everywhere(field):
+def test_what_the_dashboard_shows_of_a_region_is_accepted_everywhere(field):
     assert field in Senders(keys=KEYS).authorized("region", "eu/a", {field: "x"})
 
 
-def test_the_nodes_of_a_region_hear_the_rest_from_each_other():
+def test_the_nodes_of_a_region_accept_the_rest_from_each_other():
     authorized = Senders(keys=KEYS, home="eu").authorized("region", "eu/a", REPORT)
     assert authorized.keys() == REPORT.keys()
     assert len(authorized["overrides"]) == 4
@@ -109,7 +112,7 @@ def test_a_region_reports_for_itself_whatever_it_calls_itself():
 @pytest.mark.parametrize(
     "overrides", [None, "x", 7, {}, ["x", None, [], {}, {"target": 7}, {"target": ["eu"]}]]
 )
-def test_orders_of_any_shape(overrides):
+def test_overrides_of_any_shape(overrides):
     assert (
         Senders(keys=KEYS).authorized("region", "eu/a", {**REPORT, "overrides": overrides})[
             "overrides"
@@ -123,7 +126,7 @@ def test_an_edge_speaks_for_the_cluster_and_with_a_shared_key_so_does_everybody(
     assert Senders().authorized("region", "eu/a", REPORT) is REPORT
 
 
-def test_a_region_with_a_new_name_is_heard_by_both():
+def test_a_region_with_a_new_name_is_accepted_by_both():
     """A reload reaches one node after another, and a node keeps its name until it is started by the new one."""
     keys = {"edge-1": KEYS["edge-1"], "dublin": KEYS["eu"]}
     report = {
@@ -143,7 +146,7 @@ def test_a_region_with_a_new_name_is_heard_by_both():
     }
 
 
-def test_what_a_region_sees_of_the_name_servers_is_heard_everywhere():
+def test_what_a_region_sees_of_the_name_servers_is_accepted_everywhere():
     """An edge can't see its own firewall; and a region that hears no other one takes its own fault for the edge's."""
     assert NAME_SERVERS.name in Senders(keys=KEYS).authorized(
         "region", "eu/a", {NAME_SERVERS.name: []}

@@ -15,7 +15,8 @@ BODY = b'{"a":1}'
 
 @given(st.dictionaries(st.text(min_size=1), st.integers() | st.text(), min_size=1), st.text())
 def test_what_is_signed_is_valid_and_still_json(value, name):
-    signer, body = Signer("c", ["old"]), json.dumps(value).encode()
+    signer = Signer("c", ["old"])
+    body = json.dumps(value).encode()
     data = signer.sign(name, body)
     assert signer.is_signed(name, data)
     assert len(data) == len(body) + SIGNATURE_BYTES
@@ -84,7 +85,9 @@ def accepts(reader, name, data):
 
 
 def test_a_node_signs_for_its_own_name_alone():
-    reader, edge, region = node("edge-2", "edge-1", "edge-2", "eu"), node("edge-1"), node("eu")
+    reader = node("edge-2", "edge-1", "edge-2", "eu")
+    edge = node("edge-1")
+    region = node("eu")
     assert accepts(reader, "view:edge-1", edge.sign("view:edge-1", BODY))
     assert accepts(reader, "region:eu/a", region.sign("region:eu/a", BODY))
     for name in ("view:edge-2", "region:eu/a", "view:edge-9"):
@@ -97,7 +100,8 @@ def test_a_node_signs_for_its_own_name_alone():
 @given(st.data())
 def test_who_has_the_shared_key_changes_no_byte_of_another_node(data):
     """He can sign the changed report with the shared key, but not with that of its sender."""
-    reader, shared = node("edge-2", "edge-1"), Signer("c", ["shared"])
+    reader = node("edge-2", "edge-1")
+    shared = Signer("c", ["shared"])
     signed = node("edge-1").sign("view:edge-1", BODY)
     inner = signed[: -SIGNATURE_BYTES - 1] + b"}"
     position = data.draw(st.integers(0, len(inner) - 3))  # what is after it is always the same
@@ -146,7 +150,8 @@ def test_a_signature_is_verified_once_and_the_memory_for_that_is_bounded(monkeyp
         signatures, "_verify", lambda key, signature, digest: verified.append(digest) is None
     )
     monkeypatch.setattr(signatures, "VERIFIED_MAX", 3)
-    reader, edge = node("edge-2", "edge-1"), node("edge-1")
+    reader = node("edge-2", "edge-1")
+    edge = node("edge-1")
     reports = [edge.sign("view:edge-1", b'{"a":%d}' % number) for number in range(5)]
     for _ in range(3):
         assert accepts(reader, "view:edge-1", reports[0])

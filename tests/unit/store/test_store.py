@@ -64,7 +64,7 @@ def test_bytes_of_any_kind_are_no_report(data):
 
 
 @given(reports, st.data())
-def test_a_changed_field_is_judged_by_its_type(report, data):
+def test_a_changed_field_is_validated_by_its_type(report, data):
     document = json.loads(encode(report))
     field = data.draw(st.sampled_from(sorted(document)))
     document[field] = data.draw(
@@ -115,8 +115,10 @@ def test_the_reason_of_an_invalid_report(changed, reason):
 
 def test_a_report_needs_the_key_of_its_sender_where_the_configuration_lists_keys():
     """Signed with the shared key alone, it could be from any host; and nobody whom the configuration doesn't have."""
-    shared, listed = Signer("c", ["shared"]), Signer("c", ["shared"])
-    sender, keys = Signer("c"), {"edge-1": frozenset(), "edge-2": frozenset()}
+    shared = Signer("c", ["shared"])
+    listed = Signer("c", ["shared"])
+    sender = Signer("c")
+    keys = {"edge-1": frozenset(), "edge-2": frozenset()}
     sender.configure(["shared"], required=True, node_key="11" * 32)
     keys["edge-1"] = frozenset({sender.public_key})
     senders = Senders(frozenset({"edge-1", "edge-2"}), frozenset(), keys)

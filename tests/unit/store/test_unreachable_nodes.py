@@ -5,7 +5,7 @@ from gslb.store.unreachable_nodes import UnreachableNodes
 TTL_S = 15.0
 
 
-def heard(*at, node="edge-2"):
+def with_reports_at(*at, node="edge-2"):
     nodes = UnreachableNodes(TTL_S)
     for now in at:
         nodes.record("view", node, now)
@@ -13,7 +13,7 @@ def heard(*at, node="edge-2"):
 
 
 def test_a_node_whose_report_expires_is_lost_until_it_reports_again():
-    nodes = heard(0.0, 1.0)
+    nodes = with_reports_at(0.0, 1.0)
     nodes.compare("view", {"edge-2"}, 15.9)  # its last report is still there
     assert nodes.since(15.9) == {}
     nodes.compare("view", set(), 16.0)
@@ -23,20 +23,20 @@ def test_a_node_whose_report_expires_is_lost_until_it_reports_again():
 
 
 def test_a_node_that_removes_its_report_has_stopped():
-    nodes = heard(1.0)
+    nodes = with_reports_at(1.0)
     nodes.compare("view", set(), 2.5)
     nodes.compare("view", set(), 60.0)
     assert nodes.since(60.0) == {}
 
 
 def test_kinds_are_read_one_after_another():
-    nodes = heard(1.0)
+    nodes = with_reports_at(1.0)
     nodes.compare("region", set(), 30.0)
     assert nodes.since(30.0) == {}
 
 
 def test_a_lost_node_is_given_up_after_an_hour():
-    nodes = heard(0.0)
+    nodes = with_reports_at(0.0)
     nodes.compare("view", set(), 16.0)
     assert nodes.since(3599.0)
     assert not nodes.since(3600.0)

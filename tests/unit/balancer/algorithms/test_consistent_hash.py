@@ -31,7 +31,8 @@ def ketama(key: bytes, pool: tuple[Server, ...]) -> str:
 
 
 def test_points_are_ketamas():
-    previous, expected = 0, []
+    previous = 0
+    expected = []
     for _ in range(4):
         previous = zlib.crc32(b"127.0.0.1\x009001" + previous.to_bytes(4, "little"))
         expected.append(previous)

@@ -18,7 +18,8 @@ def nginx(octets, weights: list[int], down=()) -> int:
     for _ in range(20):
         for octet in octets:
             value = (value * 113 + octet) % 6271
-        point, index = value % sum(weights), 0
+        point = value % sum(weights)
+        index = 0
         while point >= weights[index]:
             point -= weights[index]
             index += 1

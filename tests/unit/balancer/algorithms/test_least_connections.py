@@ -1,4 +1,4 @@
-"""What the configuration's word builds; the rule itself is tested with `least_loaded`."""
+"""The picker that `least_connections` builds. The rule itself is tested in test_least_loaded.py."""
 
 from gslb.balancer.algorithms.least_connections import LeastConnections
 from gslb.model import Server

@@ -16,7 +16,8 @@ def test_the_table_of_the_paper():
 
 def slow(permutations: list[tuple[int, int]], owners: list[int], size: int) -> list[int]:
     """The paper's loop as it stands there."""
-    table, following = [-1] * size, [0] * len(permutations)
+    table = [-1] * size
+    following = [0] * len(permutations)
     for owner in owners:
         first, step = permutations[owner]
         while table[row := (first + step * following[owner]) % size] >= 0:
@@ -52,12 +53,10 @@ def test_rows_are_as_even_as_can_be():
     assert set(Counter(Maglev().build(servers)._table).values()) == {655, 656}
 
 
-def test_every_node_fills_the_same_table_whatever_the_order_of_its_files():
+def test_every_node_fills_the_same_table_whatever_the_order_of_its_servers():
     servers = tuple(Server(f"s{i}", "127.0.0.1", 9000 + i, 1 + i % 3) for i in range(9))
-    first, second = (
-        Maglev(table_size=2039).build(servers),
-        Maglev(table_size=2039).build(servers[::-1]),
-    )
+    first = Maglev(table_size=2039).build(servers)
+    second = Maglev(table_size=2039).build(servers[::-1])
     keys = [b"%d" % i for i in range(500)]
     assert [first.pick(key, 0.0, ()) for key in keys] == [second.pick(key, 0.0, ()) for key in keys]
 

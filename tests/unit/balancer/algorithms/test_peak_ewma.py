@@ -1,4 +1,7 @@
-"""By simulation: requests come at a steady rate, servers take their time, the picker is told. No clock, no chance."""
+"""Peak EWMA in a deterministic simulation.
+
+Requests arrive at a steady rate, and the picker observes the latencies.
+"""
 
 import heapq
 import math

@@ -14,7 +14,8 @@ def servers(*weights: int) -> tuple[Server, ...]:
 
 def fill(algorithm, pool, count: int) -> Counter:
     """Requests under way by server, after so many that don't end."""
-    picker, running = algorithm.build(pool), Counter()
+    picker = algorithm.build(pool)
+    running = Counter()
     for _ in range(count):
         server = picker.pick(None, 1.0, ())
         picker.started(server)
@@ -49,7 +50,8 @@ def test_the_less_loaded_of_two():
 @pytest.mark.parametrize("algorithm", [PowerOfTwo(), PowerOfTwo(choices=8), PeakEwma()])
 def test_idle_servers_get_requests_by_weight(algorithm):
     pool = servers(3, 3, 1, 1, 1, 1, 1, 1)
-    picker, seen = algorithm.build(pool), Counter()
+    picker = algorithm.build(pool)
+    seen = Counter()
     for number in range(6000):
         server = picker.pick(None, number / 100, ())
         picker.started(server)

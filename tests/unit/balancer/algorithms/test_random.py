@@ -19,14 +19,15 @@ def test_shares_by_weight_over_many_requests():
 
 
 def test_workers_do_not_walk_in_step():
-    first, second = Random().build(servers(1, 1, 1)), Random().build(servers(1, 1, 1))
+    first = Random().build(servers(1, 1, 1))
+    second = Random().build(servers(1, 1, 1))
     same = sum(
         a == b for a, b in zip(picks(first, 900, 1.0), picks(second, 900, 1.000001), strict=True)
     )
     assert 200 < same < 400  # a third by chance
 
 
-def test_a_skipped_server_is_drawn_past_within_a_bound():
+def test_a_skipped_server_is_drawn_past_within_a_limit():
     picker = Random().build(servers(1, 1, 1))
     assert set(picks(picker, 50, skip={"s0", "s1"})) == {"s2"}
     assert picker.pick(None, 1.0, {"s0", "s1", "s2"}) is None

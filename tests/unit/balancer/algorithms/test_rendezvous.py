@@ -42,7 +42,8 @@ def test_the_tree_reaches_every_server():
 
 
 def test_beyond_the_exact_ones_a_change_moves_little():
-    before, after = Rendezvous().build(servers(1_000)), Rendezvous().build(servers(1_001))
+    before = Rendezvous().build(servers(1_000))
+    after = Rendezvous().build(servers(1_001))
     keys = [b"%d" % i for i in range(5_000)]
     moved = sum(before.pick(key, 0.0, ()) != after.pick(key, 0.0, ()) for key in keys)
     assert 0 < moved <= 0.02 * len(keys)

@@ -22,14 +22,15 @@ def near(**expected: float):
     return pytest.approx(expected, abs=0.02)
 
 
-def tell(picker, now: float, **loads: LoadReport) -> None:
+def report_loads(picker, now: float, **loads: LoadReport) -> None:
     for server_id, load in loads.items():
         picker.report(server_id, load, now)
 
 
 AT_ONCE = Resource(blackout=0.0)
 # 400 and 133 requests a second
-BIG, SMALL = LoadReport(cpu=0.25, rate=100.0), LoadReport(cpu=0.75, rate=100.0)
+BIG = LoadReport(cpu=0.25, rate=100.0)
+SMALL = LoadReport(cpu=0.75, rate=100.0)
 
 
 # Weights from reports
@@ -37,13 +38,13 @@ BIG, SMALL = LoadReport(cpu=0.25, rate=100.0), LoadReport(cpu=0.75, rate=100.0)
 
 def test_a_server_gets_what_it_could_do():
     picker = AT_ONCE.build(servers(1, 1))
-    tell(picker, 1.0, s0=BIG, s1=SMALL)
+    report_loads(picker, 1.0, s0=BIG, s1=SMALL)
     assert shares(picker, 1.0) == near(s0=0.75, s1=0.25)
 
 
 def test_the_configured_weight_multiplies():
     picker = AT_ONCE.build(servers(1, 3))
-    tell(picker, 1.0, s0=BIG, s1=SMALL)
+    report_loads(picker, 1.0, s0=BIG, s1=SMALL)
     assert shares(picker, 1.0) == near(s0=0.5, s1=0.5)
 
 
@@ -57,7 +58,7 @@ def test_the_configured_weight_multiplies():
 )
 def test_what_makes_a_weight(load, share):
     picker = AT_ONCE.build(servers(1, 1))
-    tell(picker, 1.0, s0=BIG, s1=load)
+    report_loads(picker, 1.0, s0=BIG, s1=load)
     assert shares(picker, 1.0)["s1"] == pytest.approx(share, abs=0.02)
 
 
@@ -66,7 +67,7 @@ def test_options_weigh_memory_and_errors():
 
     def share(**options):
         picker = Resource(blackout=0.0, **options).build(servers(1, 1))
-        tell(picker, 1.0, s0=LoadReport(cpu=0.5, rate=100.0), s1=load)
+        report_loads(picker, 1.0, s0=LoadReport(cpu=0.5, rate=100.0), s1=load)
         return shares(picker, 1.0)["s1"]
 
     assert share(memory_factor=0.0, error_penalty=0.0) == pytest.approx(0.5, abs=0.02)
@@ -76,23 +77,23 @@ def test_options_weigh_memory_and_errors():
 
 def test_a_server_without_reports_counts_as_the_median():
     picker = AT_ONCE.build(servers(1, 1, 1, 1))
-    tell(picker, 1.0, s0=BIG, s1=LoadReport(cpu=0.5, rate=100.0), s2=SMALL)
+    report_loads(picker, 1.0, s0=BIG, s1=LoadReport(cpu=0.5, rate=100.0), s2=SMALL)
     assert shares(picker, 1.0) == near(s0=6 / 14, s1=3 / 14, s2=2 / 14, s3=3 / 14)
 
 
 def test_fewer_than_two_is_round_robin_by_weight():
     picker = AT_ONCE.build(servers(2, 1))
     assert shares(picker, 1.0) == near(s0=2 / 3, s1=1 / 3)
-    tell(picker, 1.0, s0=SMALL)
+    report_loads(picker, 1.0, s0=SMALL)
     assert shares(picker, 1.0) == near(s0=2 / 3, s1=1 / 3)
 
 
 @pytest.mark.parametrize(
     "load", [LoadReport(), LoadReport(rate=9.0), LoadReport(cpu=0.0, rate=9.0), LoadReport(cpu=0.5)]
 )
-def test_a_report_that_does_not_tell_is_no_report(load):
+def test_a_report_without_usable_figures_is_ignored(load):
     picker = AT_ONCE.build(servers(1, 1))
-    tell(picker, 1.0, s0=BIG, s1=load)
+    report_loads(picker, 1.0, s0=BIG, s1=load)
     assert shares(picker, 1.0) == near(s0=0.5, s1=0.5)
 
 
@@ -114,9 +115,9 @@ HONEST = LoadReport(cpu=0.5, rate=100.0)
         (b'JSON {"cpu_utilization": NaN, "rps_fractional": 100}', 1 / 10),
     ],
 )
-def test_what_one_of_ten_servers_reports_moves_its_share_within_bounds(header, share):
+def test_what_one_of_ten_servers_reports_moves_its_share_within_limits(header, share):
     picker = AT_ONCE.build(servers(*[1] * 10))
-    tell(picker, 1.0, **{f"s{i}": HONEST for i in range(1, 10)})
+    report_loads(picker, 1.0, **{f"s{i}": HONEST for i in range(1, 10)})
     load, _ = parse_report(header)
     if load is not None:
         picker.report("s0", load, 1.0)
@@ -132,7 +133,7 @@ NUMBERS = st.floats(5e-324, 1e9)
 @given(st.lists(st.tuples(NUMBERS, NUMBERS), min_size=2, max_size=12))
 def test_no_reports_give_a_server_more_than_nine_times_the_share_of_another(loads):
     picker = AT_ONCE.build(servers(*[1] * len(loads)))
-    tell(
+    report_loads(
         picker,
         1.0,
         **{
@@ -148,42 +149,43 @@ def test_no_reports_give_a_server_more_than_nine_times_the_share_of_another(load
 
 def test_blackout_and_expiry():
     picker = Resource(blackout=10.0, expiry=180.0).build(servers(1, 1))
-    even, by_load = near(s0=0.5, s1=0.5), near(s0=0.75, s1=0.25)
+    even = near(s0=0.5, s1=0.5)
+    by_load = near(s0=0.75, s1=0.25)
     for now in (0.0, 5.0, 9.9):
-        tell(picker, now, s0=BIG, s1=SMALL)
+        report_loads(picker, now, s0=BIG, s1=SMALL)
         assert shares(picker, now) == even
-    tell(picker, 11.0, s0=BIG, s1=SMALL)
+    report_loads(picker, 11.0, s0=BIG, s1=SMALL)
     assert shares(picker, 11.0) == by_load
     assert shares(picker, 190.9) == by_load
     assert shares(picker, 191.1) == even  # nothing was heard for three minutes
-    tell(picker, 192.0, s0=BIG, s1=SMALL)
+    report_loads(picker, 192.0, s0=BIG, s1=SMALL)
     assert shares(picker, 192.0) == even  # a new row begins with its blackout
-    tell(picker, 202.5, s0=BIG, s1=SMALL)
+    report_loads(picker, 202.5, s0=BIG, s1=SMALL)
     assert shares(picker, 202.5) == by_load
 
 
 def test_a_gap_that_nobody_picked_in_is_a_gap():
     picker = Resource(blackout=10.0, expiry=180.0).build(servers(1, 1))
     for now in (0.0, 10.0, 500.0):
-        tell(picker, now, s0=BIG, s1=SMALL)
+        report_loads(picker, now, s0=BIG, s1=SMALL)
     assert shares(picker, 500.0) == near(s0=0.5, s1=0.5)
     assert picker._capacities == []
 
 
 def test_a_weight_is_taken_once_a_second():
     picker = AT_ONCE.build(servers(1, 1))
-    tell(picker, 1.0, s0=BIG, s1=SMALL)
-    tell(picker, 1.9, s0=SMALL, s1=BIG)
+    report_loads(picker, 1.0, s0=BIG, s1=SMALL)
+    report_loads(picker, 1.9, s0=SMALL, s1=BIG)
     assert shares(picker, 1.9) == near(s0=0.75, s1=0.25)
-    tell(picker, 2.0, s0=SMALL, s1=BIG)
+    report_loads(picker, 2.0, s0=SMALL, s1=BIG)
     assert shares(picker, 2.0) == near(s0=0.25, s1=0.75)
 
 
 def test_a_server_that_left_returns_without_its_reports():
     picker = AT_ONCE.build(servers(1, 1, 1))
-    tell(picker, 1.0, s0=BIG, s1=SMALL, s2=SMALL)
+    report_loads(picker, 1.0, s0=BIG, s1=SMALL, s2=SMALL)
     picker.update(servers(1, 1))
-    tell(picker, 3.0, s2=BIG)  # of one that isn't there: nothing
+    report_loads(picker, 3.0, s2=BIG)  # of one that isn't there: nothing
     assert shares(picker, 3.0) == near(s0=0.75, s1=0.25)
     picker.update(servers(1, 1, 1))
     assert shares(picker, 3.0) == near(s0=0.6, s1=0.2, s2=0.2)

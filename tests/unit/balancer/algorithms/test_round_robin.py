@@ -1,4 +1,4 @@
-"""What the configuration's word builds; the order itself is tested with `turns`."""
+"""The picker that `round_robin` builds. The sequence is tested in test_smooth_round_robin.py."""
 
 from gslb.balancer.algorithms.round_robin import RoundRobin
 from gslb.model import Server

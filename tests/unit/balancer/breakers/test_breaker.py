@@ -56,7 +56,7 @@ def test_enough_good_probes_close_it():
     assert (breaker.phase, breaker.reason) == (BreakerPhase.CLOSED, "3 probes succeeded")
 
 
-def test_a_bad_probe_opens_it_for_twice_as_long_up_to_a_bound():
+def test_a_bad_probe_opens_it_for_twice_as_long_up_to_a_limit():
     breaker, now = half_open()
     rests = []
     for _ in range(6):
@@ -108,7 +108,8 @@ def test_the_result_of_an_expired_lease_still_counts():
 
 def test_what_began_before_a_change_counts_for_nothing():
     breaker, now = half_open()
-    first, second = breaker.lease(1, now), breaker.lease(2, now)
+    first = breaker.lease(1, now)
+    second = breaker.lease(2, now)
     breaker.result(first, ok=False, now=now)
     breaker.tick(now + 60.0)
     assert breaker.phase is BreakerPhase.HALF_OPEN
@@ -128,7 +129,9 @@ class Machine(RuleBasedStateMachine):
 
     def __init__(self):
         super().__init__()
-        self.one, self.now, self.out = Breaker(RULE), 0.0, []
+        self.one = Breaker(RULE)
+        self.now = 0.0
+        self.out = []
 
     @rule(successes=st.integers(0, 3), failures=st.integers(0, 3))
     def count(self, successes, failures):

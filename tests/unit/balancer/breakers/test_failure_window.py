@@ -71,8 +71,10 @@ def test_cleared_it_knows_nothing():
 @given(st.lists(st.tuples(st.integers(0, 3), st.integers(0, 3), st.floats(0, 3)), max_size=60))
 def test_the_window_counts_what_a_slow_count_does(batches):
     """Against all results with their times; a window begins with the bucket that its oldest part is in."""
-    failure_window, window = trigger(failures=6, window_s=5.0), 5.0
-    now, seen = 0.0, []
+    failure_window = trigger(failures=6, window_s=5.0)
+    window = 5.0
+    now = 0.0
+    seen = []
     for successes, failures, pause in batches:
         now += pause
         seen.append((int(now / (window / BUCKETS)), failures))

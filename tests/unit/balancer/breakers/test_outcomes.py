@@ -71,7 +71,8 @@ def test_only_results_of_the_epoch_that_is_now_count():
 
 @pytest.mark.parametrize("ok", [True, False, None])
 def test_a_probe_is_reported_with_its_lease(ok):
-    tally, probe = OutcomeTally("web", RULE), replace(A, epoch=3, lease=9)
+    tally = OutcomeTally("web", RULE)
+    probe = replace(A, epoch=3, lease=9)
     if ok is None:
         tally.probed(probe, ok=None)
     elif ok:

@@ -42,7 +42,7 @@ def test_a_success_ends_both_rows():
     assert failed(outliers, "s0", 4, gateway=True) == ""
 
 
-def test_an_ejection_lasts_longer_each_time_up_to_a_bound():
+def test_an_ejection_lasts_longer_each_time_up_to_a_limit():
     outliers = detector(replace(RULE, base_ejection_s=30.0, max_ejection_s=70.0, interval_s=1e6))
     now = 0.0
     for lasts in (30.0, 60.0, 70.0, 70.0):

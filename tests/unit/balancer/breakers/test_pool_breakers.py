@@ -135,7 +135,8 @@ def test_the_same_plan_again_changes_nothing():
 )
 def test_epochs_only_rise_and_begin_with_every_move(events):
     breakers = guards(replace(POOL, outliers=OUTLIERS))
-    now, previous = 0.0, {}
+    now = 0.0
+    previous = {}
     for server, good, bad, pause in events:
         now += pause
         epoch = breakers.states[server].epoch if server in breakers.states else 0

@@ -1,4 +1,7 @@
-"""A route's breaker in one worker: its own count, control's word, leased probes, the way back."""
+"""A route's breaker in one worker.
+
+Local counts, the state from control, leased probes, recovery.
+"""
 
 import pytest
 
@@ -30,7 +33,7 @@ class World:
     def wake(self):
         self.woken += 1
 
-    def tell(self, now):
+    def synchronize(self, now):
         """Outcomes to control, its standing back, and leases."""
         for outcome in self.breaker.tally.take():
             self.guards.add(outcome, {}, now)
@@ -54,7 +57,7 @@ def test_it_shuts_by_its_own_count_and_opens_by_controls():
     world = World()
     assert [world.ask(GATEWAY, 1.0) for _ in range(5)] == [True] * 3 + [False] * 2
     assert world.woken == 3
-    world.tell(1.1)
+    world.synchronize(1.1)
     assert world.guards.states[ALL].phase is BreakerPhase.OPEN
     assert not world.ask("", 5.0)
 
@@ -83,13 +86,13 @@ def test_a_leased_probe_decides(result, phase):
     world = World()
     for _ in range(3):
         world.ask(GATEWAY, 1.0)
-    world.tell(1.0)
-    world.tell(11.5)
+    world.synchronize(1.0)
+    world.synchronize(11.5)
     probe = world.breaker.admit(11.6)
     assert probe is not None
     assert world.breaker.admit(11.6) is None  # one at a time
     probe(result, 11.7)
-    world.tell(11.8)
+    world.synchronize(11.8)
     assert world.guards.states[ALL].phase is phase
     # half-open: by a fresh lease
     assert (world.breaker.admit(11.9) is not None) is (phase is not BreakerPhase.OPEN)
@@ -99,11 +102,11 @@ def test_a_lease_that_nobody_uses_goes_back():
     world = World()
     for _ in range(3):
         world.ask(GATEWAY, 1.0)
-    world.tell(1.0)
-    world.tell(11.5)
+    world.synchronize(1.0)
+    world.synchronize(11.5)
     late = 11.5 + PROBE_START_S
     assert world.breaker.admit(late) is None
-    world.tell(late)
+    world.synchronize(late)
     assert world.breaker.admit(late) is not None
 
 

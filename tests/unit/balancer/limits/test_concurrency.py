@@ -77,7 +77,7 @@ def test_an_adaptive_limit_grows_while_latency_stays():
     assert run(gradient, 0.01, 200, 400) == 200.0
 
 
-def test_it_shrinks_when_latency_rises_and_stays_within_its_bounds():
+def test_it_shrinks_when_latency_rises_and_stays_within_its_limits():
     gradient = GradientLimit(Adaptive(10, 200, window_s=1e6), 1, 0.0)
     run(gradient, 0.01, 200, 100)
     before = gradient.limit
@@ -106,7 +106,7 @@ def test_what_was_fast_long_ago_is_forgotten():
     assert gradient.limit > 100
 
 
-def test_bounds_are_divided_among_workers():
+def test_limits_are_divided_among_workers():
     gradient = GradientLimit(Adaptive(10, 100), 4, 0.0)
     assert (gradient.limit_min, gradient.limit_max) == (2, 25)
 

@@ -62,10 +62,12 @@ def test_a_worker_opens_with_a_quota_and_asks_when_half_is_left():
     st.lists(st.tuples(st.integers(0, 3), st.floats(0, 0.05), st.booleans()), max_size=300),
     st.sampled_from(["token_bucket", "sliding_window"]),
 )
-def test_never_more_than_the_bound_in_the_module(workers, moves, algorithm):
+def test_never_more_than_the_limit_in_the_module(workers, moves, algorithm):
     rule = limit(algorithm=algorithm, burst=40 if algorithm == "token_bucket" else 100)
     spenders = [QuotaSpender(rule, workers) for _ in range(workers)]
-    counted, now, admitted = LocalRateLimiter(meter_of(rule)), 1_000.0, 0
+    counted = LocalRateLimiter(meter_of(rule))
+    now = 1_000.0
+    admitted = 0
     for index, pause, answered in moves:
         now += pause
         for _ in range(3):
@@ -79,11 +81,10 @@ def test_never_more_than_the_bound_in_the_module(workers, moves, algorithm):
 
 
 def test_who_uses_it_all_gets_all_of_it():
-    spenders, counted = (
-        [QuotaSpender(LIMIT, 2) for _ in range(2)],
-        LocalRateLimiter(meter_of(LIMIT)),
-    )
-    admitted, now = 0, 0.0
+    spenders = [QuotaSpender(LIMIT, 2) for _ in range(2)]
+    counted = LocalRateLimiter(meter_of(LIMIT))
+    admitted = 0
+    now = 0.0
     for step in range(4_000):
         now = step * 0.001
         admitted += spenders[step % 2].admit(b"a", now) == 0.0

@@ -9,18 +9,19 @@ from gslb.model import RateLimit
 
 BUCKET = RateLimit("a", "all", 100, 1.0, 50, scope="shared")
 WINDOW = RateLimit("a", "all", 100, 1.0, 100, "sliding_window", "shared")
-SECONDS, STEP_S, ROUND_TRIP_S = 10, 0.002, 0.004
+SECONDS = 10
+STEP_S = 0.002
+ROUND_TRIP_S = 0.004
 
 
 def admitted(limit, redis, *demands):
     """Requests that each node admits a second; `demands` are requests a second that come to each node."""
-    spenders, nodes = (
-        [QuotaSpender(limit, 1) for _ in demands],
-        [QuotaBounds(meter_of(limit)) for _ in demands],
-    )
+    spenders = [QuotaSpender(limit, 1) for _ in demands]
+    nodes = [QuotaBounds(meter_of(limit)) for _ in demands]
     for node in nodes:
         node.set_nodes(len(demands))
-    counts, due = [0] * len(demands), []
+    counts = [0] * len(demands)
+    due = []
     for tick in range(int(SECONDS / STEP_S)):
         now = tick * STEP_S
         while due and due[0][0] <= now:

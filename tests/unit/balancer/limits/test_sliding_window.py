@@ -6,7 +6,8 @@ from gslb.balancer.limits.sliding_window import SlidingWindow
 
 
 def taken(window: SlidingWindow, times) -> list[bool]:
-    state, results = window.empty_state, []
+    state = window.empty_state
+    results = []
     for now in times:
         state, wait = window.take(state, now)
         results.append(wait == 0.0)
@@ -29,7 +30,8 @@ def test_after_two_windows_all_is_forgotten():
 
 @given(st.integers(1, 20), st.lists(st.floats(0, 4), max_size=60))
 def test_a_client_that_waits_long_enough_is_admitted(limit, pauses):
-    window, now = SlidingWindow(float(limit), 10.0), 1_000.0
+    window = SlidingWindow(float(limit), 10.0)
+    now = 1_000.0
     state = window.empty_state
     for pause in pauses:
         now += pause
@@ -41,7 +43,9 @@ def test_a_client_that_waits_long_enough_is_admitted(limit, pauses):
 
 @given(st.integers(1, 30), st.lists(st.floats(0, 2), max_size=120))
 def test_never_more_than_twice_the_limit_in_a_window(limit, pauses):
-    window, now, times = SlidingWindow(float(limit), 10.0), 1_000.0, []
+    window = SlidingWindow(float(limit), 10.0)
+    now = 1_000.0
+    times = []
     state = window.empty_state
     for pause in pauses:
         now += pause

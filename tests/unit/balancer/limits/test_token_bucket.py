@@ -7,7 +7,8 @@ from gslb.balancer.limits.token_bucket import TokenBucket
 
 def test_a_full_bucket_gives_its_burst_then_its_rate():
     bucket = TokenBucket(10.0, 5.0)
-    state, waits = bucket.empty_state, []
+    state = bucket.empty_state
+    waits = []
     for _ in range(6):
         state, wait = bucket.take(state, 100.0)
         waits.append(wait)
@@ -27,7 +28,9 @@ def test_a_refusal_takes_nothing():
 
 @given(st.integers(1, 50), st.integers(1, 50), st.lists(st.floats(0, 3), max_size=80))
 def test_in_any_time_at_most_burst_and_rate_and_never_less_for_who_waits(rate, burst, pauses):
-    bucket, state, now = TokenBucket(float(rate), float(burst)), 0.0, 1_000.0
+    bucket = TokenBucket(float(rate), float(burst))
+    state = 0.0
+    now = 1_000.0
     admitted_at: list[float] = []
     for pause in pauses:
         now += pause
@@ -49,8 +52,11 @@ def test_in_any_time_at_most_burst_and_rate_and_never_less_for_who_waits(rate, b
 )
 def test_quotas_are_the_same_tokens(requests):
     """What is given by quotas, from when on it may be spent, keeps to burst + rate · t as single tokens do."""
-    rate, burst = 20.0, 30.0
-    bucket, state, now = TokenBucket(rate, burst), 0.0, 50.0
+    rate = 20.0
+    burst = 30.0
+    bucket = TokenBucket(rate, burst)
+    state = 0.0
+    now = 50.0
     spent: list[tuple[float, int]] = []
     for pause, want, at_least, charge in requests:
         now += pause

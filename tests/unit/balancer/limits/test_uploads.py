@@ -37,7 +37,8 @@ def test_a_stream_goes_on_in_time():
 def test_bodies_are_streamed_while_memory_is_scarce():
     memory = BufferMemory()
     memory.limit_bytes = MIB
-    small, large = upload_of(memory), upload_of(memory)
+    small = upload_of(memory)
+    large = upload_of(memory)
     large.add([bytes(MIB // 2)], 1.0)
     assert small.must_stream(1.0)
     assert not memory.is_exhausted

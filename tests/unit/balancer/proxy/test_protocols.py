@@ -4,7 +4,8 @@ import pytest
 
 from gslb.balancer.proxy.protocols import SHARED_HEAD_BYTES_MAX, UpstreamProtocol, needs_alternative
 
-GRPC, CHUNKED = b"Content-Type: application/grpc\r\n", b"Transfer-Encoding: chunked\r\n"
+GRPC = b"Content-Type: application/grpc\r\n"
+CHUNKED = b"Transfer-Encoding: chunked\r\n"
 COOKIE = b"Cookie: " + b"a" * SHARED_HEAD_BYTES_MAX + b"\r\n"
 
 

@@ -9,7 +9,8 @@ from gslb.balancer.pool import PoolState
 from gslb.balancer.selection.inflight import ALL, InflightCounters
 from gslb.model import Pool, Server
 
-WORKERS, CONNECTIONS_MAX = 4, 3
+WORKERS = 4
+CONNECTIONS_MAX = 3
 SERVERS = (
     Server("a", "127.0.0.1", 1, max_connections=CONNECTIONS_MAX),
     Server("b", "127.0.0.1", 2, max_connections=CONNECTIONS_MAX),

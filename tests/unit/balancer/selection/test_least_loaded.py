@@ -1,4 +1,7 @@
-"""The least running requests / weight, equals by weight, and no scan: against nginx's scan as the judge."""
+"""Least requests per weight, with ties broken by weight and without a scan.
+
+The reference implementation is nginx's scan.
+"""
 
 from collections import Counter
 from fractions import Fraction
@@ -91,7 +94,8 @@ class LeastConn:
 def closed_loop(picker, clients: int, count: int) -> Counter:
     """Requests of so many clients, each of which takes between 10 and 30 ms, by server."""
     random = Random(7)
-    ends, seen = [(0.0, client, None) for client in range(clients)], Counter()
+    ends = [(0.0, client, None) for client in range(clients)]
+    seen = Counter()
     for _ in range(count):
         now, client, server = heappop(ends)
         if server is not None:
@@ -123,7 +127,8 @@ def test_at_least_as_near_to_the_weights_as_nginx(weights, clients):
         seen = closed_loop(picker, clients, 3000)
         return sum(seen[server_id] for server_id in heavy) / 3000
 
-    our_share, nginx = share(LeastLoadedPicker(pool)), share(LeastConn(pool))
+    our_share = share(LeastLoadedPicker(pool))
+    nginx = share(LeastConn(pool))
     expected = max(weights) * len(heavy) / sum(weights)
     assert abs(our_share - expected) <= abs(nginx - expected) + 0.02
 
@@ -155,7 +160,7 @@ def test_a_server_that_was_busy_for_long_gets_no_burst():
     assert order.count("s0") == 4  # a third, and the one for which it was due
 
 
-def test_looks_no_further_than_its_bound():
+def test_looks_no_further_than_its_limit():
     picker = LeastLoadedPicker(servers(*[1] * 100))
     assert picker.pick(None, 0.0, {f"s{i}" for i in range(99)}) is None
 

@@ -1,4 +1,4 @@
-"""What servers may say of their load, and all the ways in which they say it wrong."""
+"""The load reports of servers, both valid and malformed."""
 
 import json
 

@@ -24,7 +24,8 @@ from gslb.http.request import Request
 from gslb.model import Server, State, Sticky
 
 SECRET = b"s" * 32
-A, B = tag(SECRET, "web", "a"), tag(SECRET, "web", "b")
+A = tag(SECRET, "web", "a")
+B = tag(SECRET, "web", "b")
 NEW = Session(b"i" * ID_BYTES, "eu-west", A, 1_000_000)
 REGIONS = st.from_regex(r"[a-z][a-z0-9-]{0,62}", fullmatch=True)
 SESSIONS = st.builds(
@@ -75,7 +76,7 @@ def test_a_long_secret_is_as_good():
     assert unseal(seal(NEW, b"x" * 200, "web"), b"x" * 200, "web") == NEW
 
 
-def test_tags_tell_nothing_of_the_server():
+def test_tags_reveal_nothing_about_the_server():
     assert b"backend" not in seal(replace(NEW, tag=tag(SECRET, "web", "backend")), SECRET, "web")
     assert len({tag(SECRET, pool, server) for pool in ("web", "api") for server in ("a", "b")}) == 4
 
@@ -124,7 +125,7 @@ def test_the_valid_one_of_several_cookies_counts():
     cookies = b"Cookie: gslb=" + foreign + b"; gslb=; gslb=" + seal(NEW, SECRET, "web")
     head = b"GET / HTTP/1.1\r\nHost: a\r\n" + cookies + b"\r\n\r\n"
 
-    def found(head):
+    def session_in(head):
         return session_of(
             Request(b"GET", "a", b"/", head, b""),
             b"gslb",
@@ -134,8 +135,8 @@ def test_the_valid_one_of_several_cookies_counts():
             1_000_100,
         )
 
-    assert found(head) == NEW
-    assert found(head.replace(b"Cookie: ", b"Cookie: " + b"gslb=1; " * 8)) is None, (
+    assert session_in(head) == NEW
+    assert session_in(head.replace(b"Cookie: ", b"Cookie: " + b"gslb=1; " * 8)) is None, (
         "only a few are read"
     )
 
@@ -152,7 +153,8 @@ def test_it_lasts_its_ttl_and_is_renewed_in_its_second_half():
 
 @pytest.mark.parametrize(("failback_s", "after"), [(0.0, 0), (600.0, 600), (math.inf, None)])
 def test_failback(failback_s, after):
-    sticky, moved_session = Sticky(failback_s=failback_s), moved(NEW, "us-east", B, 1_000_100)
+    sticky = Sticky(failback_s=failback_s)
+    moved_session = moved(NEW, "us-east", B, 1_000_100)
     assert not returns(NEW, sticky, 1_009_999)
     if after is None:
         assert not returns(moved_session, sticky, 2**32 - 1)

@@ -20,7 +20,8 @@ from gslb.balancer.sessions.stickiness import (
 from gslb.http.request import Request
 from gslb.model import Pool, Server, State, Sticky
 
-SECRET, NOW = b"k" * 32, 1_000_000
+SECRET = b"k" * 32
+NOW = 1_000_000
 SERVERS = tuple(Server(name, "127.0.0.1", 9001 + i) for i, name in enumerate("abcd"))
 A, B = SERVERS[:2]
 
@@ -157,7 +158,8 @@ def test_failback():
 
 
 def test_another_regions_session_moves_here_and_may_return():
-    local, remote = sticking("eu-west"), sticking("us-east")
+    local = sticking("eu-west")
+    remote = sticking("us-east")
     session = begun(local)
     moved = remote.find(with_cookie(local, session), state_of(), NOW + 1)
     assert (moved.session.region, moved.session.home, moved.session.moves) == (
@@ -193,15 +195,18 @@ def test_another_regions_session_is_away_and_as_a_guest_it_moves_or_stays(by):
 
 @pytest.mark.parametrize(("failback_s", "away"), [(0.0, True), (600.0, False)])
 def test_a_session_that_may_return_to_another_region_is_away(failback_s, away):
-    local, remote = sticking("eu-west"), sticking("us-east", failback_s=failback_s)
+    local = sticking("eu-west")
+    remote = sticking("us-east", failback_s=failback_s)
     moved = remote.find(with_cookie(local, begun(local)), state_of(), NOW).session
     remote.forwards = True
     assert (remote.find(with_cookie(local, moved), state_of(), NOW + 1).away == moved) is away
 
 
 def test_a_session_is_here_if_its_cookie_names_this_region_and_its_server_lives():
-    local, remote = sticking("eu-west"), sticking("us-east")
-    local_request, state = with_cookie(local, begun(local)), state_of()
+    local = sticking("eu-west")
+    remote = sticking("us-east")
+    local_request = with_cookie(local, begun(local))
+    state = state_of()
     assert local.session_here(local_request, state, NOW) == b"i" * ID_BYTES
     assert local.session_here(local_request, state_of(a=State.DRAINING), NOW) == b"i" * ID_BYTES
     assert local.session_here(local_request, state_of(a=State.DOWN), NOW) == b""
@@ -213,7 +218,8 @@ def test_a_session_is_here_if_its_cookie_names_this_region_and_its_server_lives(
 
 
 def test_a_session_by_key_is_here_if_the_table_or_our_cookie_has_it():
-    stickiness, state = StickTable(Sticky(by="client_ip", ttl_s=10.0)), state_of()
+    stickiness = StickTable(Sticky(by="client_ip", ttl_s=10.0))
+    state = state_of()
     assert stickiness.session_here(request(), state, NOW) == b""
     stickiness.find(request(), state, NOW)
     server = stickiness.find(request(), state, NOW).server.id
@@ -262,7 +268,8 @@ def test_a_replayed_cookie_chooses_a_server_until_its_own_time_is_over():
 def test_a_session_outlives_the_secret_that_has_signed_its_cookie():
     before = CookieStickiness(Sticky(ttl_s=100.0), OLD, "eu-west")
     before.update("web", SERVERS)
-    during, after = rotated(before, OLD), rotated(before)
+    during = rotated(before, OLD)
+    after = rotated(before)
     incoming = with_cookie(before, begun(before, B))
     assert during.find(incoming, state_of(), NOW + 1) == SessionLookup(B)
     renewed = during.find(incoming, state_of(), NOW + 99).session
@@ -281,7 +288,8 @@ def test_a_session_that_was_away_returns_after_the_secret_was_replaced():
 
 
 def test_a_full_server_spills_this_request_and_keeps_the_session():
-    stickiness, servers = sticking(), (replace(A, max_connections=1), B)
+    stickiness = sticking()
+    servers = (replace(A, max_connections=1), B)
     state = state_of(servers)
     state.started(servers[0])
     match = stickiness.find(with_cookie(stickiness, begun(stickiness)), state, NOW)
@@ -316,10 +324,8 @@ def test_with_no_server_left_there_is_none():
 
 
 def test_a_key_keeps_to_its_server_while_it_is_asked_for():
-    stickiness, other = (
-        StickTable(Sticky(by="client_ip", ttl_s=10.0)),
-        StickTable(Sticky(by="client_ip")),
-    )
+    stickiness = StickTable(Sticky(by="client_ip", ttl_s=10.0))
+    other = StickTable(Sticky(by="client_ip"))
     first = stickiness.find(request(), state_of(), NOW).server
     assert other.find(request(), state_of(), NOW).server == first  # another worker agrees unasked
     more = (*SERVERS, *(Server(f"x{i}", "127.0.0.1", 9100 + i, weight=50) for i in range(20)))
@@ -405,7 +411,8 @@ def test_the_table_counts_more_than_our_cookie():
 
 
 def test_all_workers_move_a_learned_session_to_the_same_server():
-    informed, other = learning(), learning()
+    informed = learning()
+    other = learning()
     informed.learn(b"one", "b", NOW)
     incoming = with_both(informed, informed.cookie.begin_for(b"one", B, NOW))
     moved = [
@@ -416,7 +423,8 @@ def test_all_workers_move_a_learned_session_to_the_same_server():
 
 
 def test_a_learned_session_of_another_region_moves_here_and_returns():
-    local, remote = learning(), learning("us-east")
+    local = learning()
+    remote = learning("us-east")
     session = local.cookie.begin_for(b"one", B, NOW)
     moved = remote.find(with_both(local, session), state_of(), NOW).session
     assert (moved.region, moved.home) == ("us-east", "eu-west")
@@ -446,7 +454,8 @@ def looking_up(sticky: Sticky) -> StickTable:
     "sticky", [Sticky(by="header:X-User", ttl_s=100.0), Sticky(by="learned:SID", ttl_s=100.0)]
 )
 def test_only_a_key_that_is_not_known_is_looked_up(sticky):
-    stickiness, key = looking_up(sticky), hashed(b"ann")
+    stickiness = looking_up(sticky)
+    key = hashed(b"ann")
     incoming = request(b"X-User: ann\r\nCookie: SID=ann\r\n")
     assert stickiness.find(request(), state_of(), NOW) is NONE  # it has no key
     assert stickiness.find(incoming, state_of(), NOW).unknown == key
@@ -489,7 +498,8 @@ def test_our_cookie_makes_a_look_up_needless():
 
 
 def test_a_session_by_a_key_lives_in_the_region_of_its_record():
-    stickiness, incoming = looking_up(Sticky(by="header:X-User")), request(b"X-User: ann\r\n")
+    stickiness = looking_up(Sticky(by="header:X-User"))
+    incoming = request(b"X-User: ann\r\n")
     stickiness.take_answer(hashed(b"ann"), "us-east", "", NOW)
     match = stickiness.find(incoming, state_of(), NOW)
     assert match.away is not None
@@ -513,11 +523,9 @@ def test_a_session_by_a_key_lives_in_the_region_of_its_record():
 
 
 def test_sessions_are_looked_up_again_after_their_region_has_lost_its_clients():
-    stickiness, incoming, key = (
-        looking_up(Sticky(by="header:X-User", ttl_s=100.0)),
-        request(b"X-User: ann\r\n"),
-        hashed(b"ann"),
-    )
+    stickiness = looking_up(Sticky(by="header:X-User", ttl_s=100.0))
+    incoming = request(b"X-User: ann\r\n")
+    key = hashed(b"ann")
     stickiness.take_answer(key, "", "b", NOW)
     stickiness.take_unsent()
     stickiness.mark_stale(NOW + 9)
@@ -548,10 +556,8 @@ def test_news_and_the_table_are_bounded(monkeypatch):
 
 
 def test_a_session_in_use_is_renewed_everywhere_each_half_of_its_ttl():
-    stickiness, other = (
-        StickTable(Sticky(by="client_ip", ttl_s=10.0)),
-        StickTable(Sticky(by="client_ip", ttl_s=10.0)),
-    )
+    stickiness = StickTable(Sticky(by="client_ip", ttl_s=10.0))
+    other = StickTable(Sticky(by="client_ip", ttl_s=10.0))
     sent = 0
     for now in range(NOW, NOW + 101):
         stickiness.find(request(), state_of(), now)
@@ -566,7 +572,9 @@ def test_a_session_in_use_is_renewed_everywhere_each_half_of_its_ttl():
 
 def test_sessions_follow_a_region_to_its_new_name():
     """Its cookies keep the former name, which nodes that were not reloaded yet know, too."""
-    before, after, other = sticking("eu-west"), sticking("dublin"), sticking("us-east", SERVERS[2:])
+    before = sticking("eu-west")
+    after = sticking("dublin")
+    other = sticking("us-east", SERVERS[2:])
     incoming = with_cookie(before, begun(before))
     for stickiness, servers in ((after, SERVERS), (other, SERVERS[2:])):
         names = {"dublin": "dublin", "eu-west": "dublin", "us-east": "us-east"}
@@ -578,7 +586,8 @@ def test_sessions_follow_a_region_to_its_new_name():
 
 
 def test_a_session_of_a_region_that_nobody_knows_stays_on_its_server():
-    before, after = sticking("eu-west"), sticking("dublin")
+    before = sticking("eu-west")
+    after = sticking("dublin")
     after.update("web", SERVERS, regions={"dublin": "dublin"})
     match = after.find(with_cookie(before, begun(before)), state_of(), NOW + 1)
     assert match.server == A and match.session.region == "dublin", "with a new cookie"

@@ -144,7 +144,8 @@ def chained(pointers):
     chain = wire[:0]
     at = last = 12
     for _ in range(pointers):
-        at, last = last, len(wire) + 11 + len(chain)
+        at = last
+        last = len(wire) + 11 + len(chain)
         chain += (0xC000 | at).to_bytes(2)
     wire += b"\0" + (10).to_bytes(2) + bytes(6) + len(chain).to_bytes(2) + chain  # in a NULL record
     wire += ((0xC000 | last).to_bytes(2) + b"\0\1\0\1" + bytes(4) + b"\0\4\xc0\0\2\1") * 20
@@ -152,7 +153,7 @@ def chained(pointers):
     return bytes(wire)
 
 
-def test_a_chain_of_pointers_has_a_bound():
+def test_a_chain_of_pointers_has_a_limit():
     assert len(parse_reply(chained(100), NAME, "A", 7).addresses) == 20
     with pytest.raises(UnusableReply, match="pointer"):
         parse_reply(chained(2000), NAME, "A", 7)

@@ -88,7 +88,8 @@ def test_retries_are_what_the_file_says(tmp_path):
     web = balancer(tmp_path, {"west.yaml": changed("west.yaml", "attempts: 3", settings)}).pools[
         "web"
     ]
-    on, statuses = frozenset({"connect", "reset", "status"}), frozenset({502, 503})
+    on = frozenset({"connect", "reset", "status"})
+    statuses = frozenset({502, 503})
     assert web.retries == Retries(4, on, statuses, 0.5, 2.0, Backoff(0.0, 1.0))
     plain = balancer(tmp_path, {"west.yaml": changed("west.yaml", "attempts: 3", "on: []")}).pools[
         "web"

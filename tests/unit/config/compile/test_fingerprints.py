@@ -1,4 +1,4 @@
-"""Nodes with equal files and keys have equal fingerprints, also if their hosts differ."""
+"""Nodes with equal configuration and keys have equal fingerprints, even if their hosts differ."""
 
 import pytest
 
@@ -47,7 +47,8 @@ def test_a_comment_changes_nothing(sandbox):
 
 
 def test_keys_are_hashed_with_the_cluster_key_and_left_out_without_it(sandbox):
-    before, other = fingerprints_of(sandbox), fingerprints_of(sandbox, COOKIE="d" * 32)
+    before = fingerprints_of(sandbox)
+    other = fingerprints_of(sandbox, COOKIE="d" * 32)
     assert {key for key in before if before[key] != other[key]} == {"cookie"}
     assert not set(before.values()) & set(
         fingerprints_of(sandbox, CLUSTER=SECRETS["CLUSTER"][::-1]).values()

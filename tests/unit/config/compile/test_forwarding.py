@@ -1,4 +1,4 @@
-"""The proxy of a front door, from the files."""
+"""Compiling the proxy of a front door from the configuration."""
 
 from gslb.balancer.routing.router import Router
 from gslb.config.compile.forwarding import MARGIN_S

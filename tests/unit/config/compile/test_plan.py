@@ -27,7 +27,8 @@ def plan(folder, changes=None, region=None, **more):
 
 def test_a_plan_of_an_edge(tmp_path):
     compiled = plan(tmp_path)
-    location, url = Location(53.34, -6.26, "IE", "EU"), "http://127.0.0.1:8101"
+    location = Location(53.34, -6.26, "IE", "EU")
+    url = "http://127.0.0.1:8101"
     west = Region("west", location, ("192.0.2.10",), ("2001:db8:1::10",), url, 20000)
     assert isinstance(compiled, Plan)
     assert (compiled.cluster, compiled.generation, compiled.balancer, compiled.geo) == (
@@ -176,7 +177,8 @@ def test_a_service_is_in_the_nearest_zone_above_it(tmp_path):
 
 def test_an_edge_says_only_what_differs(tmp_path):
     config = loaded(tmp_path)
-    first, second = edge_settings(config, "edge-1"), edge_settings(config, "edge-2")
+    first = edge_settings(config, "edge-1")
+    second = edge_settings(config, "edge-2")
     assert (first.workers, second.workers) == (2, 4)
     assert (first.admin, second.admin) == ("127.0.0.1:9470", "127.0.0.1:9480")
     assert first.dns_listen == second.dns_listen == ("127.0.0.1:5300", "[::1]:5300")
@@ -235,7 +237,7 @@ def test_the_sample_compiles_for_every_node():
     }
 
 
-def test_secondaries_have_a_key_and_are_told_of_changes(tmp_path):
+def test_secondaries_have_a_key_and_are_notified_of_changes(tmp_path):
     (tmp_path / "provider.key").write_text("A" * 43 + "=")
     setting = "secondaries: [{key: provider, secret: {file: provider.key}, notify: [192.0.2.9, '[2001:db8::9]:54']}]"
     files = {"gslb.yaml": changed("gslb.yaml", "    ttl: 1h\n", f"    ttl: 1h\n    {setting}\n")}

@@ -10,11 +10,9 @@ def region(name, url="http://127.0.0.1:8101"):
     return Region(name, Location(0, 0), ("192.0.2.1",), (), url)
 
 
-EU, US, AP = (
-    region("eu", "https://eu.example.test"),
-    region("us", "http://[2001:db8::1]:8080"),
-    region("ap"),
-)
+EU = region("eu", "https://eu.example.test")
+US = region("us", "http://[2001:db8::1]:8080")
+AP = region("ap")
 
 
 def service(name, *regions):
@@ -72,7 +70,7 @@ def test_who_refuses_needs_nothing():
     assert compiled(service("a", EU, US), mode="refuse").pools == {}
 
 
-def test_sessions_have_a_pool_that_bounds_each_region_and_tries_no_other():
+def test_sessions_have_a_pool_that_limits_each_region_and_tries_no_other():
     services = {name: service(name, EU, other) for name, other in (("a", US), ("b", AP))}
     failover = compile_region_failover("redirect", EU, services, sessions=True)
     pool = failover.pools[failover.sessions]

@@ -38,7 +38,8 @@ def test_each_region_name_is_steered_like_the_service_behind_it(tmp_path):
         "west.example.com": ["west", "east"],
         "east.example.com": ["west", "east"],
     }
-    west, www = compiled.services["west.example.com"], compiled.services["www.example.com"]
+    west = compiled.services["west.example.com"]
+    www = compiled.services["www.example.com"]
     assert (west.home, west.chain, west.ttl_max_s) == ("west", www.chain, www.ttl_max_s)
     assert [west.url_of(region) for region in west.regions] == ["https://west.example.com"] * 2
     assert direct_addresses(compiled.regions["west"], compiled.services) == (

@@ -1,4 +1,4 @@
-"""Routes from the words of the files, and the mistakes in them."""
+"""Compiling routes from the configuration, and the errors that are reported."""
 
 import pytest
 
@@ -198,7 +198,7 @@ def test_routes_are_what_the_file_says(tmp_path, settings, route):
         ("{match: {path: /x}, pool: web, host: 'a b'}", "is not a host", "app.internal"),
     ],
 )
-def test_mistakes_are_told_with_line_and_remedy(tmp_path, settings, message, remedy):
+def test_mistakes_are_reported_with_line_and_remedy(tmp_path, settings, message, remedy):
     text = written(settings)
     errors = problems(tmp_path, text)
     line = text["west.yaml"][: text["west.yaml"].index("- {match")].count("\n") + 1

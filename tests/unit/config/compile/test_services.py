@@ -103,7 +103,7 @@ def test_together_leaves_ipv6_out_unless_all_regions_have_it(tmp_path):
         (OTHER.replace("lb.example.net]", '"2001:db8::7"]'), "no client would get east"),
     ],
 )
-def test_families_that_only_the_files_may_decide(tmp_path, east, message):
+def test_families_that_only_the_configuration_may_decide(tmp_path, east, message):
     west = WEST.replace(', "2001:db8:1::10"', "")
     errors = problems(
         tmp_path, files(www="    families: together\n") | {"east.yaml": east, "west.yaml": west}

@@ -1,4 +1,7 @@
-"""YAML text to values that know their lines. The judge of values is ruamel's own safe loader."""
+"""Parsing YAML into values with line numbers.
+
+The reference implementation is ruamel's safe loader.
+"""
 
 import io
 
@@ -181,7 +184,7 @@ def test_what_is_taken_out_moves_the_lines_too():
     assert document.holder("b", "c") == (document.tree, "b")
 
 
-def test_a_mistake_that_follows_from_a_wrong_value_is_not_told():
+def test_a_mistake_that_follows_from_a_wrong_value_is_not_reported():
     document = Document("f", YamlMapping(1), invalid_paths=[("a", "b")])
     for path in (("a",), ("a", "b"), ("a", "b", 0)):
         document.add_at(path, "follows")
@@ -226,7 +229,7 @@ def test_what_is_refused(text, line, message):
 
 @pytest.mark.timed
 @pytest.mark.parametrize("level", [b"{a: ", b"["])
-def test_parsing_ends_at_the_bound_of_depth(level):
+def test_parsing_ends_at_the_limit_of_depth(level):
     """The time of libyaml grows with the square of the depth: these would take minutes."""
     assert cpu_s(lambda: read("f", b"k: " + level * 200_000), 2.0) < 2.0
 

@@ -16,7 +16,8 @@ OTHER = '  other.example:\n    nameservers: {ns1: ["192.0.2.53"]}\nservices:\n'
 @pytest.fixture
 def built(monkeypatch):
     """The zones that were compiled."""
-    origins, build = [], ZoneBuilder.build
+    origins = []
+    build = ZoneBuilder.build
     monkeypatch.setattr(
         ZoneBuilder, "build", lambda self: (origins.append(self._origin), build(self))[1]
     )

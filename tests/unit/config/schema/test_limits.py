@@ -1,4 +1,4 @@
-"""Limits from the words of the files, and the mistakes in them."""
+"""The configuration of limits, and the errors that are reported."""
 
 import pytest
 
@@ -88,7 +88,7 @@ def test_shedding_and_who_names_limits(tmp_path):
         ("{'a b': {rate: 9/s}}", "'a b'", ""),
     ],
 )
-def test_mistakes_are_told_with_line_and_remedy(tmp_path, settings, message, remedy):
+def test_mistakes_are_reported_with_line_and_remedy(tmp_path, settings, message, remedy):
     files = with_limits(settings)
     line = files["west.yaml"][: files["west.yaml"].index("limits:")].count("\n") + 1
     [problem] = problems(tmp_path, files)

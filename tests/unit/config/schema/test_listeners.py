@@ -1,4 +1,4 @@
-"""Listeners from the words of the files."""
+"""The configuration of listeners."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -66,7 +66,11 @@ def door(name: str) -> str:
 
 
 def test_tls_to_servers(tmp_path):
-    settings = "retries: {attempts: 3}\n      tls: {ca: ca.pem, certificate: a.pem, key: a.key}\n      proxy_protocol: v2"
+    settings = (
+        "retries: {attempts: 3}\n"
+        "      tls: {ca: ca.pem, certificate: a.pem, key: a.key}\n"
+        "      proxy_protocol: v2"
+    )
     config = loaded(
         tmp_path, {"west.yaml": changed("west.yaml", "retries: {attempts: 3}", settings)}
     )
@@ -80,7 +84,8 @@ def test_tls_to_servers(tmp_path):
 
 
 def test_what_a_reload_can_change(tmp_path):
-    first, second = Listener("127.0.0.1:1"), Listener("127.0.0.1:1", ListenTls(()))
+    first = Listener("127.0.0.1:1")
+    second = Listener("127.0.0.1:1", ListenTls(()))
 
     def fixed(listener: Listener) -> dict:
         settings = region_settings(loaded(tmp_path), "west")
@@ -141,7 +146,7 @@ def test_what_a_reload_can_change(tmp_path):
         ('{address: "unix:/run/a", mode: "999"}', "is not a file mode", '"660"'),
     ],
 )
-def test_mistakes_are_told_with_file_line_and_remedy(tmp_path, listen, message, remedy):
+def test_mistakes_are_reported_with_file_line_and_remedy(tmp_path, listen, message, remedy):
     text = changed("west.yaml", SHORT, f"listen:\n    - {listen}")
     [problem] = problems(tmp_path, {"west.yaml": text})
     assert problem.file.endswith("west.yaml") and problem.line == 9

@@ -13,7 +13,7 @@ CLOSED = CLUSTER.replace('listen: ["127.0.0.1:8080"]', "listen: []")
 TCP = EAST.replace('["0.0.0.0:80"]', '["0.0.0.0:80", {address: "0.0.0.0:5432", tcp: web}]')
 
 
-def told(folder, *hosts, cluster=CLUSTER, east=EAST, now=True):
+def messages_of(folder, *hosts, cluster=CLUSTER, east=EAST, now=True):
     routes = "".join(
         f"    - {{match: {{host: '{host}', path: /x/*}}, pool: web}}\n" for host in hosts
     )
@@ -29,14 +29,14 @@ def told(folder, *hosts, cluster=CLUSTER, east=EAST, now=True):
 
 
 def test_a_misspelt_host(tmp_path):
-    [problem] = told(tmp_path, "www.exmaple.com", "api.example.com")
+    [problem] = messages_of(tmp_path, "www.exmaple.com", "api.example.com")
     assert (
         "no route serves www.example.com: its clients would get 404 in this region"
         in problem.message
     )
     assert "did you mean 'www.exmaple.com'?" in problem.remedy
     assert (problem.file.rpartition("/")[2], problem.line) == ("east.yaml", 7)
-    assert told(tmp_path, "www.exmaple.com", "api.example.com", now=False) == [], (
+    assert messages_of(tmp_path, "www.exmaple.com", "api.example.com", now=False) == [], (
         "a node starts nevertheless"
     )
 
@@ -53,8 +53,8 @@ def test_a_misspelt_host(tmp_path):
     ids=["wildcard", "all", "no routes", "by the front door", "TCP"],
 )
 def test_what_works_is_no_mistake(tmp_path, hosts, files):
-    assert told(tmp_path, *hosts, **files) == []
+    assert messages_of(tmp_path, *hosts, **files) == []
 
 
 def test_without_a_front_door_the_host_of_the_url_is_not_enough(tmp_path):
-    assert len(told(tmp_path, "east.example.net", cluster=CLOSED)) == 2
+    assert len(messages_of(tmp_path, "east.example.net", cluster=CLOSED)) == 2

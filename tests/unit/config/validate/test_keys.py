@@ -1,4 +1,4 @@
-"""Certificates and keys that the files name: read, tried, and told with file and line."""
+"""Configured certificates and keys are loaded, and errors are reported with file and line."""
 
 import time
 
@@ -76,7 +76,7 @@ def test_good_pairs_are_no_problem(tmp_path, authority):
         ),
     ],
 )
-def test_bad_pairs_are_told(tmp_path, authority, spoil, path, message, remedy):
+def test_bad_pairs_are_reported(tmp_path, authority, spoil, path, message, remedy):
     issued = authority.issue("*.example.com")
     spoil(issued, authority)
     [problem] = messages_of(tmp_path, with_tls(issued.listen), ALL)
@@ -108,7 +108,7 @@ def test_authorities_and_ciphers(tmp_path, authority):
     )
 
 
-def test_a_pools_files(tmp_path, authority):
+def test_the_tls_files_of_a_pool(tmp_path, authority):
     issued = authority.issue("*.example.com")
     settings = f'retries: {{attempts: 3}}\n      tls: {{ca: missing, certificate: "{issued.certificate}", key: other}}'
     messages = messages_of(

@@ -1,4 +1,7 @@
-"""The keys of nodes: what would make a node unheard, or another one's word count, is a mistake."""
+"""Node keys.
+
+It is an error if a node's reports would be ignored, or another node could forge them.
+"""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""What `gslb check` notes of valid files."""
+"""The notes that `gslb check` prints for a valid configuration."""
 
 import pytest
 

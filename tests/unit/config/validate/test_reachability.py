@@ -103,7 +103,7 @@ def test_similar_settings_that_work_are_accepted(site, tmp_path, combination):
         ('[{address: "198.51.100.10:80", proxy_protocol: true}]', True),
     ],
 )
-def test_a_listener_that_may_be_behind_a_proxy_is_not_judged_and_nodes_start_with_any(
+def test_a_listener_that_may_be_behind_a_proxy_is_not_checked_and_nodes_start_with_any(
     tmp_path, listen, is_refused
 ):
     write(tmp_path, {**FILES, "east.yaml": EAST.replace('["0.0.0.0:80"]', listen)})

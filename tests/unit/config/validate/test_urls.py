@@ -9,11 +9,9 @@ from gslb.config.load import load
 from gslb.errors import ConfigError
 from tests.support.config_files import CLUSTER, EAST, FILES, WEST, write
 
-SHOP, BLOG, ANY = (
-    "{match: {host: www.example.com%s}, pool: shop}",
-    "{match: {host: api.example.com%s}, pool: blog}",
-    "{match: {}, pool: blog}",
-)
+SHOP = "{match: {host: www.example.com%s}, pool: shop}"
+BLOG = "{match: {host: api.example.com%s}, pool: blog}"
+ANY = "{match: {}, pool: blog}"
 PATH = ", path: /x/*"
 
 

@@ -1,4 +1,4 @@
-"""More servers by any figure, fewer by all of them; bounds, steps, cooldowns; never by turns."""
+"""Scaling up on any metric and down on all of them: limits, steps, cooldowns, and no flapping."""
 
 import math
 
@@ -101,7 +101,7 @@ def test_the_time_of_answers_that_there_are_none_of_keeps_nobody():
     assert run(Scaler(rules), Load(3, 3), 100)[0].desired == 2
 
 
-def test_bounds_need_no_figures():
+def test_limits_need_no_figures():
     assert run(Scaler(rule(CPU, min=3)), Load(1, 1), 11)[0].desired == 3
     assert run(Scaler(rule(CPU, min=9, step=ScalingStep(up=2))), Load(1, 1), 11)[0].desired == 3
     assert run(Scaler(rule(CPU, max=3)), Load(6, 6), 11)[0].desired == 5
@@ -133,7 +133,7 @@ def test_cooldowns():
     st.integers(1, 3),
     st.integers(3, 8),
 )
-def test_whatever_is_measured_the_bounds_and_steps_hold(measured, minimum, maximum):
+def test_whatever_is_measured_the_limits_and_steps_hold(measured, minimum, maximum):
     rules = rule(
         CPU,
         Thresholds(cpu=0.3),
@@ -142,7 +142,8 @@ def test_whatever_is_measured_the_bounds_and_steps_hold(measured, minimum, maxim
         step=ScalingStep(up=2),
         cooldown=Cooldown(3.0, 5.0),
     )
-    scaler, count = Scaler(rules), minimum
+    scaler = Scaler(rules)
+    count = minimum
     last = -math.inf
     for second, (cpu, up) in enumerate(measured):
         scaler.add(Load(count, count if up else max(0, count - 1), cpu=cpu), float(second))
@@ -152,7 +153,8 @@ def test_whatever_is_measured_the_bounds_and_steps_hold(measured, minimum, maxim
             assert minimum <= decision.desired <= maximum
             assert -1 <= decision.desired - count <= 2
             assert second - last >= 3.0
-            count, last = decision.desired, second
+            count = decision.desired
+            last = second
     assert len(scaler._loads) <= min(SAMPLES_MAX, 12)
 
 

@@ -80,7 +80,8 @@ def test_an_empty_list_shows_nothing():
     machines.record_termination(machine, "no permission", 10.0)
     listed(machines, offered_server(9))
     assert machine.terminated  # it is gone without our call
-    machine.terminated, machine.tries = False, 1
+    machine.terminated = False
+    machine.tries = 1
     listed(machines)
     assert not machine.terminated
 
@@ -147,7 +148,8 @@ def test_a_value_of_another_type_is_refused():
 
 
 def test_another_node_finds_the_servers_of_a_request_and_can_terminate_them():
-    first, second = journal(), journal()
+    first = journal()
+    second = journal()
     request = first.add_request(3, UNIX, 0.0)
     first.begin(request, 0.0)
     first.record_response(request, [offered_server(1), offered_server(2)], {}, free)

@@ -61,8 +61,11 @@ class Cloud:
 
     def __init__(self, seed, naive=False):
         """`naive`: it starts new servers for every call, and may call a server ended that still runs."""
-        self.random, self.chaos, self.naive = random.Random(seed), 0.3, naive
-        self.computers, self.foreign = {}, {}
+        self.random = random.Random(seed)
+        self.chaos = 0.3
+        self.naive = naive
+        self.computers = {}
+        self.foreign = {}
         self.most = self.serial = 0
         self.asked = []
 
@@ -138,11 +141,18 @@ class Node:
     """Control with its disk and its registry."""
 
     def __init__(self, cloud, rules, name="node"):
-        self.cloud, self.rules, self.name = cloud, rules, name
-        self.reported, self.others, self.leader = ((), frozenset()), [], ""
-        self.registry, self.disk = {}, None
-        self.dead, self.crashes = set(), True
-        self.now, self.cpu = 0.0, 0.5
+        self.cloud = cloud
+        self.rules = rules
+        self.name = name
+        self.reported = ((), frozenset())
+        self.others = []
+        self.leader = ""
+        self.registry = {}
+        self.disk = None
+        self.dead = set()
+        self.crashes = True
+        self.now = 0.0
+        self.cpu = 0.5
         self.locked = False
         self.start()
 
@@ -256,12 +266,12 @@ def running(cloud, now):
 
 
 @pytest.mark.parametrize("seed", [*range(7), 12])  # only 12 gets to the bound on machines
-def test_no_machine_is_lost_none_is_foreign_and_the_bound_holds(seed):
+def test_no_machine_is_lost_none_is_foreign_and_the_limit_holds(seed):
     history(seed)
 
 
 @pytest.mark.parametrize("seed", range(2))
-def test_a_driver_that_cannot_list_works_within_the_same_bound(seed):
+def test_a_driver_that_cannot_list_works_within_the_same_limit(seed):
     history(seed, calm_s=4500, lists=False)  # servers that nobody has seen count for an hour
 
 
@@ -292,7 +302,10 @@ def history(seed, steps=1000, calm_s=2000, *, lists=True, naive=False):
         assert all(count <= rules.step.up for _, count in cloud.asked)
         assert ADMIN not in {row[:2] for row in node.registry.values()}
     # calm: all is found again, and the pool becomes what it should be
-    cloud.chaos, node.cpu, node.locked, node.dead = 0.0, 0.5, False, set()
+    cloud.chaos = 0.0
+    node.cpu = 0.5
+    node.locked = False
+    node.dead = set()
     for computer in cloud.computers.values():
         computer.broken = False
     for _ in range(calm_s // 5):
@@ -313,14 +326,16 @@ def test_of_two_nodes_one_calls_the_driver_and_the_other_continues_if_it_dies(se
     """Two nodes of a region; the first one is lost after half of the time."""
     cloud = Cloud(seed)
     rules = rule(min=4, step=ScalingStep(2))
-    first, second = Node(cloud, rules, "a"), Node(cloud, rules, "b")
+    first = Node(cloud, rules, "a")
+    second = Node(cloud, rules, "b")
     first.others, second.others, second.leader = [second], [first], "a"
     cloud.foreign["theirs"] = Computer("theirs", 7, "somebody", 0.0)
     for now in range(4000):
         if cloud.happens(0.05):
             first.cpu = second.cpu = cloud.random.choice((0.1, 0.9))
         if now == 500:
-            cloud.chaos, first.cpu = 0.0, 0.5
+            cloud.chaos = 0.0
+            first.cpu = 0.5
         if now == 1500:
             assert (
                 first.registry.keys()
@@ -330,9 +345,11 @@ def test_of_two_nodes_one_calls_the_driver_and_the_other_continues_if_it_dies(se
             assert all(request.startswith("a/") for request, _ in cloud.asked)
             cloud.chaos = 0.3
         if now == 2000:
-            second.others, second.leader = [], ""
+            second.others = []
+            second.leader = ""
         if now == 2500:
-            cloud.chaos, second.cpu = 0.0, 0.5
+            cloud.chaos = 0.0
+            second.cpu = 0.5
             for computer in cloud.computers.values():
                 computer.broken = False
         if cloud.chaos or now % 5 == 4:  # little happens in calm times
@@ -360,12 +377,11 @@ class Pool:
     """A pool whose driver does what the test says."""
 
     def __init__(self, rules, *servers):
-        self.core, self.servers, self.now = (
-            Reconciler("node/web", rules),
-            {server.server_id: server for server in servers},
-            0.0,
-        )
-        self.cpu, self.words = 0.5, {}
+        self.core = Reconciler("node/web", rules)
+        self.servers = {server.server_id: server for server in servers}
+        self.now = 0.0
+        self.cpu = 0.5
+        self.words = {}
 
     def run(self, seconds, *verbs):
         """The first action of these kinds within the time; None if there is none."""
@@ -480,11 +496,14 @@ def test_what_is_unknown_is_not_few():
     pool = three(min=3)
     pool.words = {"discovered": 3}
     pool.run(60)
-    removed, pool.words = pool.servers.pop("web-1"), {"discovered": 2}
+    removed = pool.servers.pop("web-1")
+    pool.words = {"discovered": 2}
     assert pool.run(500, "up") is None  # the name answers short
-    pool.servers["web-1"], pool.words = removed, {"discovered": 3}
+    pool.servers["web-1"] = removed
+    pool.words = {"discovered": 3}
     pool.run(60)
-    pool.servers, pool.words = {}, {"problem": "the registry is locked"}
+    pool.servers = {}
+    pool.words = {"problem": "the registry is locked"}
     assert pool.run(500, "up", "register") is None
     pool.words = {"discovered": 3}
     assert pool.run(9, "up") is None  # a new window

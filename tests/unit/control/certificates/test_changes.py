@@ -1,4 +1,4 @@
-"""New files that take the certificate from a host need confirmation."""
+"""A new configuration that leaves a host without its certificate needs confirmation."""
 
 from types import SimpleNamespace
 
@@ -27,12 +27,10 @@ def plan(
 
 def test_a_host_keeps_its_certificate_and_gets_no_expired_one(tmp_path):
     authority = Authority(tmp_path)
-    both, www, api, late = (
-        authority.issue("www.example.com", "api.example.com"),
-        authority.issue("www.example.com"),
-        authority.issue("*.example.com"),
-        authority.issue("api.example.com", days=-1),
-    )
+    both = authority.issue("www.example.com", "api.example.com")
+    www = authority.issue("www.example.com")
+    api = authority.issue("*.example.com")
+    late = authority.issue("api.example.com", days=-1)
     refuse_lost_certificates(plan(both), plan(www, api), tmp_path)
     # it is gone anyway
     refuse_lost_certificates(plan(both), plan(www, services=("www.example.com",)), tmp_path)
@@ -52,8 +50,10 @@ def test_the_hosts_of_https_urls_count():
 
 
 def test_a_public_name_keeps_its_certificate(tmp_path):
-    authority, aliases = Authority(tmp_path), ["www.shop.test"]
-    both, single = authority.issue("www.example.com", *aliases), authority.issue("www.example.com")
+    authority = Authority(tmp_path)
+    aliases = ["www.shop.test"]
+    both = authority.issue("www.example.com", *aliases)
+    single = authority.issue("www.example.com")
     with pytest.raises(ConfigError, match=r"www\.shop\.test: no longer has a certificate"):
         refuse_lost_certificates(
             plan(both, aliases=aliases), plan(single, aliases=aliases), tmp_path

@@ -47,10 +47,8 @@ def test_a_touched_file_is_no_new_certificate(tmp_path, caplog):
 
 def test_a_renewed_certificate_without_a_name_in_use_is_refused_until_another_has_it(tmp_path):
     authority = Authority(tmp_path)
-    both, spare = (
-        authority.issue("www.example.com", "api.example.com"),
-        authority.issue("other.example.com"),
-    )
+    both = authority.issue("www.example.com", "api.example.com")
+    spare = authority.issue("other.example.com")
     pairs = tuple(
         KeyPair(str(certificate.certificate), str(certificate.key)) for certificate in (both, spare)
     )

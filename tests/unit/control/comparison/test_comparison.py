@@ -22,7 +22,10 @@ US = Region("us", Location(39.0, -77.5), ("192.0.2.2",), (), "http://us.example:
 CLOUD = Region(
     "cloud", Location(39.0, -77.5), (), (), "http://cloud.example:80", names=("lb.cloud.example",)
 )
-WWW, A, TXT, CNAME = "www.example.com", 1, 16, 5
+WWW = "www.example.com"
+A = 1
+TXT = 16
+CNAME = 5
 
 
 def over_the_wire(sample):
@@ -75,8 +78,9 @@ def test_a_client_that_gets_regions_in_turn_moves_in_part():
     assert move.share == pytest.approx(0.25)
 
 
-def test_moves_are_told_by_country_and_clients_without_a_location_do_not_count():
-    stay, go = (("eu",), ("eu",)), (("eu",), ("us",))
+def test_moves_are_reported_by_country_and_clients_without_a_location_do_not_count():
+    stay = (("eu",), ("eu",))
+    go = (("eu",), ("us",))
     before, after = zip(stay, go, go, stay, go, strict=True)
     countries = ("DE", "DE", "FR", "FR", "")
     old = SampleAnswers(countries, {WWW: before}, {}, frozenset())
@@ -89,10 +93,8 @@ def test_moves_are_told_by_country_and_clients_without_a_location_do_not_count()
 
 def test_the_clients_of_a_service_are_the_networks_that_asked_lately():
     """A rule for 10.0.0.0/8, in which the even sample has no clients."""
-    old, new = (
-        plan(services=(WWW, "api.example.com")),
-        plan(Cidr({"10.0.0.0/8": ("us",)}), Failover(), services=(WWW, "api.example.com")),
-    )
+    old = plan(services=(WWW, "api.example.com"))
+    new = plan(Cidr({"10.0.0.0/8": ("us",)}), Failover(), services=(WWW, "api.example.com"))
     units = [client_unit(first << 24 | 1, 4) for first in (10, 10, 10, 9)]
     recent = {WWW: [unit + at for at, unit in enumerate(units)]}
     locators = Locator(None, old.services), Locator(None, new.services)
@@ -129,7 +131,8 @@ def test_removed_services_regions_and_addresses_need_confirmation():
 
 
 def test_a_renamed_region():
-    old, dublin = plan(Weighted({"eu": 3, "us": 1})), replace(EU, name="dublin")
+    old = plan(Weighted({"eu": 3, "us": 1}))
+    dublin = replace(EU, name="dublin")
     chain = Weighted({"dublin": 3, "us": 1})
     assert not changes(old, plan(chain, regions=(replace(dublin, was="eu"), US)))
     large_changes = dict(changes(old, plan(chain, regions=(dublin, US))).large_changes(1.0))

@@ -32,7 +32,8 @@ class Node:
     """One node's overrides, with or without what is on its disk."""
 
     def __init__(self, folder, name="eu-west/a", rules=(), node_keys=()):
-        self.applied, self.name = 0, name
+        self.applied = 0
+        self.name = name
         self.directory = StateDirectory(folder, name.replace("/", "-"))
         context = SimpleNamespace(
             role="region", region="eu-west", node=name, directory=self.directory, **clock_fields()
@@ -132,7 +133,8 @@ def test_a_pattern_that_would_take_for_ever_is_dropped_from_the_disk_and_the_res
 
 
 def test_overrides_propagate_and_the_newest_wins(tmp_path):
-    first, second = Node(tmp_path, "eu-west/a"), Node(tmp_path, "edge-1")
+    first = Node(tmp_path, "eu-west/a")
+    second = Node(tmp_path, "edge-1")
     first.apply("us-east", "drain")
     second.receive_from(first)
     assert (second.applied, second.overrides.regions()) == (1, first.overrides.regions())
@@ -228,7 +230,8 @@ def test_changes_are_logged(tmp_path, caplog):
 
 
 def test_a_region_name_follows_the_services_behind_it_if_they_agree(tmp_path):
-    node, www = Node(tmp_path), PLAN.services["www.example.com"]
+    node = Node(tmp_path)
+    www = PLAN.services["www.example.com"]
     users = {
         "eu.example.com": ("www.example.com",),
         "all.example.com": ("www.example.com", "api.example.com"),

@@ -1,4 +1,7 @@
-"""The sessions that are left during a drain: counted once over all workers, for a time, within a bound."""
+"""The sessions that remain during a drain.
+
+Counted once across workers, for a limited time, up to a limit.
+"""
 
 import time
 from dataclasses import replace

@@ -27,7 +27,8 @@ from gslb.model import (
 )
 
 HEALTH = HealthCheck(HttpCheck("/health", expect="200"), timeout_s=0.5)
-A, B = Server("a", "10.0.0.1", 80, weight=2), Server("b", "10.0.0.2", 80)
+A = Server("a", "10.0.0.1", 80, weight=2)
+B = Server("b", "10.0.0.2", 80)
 POOLS = {
     "web": Pool("web", (A, B), RoundRobin(), HEALTH),
     "api": Pool("api", (replace(A, id="x"),), RoundRobin()),
@@ -161,7 +162,7 @@ def test_a_weight_moves_little_more_than_the_keys_of_its_server(name):
 # Discovery
 
 
-def test_what_the_files_declare_stands_first_and_wins():
+def test_configured_servers_come_first_and_win():
     declared = (Server("web-1", "192.0.2.1", 80, weight=7), Server("192.0.2.3:80", "10.0.0.1", 80))
     pool = Pool(
         "web", declared, ALGORITHMS.get("round_robin")(), discovery=Discovery("web.example.com")

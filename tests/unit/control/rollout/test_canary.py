@@ -1,4 +1,4 @@
-"""New files reach one edge first, and the others only if it has no problem with them."""
+"""A new configuration reaches a canary edge first, and the others only if it works there."""
 
 import pytest
 
@@ -12,7 +12,9 @@ from gslb.control.rollout.canary import (
 )
 from gslb.control.rollout.models import CONFIGURATION
 
-EDGES, NEW, MINUTE = ("b", "a", "c"), "new", 60_000  # the files' order counts, not the alphabet
+EDGES = ("b", "a", "c")  # the configured order counts, not the alphabet
+NEW = "new"
+MINUTE = 60_000
 CANARY = Canary(NEW, 1_000, MINUTE)
 OLD = NodeConfiguration("old", 0)
 
@@ -56,7 +58,7 @@ def test_a_canary_that_goes_wrong_stops_the_change(configurations, reason):
     assert reason in verdict.reason
 
 
-def test_files_that_the_first_edge_never_gets_are_refused_in_the_end():
+def test_a_configuration_that_the_first_edge_never_gets_is_refused_in_the_end():
     assert step("a", {"b": OLD}, BEGIN_MAX_MS) is CanaryStep.WAIT
     assert step("a", {"b": OLD}, 1_000 + BEGIN_MAX_MS) is CanaryStep.REFUSE
 
@@ -73,10 +75,8 @@ def test_a_file_that_each_edge_finds_is_used_by_the_first_one_first():
     def file_step(node, configurations, now_ms):
         return evaluate_file_canary(CANARY, node, EDGES, configurations, now_ms).step
 
-    good, bad = (
-        {"b": NodeConfiguration("any", 0)},
-        {"b": NodeConfiguration("any", 0, "a worker died")},
-    )
+    good = {"b": NodeConfiguration("any", 0)}
+    bad = {"b": NodeConfiguration("any", 0, "a worker died")}
     assert file_step("b", {}, 1_000) is CanaryStep.APPLY
     for configurations in (good, bad, None):
         assert file_step("a", configurations, 1_000) is CanaryStep.WAIT
@@ -88,7 +88,7 @@ def test_a_file_that_each_edge_finds_is_used_by_the_first_one_first():
     assert file_step("a", bad, 1_000 + MINUTE) is CanaryStep.REFUSE
 
 
-def test_edges_that_are_not_in_the_files_go_by_name():
+def test_edges_that_are_not_in_the_configuration_go_by_name():
     assert step("a", {"b": OLD}, 1_000, edges=()) is CanaryStep.APPLY
     assert step("b", {"a": OLD}, 1_000, edges=()) is CanaryStep.WAIT
 
@@ -129,7 +129,7 @@ def test_the_first_node_of_the_first_region_goes_first_then_that_of_each_other_r
         configurations |= {node: NodeConfiguration(NEW, now_ms) for node in expected}
 
 
-def test_files_that_the_first_node_refuses_for_its_servers_are_refused_by_all():
+def test_a_configuration_that_the_first_node_refuses_for_its_servers_is_refused_by_all():
     configurations = {"eu/a": NodeConfiguration("old", 0, refused=NEW), "eu/b": OLD, "us/a": OLD}
     for node in ("eu/b", "us/a", "us/b"):
         assert region_step(node, configurations, 1_000) is CanaryStep.REFUSE

@@ -17,7 +17,8 @@ from gslb.runtime.shared_memory import HUPS, HUPS_ANSWERED
 from gslb.store.store import Report
 from tests.support.node_clock import clock_fields
 
-OLD, NEW = PackedTexts("old"), PackedTexts("new")
+OLD = PackedTexts("old")
+NEW = PackedTexts("new")
 
 
 class Plans:
@@ -26,11 +27,9 @@ class Plans:
     recent = SimpleNamespace(sample=dict)
 
     def __init__(self):
-        self.accepted, self.plan, self.reading = (
-            Accepted(OLD),
-            SimpleNamespace(generation=4),
-            asyncio.Lock(),
-        )
+        self.accepted = Accepted(OLD)
+        self.plan = SimpleNamespace(generation=4)
+        self.reading = asyncio.Lock()
 
     async def read(self):
         return SimpleNamespace(reload=SimpleNamespace(canary=60.0), edges=("edge-1", "edge-2")), NEW

@@ -71,7 +71,7 @@ def test_what_is_refused(call, status, field):
     assert (refused.value.status, refused.value.field) == (status, field)
 
 
-def test_the_registry_has_a_bound(monkeypatch):
+def test_the_registry_has_a_limit(monkeypatch):
     monkeypatch.setattr(registry_changes, "ROWS_MAX", 1)
     row = register_server(POOLS, {}, NEW, "h", 81, {}, 1.0)
     rows = {NEW: row}
@@ -91,10 +91,8 @@ columns = st.dictionaries(st.sampled_from(CHANGEABLE), st.none() | st.integers(1
 
 @given(st.lists(st.tuples(st.sampled_from(["a", "n"]), columns)), st.floats(1, 9))
 def test_after_any_changes_a_row_has_the_last_settings(steps, now):
-    rows, last_changes = (
-        {NEW: register_server(POOLS, {}, NEW, "h", 81, {}, 0.0)},
-        {"a": {}, "n": {}},
-    )
+    rows = {NEW: register_server(POOLS, {}, NEW, "h", 81, {}, 0.0)}
+    last_changes = {"a": {}, "n": {}}
     for server_id, new in steps:
         key = ServerKey("web", server_id)
         last_changes[server_id] |= new

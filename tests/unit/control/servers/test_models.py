@@ -1,4 +1,4 @@
-"""The admin API's words about servers: what is taken, what is refused with its field."""
+"""The admin API's requests about servers: what is accepted, and which field an error names."""
 
 import json
 

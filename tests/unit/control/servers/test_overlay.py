@@ -1,4 +1,4 @@
-"""The files' pools and the rows of the registry as one."""
+"""Merging the configured pools with the rows of the registry."""
 
 from dataclasses import replace
 
@@ -24,7 +24,8 @@ from gslb.model import (
 )
 
 HEALTH = HealthCheck(HttpCheck("/health", expect="200"), timeout_s=0.5)
-A, B = Server("a", "10.0.0.1", 80, weight=2), Server("b", "10.0.0.2", 80)
+A = Server("a", "10.0.0.1", 80, weight=2)
+B = Server("b", "10.0.0.2", 80)
 POOLS = {
     "web": Pool("web", (A, B), RoundRobin(), HEALTH),
     "api": Pool("api", (replace(A, id="x"),), RoundRobin()),
@@ -57,10 +58,8 @@ def test_the_configured_address_takes_precedence():
 
 
 def test_registered_servers_stand_behind_the_declared_ones_the_oldest_first():
-    new, newer = (
-        Registration("web", "z", "h", 1, created_at=1),
-        Registration("web", "c", "h", 2, created_at=2),
-    )
+    new = Registration("web", "z", "h", 1, created_at=1)
+    newer = Registration("web", "c", "h", 2, created_at=2)
     assert [server.id for server in merged(newer, new)["web"]] == ["a", "b", "z", "c"]
     assert merged(new)["web"][2] == Server("z", "h", 1)
 

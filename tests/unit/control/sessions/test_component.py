@@ -46,7 +46,7 @@ async def test_a_new_worker_gets_all_sessions_also_after_a_restart(control):
     assert control()._publisher.greeting() == []  # after a crash they would be out of date
 
 
-async def test_expired_sessions_and_those_beyond_the_bound_are_not_restored(control, monkeypatch):
+async def test_expired_sessions_and_those_beyond_the_limit_are_not_restored(control, monkeypatch):
     monkeypatch.setattr(module, "KNOWN_MAX", 2)
     last = [Sessions("web", ENTRIES[2:])]
     for later_s, records, restored in (

@@ -1,4 +1,7 @@
-"""Control's part in updates: what it takes from the reports of other edges, and that it waits for them."""
+"""Dynamic updates in control.
+
+What it accepts from the reports of other edges, and that it waits for them.
+"""
 
 import asyncio
 import dataclasses
@@ -78,7 +81,8 @@ def control(folder, publisher=None, redis=(), node="edge-1"):
     [("view", True, True), ("view", False, False), ("region", True, False)],
 )
 def test_only_signed_reports_of_edges_set_records(tmp_path, kind, signed, is_accepted):
-    other, component = DynamicRecords("edge-2"), control(tmp_path)
+    other = DynamicRecords("edge-2")
+    component = control(tmp_path)
     component.configure(plan_with_key("_acme-challenge.example.com"))
     other.change(
         "example.com",
@@ -102,7 +106,8 @@ def plan_with_key(name):
 
 
 def test_another_edge_sets_what_our_keys_permit_and_the_rest_when_they_do(tmp_path):
-    other, component = DynamicRecords("edge-2"), control(tmp_path)
+    other = DynamicRecords("edge-2")
+    component = control(tmp_path)
     for number, owner in enumerate(("example.com.", "_acme-challenge.example.com."), 1):
         change = [Change(encode_name(owner), 16, b"\3one", 60)]
         other.change("example.com", change, lifetime_ms=60_000, signed_s=number, now_ms=now_ms())
@@ -121,7 +126,10 @@ class Publisher:
     """No worker; what it is sent as an answer."""
 
     def __init__(self):
-        self.slots, self.number, self.results, self.reasons = [], 1, [], []
+        self.slots = []
+        self.number = 1
+        self.results = []
+        self.reasons = []
 
     def send_to(self, _, answer):
         self.results.append(answer.result)
@@ -167,7 +175,8 @@ async def test_a_refusal_has_a_reason(tmp_path):
 
 
 def test_a_worker_writes_a_line_for_what_control_refuses(caplog):
-    plan, sent = plan_with_key("x.example.com"), []
+    plan = plan_with_key("x.example.com")
+    sent = []
     responder = Responder(World(plan, Status()), Locator(None, {}), local_counters(plan))
     relay = UpdateRelay(
         responder, plan, lambda message: not sent.append(message), lambda: int(time.time())
@@ -223,7 +232,9 @@ async def test_an_unexpected_error_is_answered_too(tmp_path, monkeypatch, caplog
 
 def slow_disk(component, monkeypatch, save_s):
     """Only saving takes time for the queue. Returns how many records each saved version has."""
-    clock, saved, save = SimpleNamespace(now=0.0), [], component._save
+    clock = SimpleNamespace(now=0.0)
+    saved = []
+    save = component._save
 
     def slow_save():
         clock.now += save_s
@@ -373,7 +384,8 @@ async def test_other_work_has_its_turn_in_a_flood_and_so_has_another_key(tmp_pat
     component, sent = serving(tmp_path)
     saved = slow_disk(component, monkeypatch, 0.0)
     updates = [*(update(str(number)) for number in range(10)), update("last", key="another")]
-    flood, seen = asyncio.gather(*(component._answer(1, update) for update in updates)), set()
+    flood = asyncio.gather(*(component._answer(1, update) for update in updates))
+    seen = set()
     while not flood.done():
         seen.add(len(saved))
         await asyncio.sleep(0)
@@ -388,7 +400,8 @@ async def test_control_pauses_after_a_batch_and_refuses_what_has_waited_too_long
     monkeypatch.setattr("gslb.control.zones.update_queue.WAIT_MAX_S", 0.025)
     component, sent = serving(tmp_path)
     saved = slow_disk(component, monkeypatch, 0.01)
-    loop, pauses_s = asyncio.get_running_loop(), []
+    loop = asyncio.get_running_loop()
+    pauses_s = []
     call_later = loop.call_later
     monkeypatch.setattr(
         loop, "call_later", lambda wait_s, *call: pauses_s.append(wait_s) or call_later(0, *call)
@@ -401,7 +414,8 @@ async def test_control_pauses_after_a_batch_and_refuses_what_has_waited_too_long
 
 async def test_a_flood_at_another_edge_is_merged_within_the_share_of_updates(tmp_path, monkeypatch):
     component, _ = serving(tmp_path)
-    saved, other = slow_disk(component, monkeypatch, 0.01), DynamicRecords("edge-2")
+    saved = slow_disk(component, monkeypatch, 0.01)
+    other = DynamicRecords("edge-2")
     timers = []
     monkeypatch.setattr(
         asyncio.get_running_loop(), "call_later", lambda *timer: timers.append(timer) or timer
@@ -481,10 +495,8 @@ def resolve_to(component, address, now):
 
 @pytest.mark.parametrize("signed", [True, False])
 def test_only_signed_reports_of_edges_give_secondaries_addresses(tmp_path, signed):
-    first, second = (
-        with_alias(tmp_path / "1", "192.0.2.1"),
-        with_alias(tmp_path / "2", "192.0.2.2", "edge-2"),
-    )
+    first = with_alias(tmp_path / "1", "192.0.2.1")
+    second = with_alias(tmp_path / "2", "192.0.2.2", "edge-2")
     second.receive("view", [Report("view", "edge-1", 1, 1, first.report(), signed=signed)], 1.0)
     first.receive("view", [Report("view", "edge-2", 1, 1, second.report(), signed=signed)], 1.0)
     first_zone, second_zone = (edge.zones()["example.com"] for edge in (first, second))

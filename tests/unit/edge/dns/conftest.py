@@ -1,4 +1,7 @@
-"""A small world for the DNS room: three regions, a steered zone, and dnspython as the client and judge."""
+"""Fixtures for the DNS tests.
+
+Three regions, a steered zone, and dnspython as client and reference.
+"""
 
 from __future__ import annotations
 

@@ -23,7 +23,8 @@ def answer(reply, *addresses: bytes) -> CachedAnswer:
 
 
 def test_an_answers_tail_is_its_records(reply):
-    first, second = answer(reply, bytes(4)), answer(reply, bytes(4), bytes([1] * 4))
+    first = answer(reply, bytes(4))
+    second = answer(reply, bytes(4), bytes([1] * 4))
     assert (
         len(second.tail) == len(first.tail) + 16
     )  # pointer, type, class, TTL, length and an address
@@ -42,7 +43,8 @@ def test_turns_go_round_by_key(reply):
 
 def test_forgetting_keeps_where_clients_are(reply):
     steered = SteeredName(reply, NAME)
-    steered.keys["4.4.4.4"], steered.blocks[b"\4\4"] = 1, (1, b"\x08")
+    steered.keys["4.4.4.4"] = 1
+    steered.blocks[b"\4\4"] = (1, b"\x08")
     steered.ready[1] = answer(reply, bytes(4))
     steered.rotations[2] = (answer(reply, bytes(4)),)
     steered.hashed.add(1)

@@ -48,7 +48,7 @@ def test_a_chain_goes_on_in_another_zone_of_ours():
     assert ask(zones, "x.a.", CNAME).answer[0].type == CNAME
 
 
-def test_a_long_chain_is_cut_at_its_bound():
+def test_a_long_chain_is_cut_at_its_limit():
     records = [(f"c{number}.a", "CNAME", f"c{number + 1}.a.") for number in range(50)]
     assert len(ask(Zones([zone_of("a", *records)], []), "c0.a.").answer) == CHAIN_MAX + 1
 

@@ -19,7 +19,8 @@ CONNECTIONS = st.builds(Connection, st.sampled_from([b"a", b"b", b"c"]), st.inte
 
 @given(st.lists(st.tuples(st.booleans(), CONNECTIONS), max_size=60))
 def test_the_next_to_close_is_the_oldest_of_a_client_with_the_most(steps):
-    connections, expected = ConnectionSet(), {}
+    connections = ConnectionSet()
+    expected = {}
     for now, (adds, connection) in enumerate(steps):
         expected.pop(connection, None)
         if adds:
@@ -31,10 +32,8 @@ def test_the_next_to_close_is_the_oldest_of_a_client_with_the_most(steps):
             (connection, at) for connection, at in expected.items() if at < now - 2
         ]
         if expected:
-            victim, counts = (
-                connections.next_to_close(),
-                Counter(connection.client for connection in expected),
-            )
+            victim = connections.next_to_close()
+            counts = Counter(connection.client for connection in expected)
             assert counts[victim.client] == max(counts.values())
             assert victim == next(
                 connection for connection in expected if connection.client == victim.client

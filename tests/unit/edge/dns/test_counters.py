@@ -1,4 +1,4 @@
-"""The room's counters land in the cells that telemetry names."""
+"""The DNS counters are written to the cells that telemetry assigns to them."""
 
 from __future__ import annotations
 

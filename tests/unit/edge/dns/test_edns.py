@@ -1,4 +1,4 @@
-"""Client subnet, cookies and OPT records, judged by dnspython."""
+"""Client subnet, cookies and OPT records, checked against dnspython."""
 
 from __future__ import annotations
 
@@ -18,7 +18,8 @@ from gslb.errors import WireError
 @given(st.booleans(), st.integers(0, 2**128 - 1), st.integers(0, 128), st.integers(0, 128))
 def test_subnets_are_read_as_dnspython_writes_them(four, number, length, scope):
     bits = 32 if four else 128
-    length, scope = min(length, bits), min(scope, bits)
+    length = min(length, bits)
+    scope = min(scope, bits)
     number = (number >> 128 - bits) >> bits - length << bits - length
     address = (ipaddress.IPv4Address if four else ipaddress.IPv6Address)(number)
     subnet = parse_subnet(dns.edns.ECSOption(str(address), length).to_wire())
@@ -53,7 +54,8 @@ def test_any_bytes_are_a_subnet_or_formerr(content):
 
 
 def test_of_an_option_that_comes_twice_the_first_counts():
-    first, second = b"\0\x0a\0\x08clientc1", b"\0\x0a\0\x08clientc2"
+    first = b"\0\x0a\0\x08clientc1"
+    second = b"\0\x0a\0\x08clientc2"
     assert parse_options(first + second) == (None, b"clientc1", False, False)
 
 

@@ -1,4 +1,4 @@
-"""Master files, judged by dnspython's reader and by BIND's."""
+"""Master files, checked against the readers of dnspython and BIND."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ def parsed(text, files=()):
     return {(rr.owner, rr.type, rr.ttl_s, rr.rdata.lower()) for rr in records if rr.type != SOA}
 
 
-def judged(text):
+def read_with_dnspython(text):
     zone = dns.zone.from_text(text, "example.com", relativize=False, check_origin=False)
     return {
         (name.to_wire().lower(), rdata.rdtype, ttl, rdata.to_wire().lower())
@@ -73,7 +73,7 @@ def judged(text):
 
 
 def test_a_master_file_is_what_dnspython_reads():
-    assert parsed(FILE) == judged(FILE)
+    assert parsed(FILE) == read_with_dnspython(FILE)
 
 
 @given(
@@ -110,7 +110,7 @@ def test_usual_lines_and_others_are_what_dnspython_reads(lines):
     text = "$TTL 300\n" + "".join(
         f"{owner} {fields}{data}{end}\n" for owner, fields, data, end in lines
     )
-    assert parsed(text) == judged(text)
+    assert parsed(text) == read_with_dnspython(text)
 
 
 @pytest.mark.parametrize(
@@ -163,7 +163,7 @@ def compiled(folder, text):
     command = ["named-compilezone", "-i", "none", "-k", "ignore", "-o", "-", "example.com", "zone"]
     done = subprocess.run(command, cwd=folder, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
-    return judged(
+    return read_with_dnspython(
         "\n".join(line for line in done.stdout.splitlines() if re.search(r"\sIN\s", line))
     )
 

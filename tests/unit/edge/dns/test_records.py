@@ -1,4 +1,4 @@
-"""Records, judged by dnspython's reader."""
+"""Records, checked against dnspython's reader."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ def test_rdata_is_what_dnspython_makes_of_it(kind, data):
         ("A", "192.0.2.1 ; mine", "double quotes"),
     ],
 )
-def test_mistakes_are_told_in_one_line(kind, data, message):
+def test_mistakes_are_reported_in_one_line(kind, data, message):
     with pytest.raises(ValueError, match=message.replace(".", r"\.")) as caught:
         parse_record(Record("www.example.com", kind, 60, data), "example.com")
     assert "\n" not in str(caught.value)

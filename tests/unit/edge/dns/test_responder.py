@@ -1,4 +1,7 @@
-"""The responder, judged by dnspython: the contract of an authority, ECS, EDNS, and the fast path against the slow."""
+"""The responder, checked with dnspython.
+
+Authoritative answers, ECS, EDNS, and the fast path against the slow path.
+"""
 
 from __future__ import annotations
 
@@ -48,7 +51,10 @@ from tests.support.zones import make_zone
 RELAXED = settings(
     suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow], database=None
 )
-DE, US, IN = "4.1.2.0/24", "5.1.2.0/24", "6.1.2.0/24"  # by conftest.eighths
+# conftest.eighths locates these networks.
+DE = "4.1.2.0/24"
+US = "5.1.2.0/24"
+IN = "6.1.2.0/24"
 WIRE_NAME = b"\3www\7example\3com\0"
 
 
@@ -276,7 +282,7 @@ def test_any_is_hinfo(small, tools):
     ("name", "text"),
     [("version.bind", "gslb"), ("ID.server", "node-1"), ("hostname.bind", "node-1")],
 )
-def test_class_ch_tells_version_and_id(small, tools, name, text):
+def test_class_ch_returns_version_and_id(small, tools, name, text):
     assert tools.ask(small.responder, name, "TXT", rdclass="CH").answer[0][0].strings == (
         text.encode(),
     )
@@ -360,7 +366,7 @@ def test_unknown_options_and_flags_are_ignored(small, tools):
         assert tools.addresses(answer)
 
 
-def test_do_is_copied_and_our_payload_told(small, tools):
+def test_do_is_copied_and_our_payload_size_advertised(small, tools):
     answer = tools.ask(small.responder, "www.example.com", want_dnssec=True, payload=4096)
     assert answer.ednsflags == dns.flags.DO
     assert answer.payload == 1232
@@ -371,7 +377,7 @@ def test_without_edns_there_is_none_in_the_answer(small, tools):
         assert tools.ask(small.responder, "www.example.com").edns == -1
 
 
-def test_nsid_is_told_when_asked(small, tools):
+def test_nsid_is_sent_when_requested(small, tools):
     nsid = dns.edns.GenericOption(dns.edns.OptionType.NSID, b"")
     for _ in range(2):
         answer = tools.ask(small.responder, "www.example.com", use_edns=0, options=[nsid])
@@ -744,7 +750,7 @@ def test_a_new_plan_replaces_names_and_a_bad_one_changes_nothing(small, tools):
     assert tools.ask(small.responder, "alias.example.com").rcode() == dns.rcode.NXDOMAIN
 
 
-def test_a_new_status_reaches_all_names_also_beyond_the_bound(small, tools, monkeypatch):
+def test_a_new_status_reaches_all_names_also_beyond_the_limit(small, tools, monkeypatch):
     monkeypatch.setattr(steered_answers, "STEERED_MAX", 1)
     for kind in ("A", "AAAA"):
         tools.ask(small.responder, "www.example.com", kind, source="5.1.2.3")
@@ -760,7 +766,8 @@ def test_what_is_remembered_is_bounded(small, tools, monkeypatch):
     monkeypatch.setattr(responder_module, "SHAPES_MAX", 20)
     respond = small.responder.respond
     for number in range(200):
-        source, net = f"4.1.0.{number}", bytes((number, 0, 3))
+        source = f"4.1.0.{number}"
+        net = bytes((number, 0, 3))
         for options in (b"", option(8, b"\0\1\x18\0" + net)):
             wire = respond(raw(opt=opt(options, payload=512 + number)), source, "udp", 1.0)
             assert tools.addresses(dns.message.from_wire(wire))
@@ -851,7 +858,8 @@ def mixed_packets(rng: random.Random, count: int) -> list[bytes]:
         if rng.random() < 0.5:
             options.append(option(10, rng.randbytes(rng.choice((8, 24)))))
         rng.shuffle(options)
-        payload, flags = rng.choice((512, 1232, 4096)), rng.choice((0, 0x8000))
+        payload = rng.choice((512, 1232, 4096))
+        flags = rng.choice((0, 0x8000))
         tail = opt(b"".join(options), payload, flags) if options or rng.random() < 0.7 else b""
         packets.append(
             raw(name, rng.choice((1, 28)), rng.choice((0, 0x0100, 0x0110)), tail, ident=number)
@@ -980,7 +988,8 @@ def test_every_client_inside_the_answered_scope_gets_that_answer(
         kind = rng.choice(("A", "AAAA"))
         text = (ipaddress.IPv4Address if bits == 32 else ipaddress.IPv6Address)(address)
         answer = tools.ask(responder, "www.example.com", kind, **tools.subnet(f"{text}/{length}"))
-        addresses, scope = tools.addresses(answer), tools.ecs(answer).scopelen
+        addresses = tools.addresses(answer)
+        scope = tools.ecs(answer).scopelen
         assert addresses
         start = address >> bits - scope << bits - scope
         for offset in [
@@ -1072,7 +1081,8 @@ def test_an_update_changes_its_name_and_no_other(tools):
             for question in questions
         }
 
-    before, slow = answers(), parts.counters.read("gslb_dns_slow_path_total")
+    before = answers()
+    slow = parts.counters.read("gslb_dns_slow_path_total")
     names = [
         "_acme-challenge.example.com.",
         "_acme-challenge.x.wild.example.com.",
@@ -1092,10 +1102,8 @@ def test_an_update_changes_its_name_and_no_other(tools):
 
 def test_control_answers_updates_and_signed_queries_if_a_zone_takes_updates(tools):
     key = UpdateKey("k", "hmac-sha256", b"x" * 32, ("*",), frozenset({16}), 60.0)
-    update, query = (
-        dns.update.UpdateMessage("example.com"),
-        dns.message.make_query("www.example.com", "A"),
-    )
+    update = dns.update.UpdateMessage("example.com")
+    query = dns.message.make_query("www.example.com", "A")
     query.use_tsig({dns.name.from_text("k"): dns.tsig.Key("k", key.secret)})
     plain = tools.make().responder
     assert (

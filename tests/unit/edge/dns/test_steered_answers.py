@@ -1,4 +1,7 @@
-"""Which ready answer is whose: one decision a class (and a hash unit), bounds, what a new Status forgets."""
+"""Cached steered answers.
+
+One decision per class and hash unit, limits, and what a new Status invalidates.
+"""
 
 import dataclasses
 import math
@@ -199,7 +202,7 @@ def test_the_addresses_of_host_names_are_those_of_the_status(tools):
     )
     net = tools.subnet("1.2.3.0/24")
 
-    def asked(generation, kind="A", name="www.example.com", **addresses):
+    def answer_for(generation, kind="A", name="www.example.com", **addresses):
         status = dataclasses.replace(
             tools.up("eu-west", generation=generation), addresses=addresses
         )
@@ -210,14 +213,14 @@ def test_the_addresses_of_host_names_are_those_of_the_status(tools):
         assert len({(response.rcode(), str(response.answer)) for response in answers}) == 1
         return answers[-1]
 
-    assert asked(2).rcode() == dns.rcode.SERVFAIL
-    first = asked(3, **{"eu-west": RegionAddresses(("192.0.2.70",), (), 7)})
+    assert answer_for(2).rcode() == dns.rcode.SERVFAIL
+    first = answer_for(3, **{"eu-west": RegionAddresses(("192.0.2.70",), (), 7)})
     assert (tools.addresses(first), first.answer[-1].ttl) == (["192.0.2.70"], 7)
     both = RegionAddresses(("192.0.2.71", "192.0.2.72"), (), 600)
-    second = asked(4, **{"eu-west": both})
+    second = answer_for(4, **{"eu-west": both})
     assert (tools.addresses(second), second.answer[-1].ttl) == (["192.0.2.71", "192.0.2.72"], 10)
     for name in ("www.example.com", "alias.example.com"):
-        none = asked(5, "AAAA", name, **{"eu-west": both})
+        none = answer_for(5, "AAAA", name, **{"eu-west": both})
         assert (none.rcode(), none.authority[0].rdtype) == (dns.rcode.NOERROR, dns.rdatatype.SOA)
         assert len(none.answer) == (name != "www.example.com")  # the CNAME
 
@@ -230,14 +233,16 @@ def test_a_cname_answers_where_it_may_stand(tools):
         tools.up("eu-west"), addresses={"eu-west": RegionAddresses(("192.0.2.70",), (), 7)}
     )
 
-    def asked(service, name):
+    def answer_for(service, name):
         edge = tools.make(Service(service, (region,), (Nearest(),)), status=status)
         answers = [tools.ask(edge.responder, name) for _ in range(2)]  # the second one is cached
         assert answers[0].answer == answers[1].answer
         return [(str(rrset.name), rrset.rdtype.name, str(rrset[0])) for rrset in answers[0].answer]
 
     alias = ("shop.example.com.", "CNAME", "lb.example.net.")
-    assert asked("shop.example.com", "shop.example.com") == [alias]
+    assert answer_for("shop.example.com", "shop.example.com") == [alias]
     # has a TXT record
-    assert asked("www.example.com", "www.example.com") == [("www.example.com.", "A", "192.0.2.70")]
-    assert asked("example.com", "example.com") == [("example.com.", "A", "192.0.2.70")]
+    assert answer_for("www.example.com", "www.example.com") == [
+        ("www.example.com.", "A", "192.0.2.70")
+    ]
+    assert answer_for("example.com", "example.com") == [("example.com.", "A", "192.0.2.70")]

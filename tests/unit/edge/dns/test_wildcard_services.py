@@ -60,7 +60,8 @@ def cloud(tools, alias=""):
 @pytest.mark.parametrize("name", ["a", "ab", LONG])
 def test_negative_answers_and_cnames_fit_every_name(tools, name):
     """These have more names than that of the question, so no pointer may depend on its length."""
-    plain, alias = cloud(tools), cloud(tools, "x.lb.apps.example.com")
+    plain = cloud(tools)
+    alias = cloud(tools, "x.lb.apps.example.com")
     for queried in ("lb.apps.example.com", f"{name}.apps.example.com"):
         answer = tools.ask(plain, queried, "AAAA")
         assert (answer.rcode(), answer.answer) == (dns.rcode.NOERROR, [])

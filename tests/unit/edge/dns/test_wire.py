@@ -1,4 +1,4 @@
-"""Names, queries and compression, judged by dnspython."""
+"""Names, queries and compression, checked against dnspython."""
 
 from __future__ import annotations
 

@@ -157,7 +157,7 @@ def test_a_command_that_can_not_be_run_is_refused(command):
         ExecCheck(command)
 
 
-def test_a_programs_first_line_is_told_without_what_could_harm_a_terminal():
+def test_a_programs_first_line_is_reported_without_what_could_harm_a_terminal():
     result = ExecCheck(("/bin/true",)).evaluate(ProbeReply(2, body=b"\x1b[31mred\x07\nmore\n"))
     assert result == Result(False, "exit status 2: ?[31mred?")
 

@@ -25,7 +25,8 @@ def test_the_work_is_shared_evenly_and_does_not_grow_with_the_observers():
 
 
 def test_an_observer_that_leaves_changes_only_its_own_checks():
-    before, after = chosen(EDGES), chosen({node: node for node in EDGES if node != "edge-7"})
+    before = chosen(EDGES)
+    after = chosen({node: node for node in EDGES if node != "edge-7"})
     for pair, nodes in before.items():
         assert set(after[pair]) >= {*nodes} - {"edge-7"}
         assert len(after[pair]) == OBSERVERS

@@ -11,7 +11,8 @@ from gslb.health.services.service_view import ServiceHealth
 from gslb.model import Location, Region, RegionStatus, Service, State
 
 OPTIONS = ProbeOptions(rise=2, fall=3)
-EU, US = ("api", "eu"), ("api", "us")
+EU = ("api", "eu")
+US = ("api", "us")
 UP = {name: RegionStatus(State.UP) for name in ("eu", "us")}
 REGIONS = tuple(Region(name, Location(0, 0), (), (), "") for name in UP)
 API = Service("api", REGIONS, ())
@@ -28,7 +29,7 @@ def probe(health, pair, *results):
         health.record_probe(pair, ok, "status 200" if ok else "status 503", 1.0)
 
 
-def tell(health, *others, number=1, now=1.0):
+def deliver_reports(health, *others, number=1, now=1.0):
     """`health` gets the reports of the others, as they come from the store."""
     for other in others:
         report = json.loads(json.dumps(other.report()))
@@ -60,26 +61,29 @@ def test_a_service_fails_alone():
 
 
 def test_one_observer_never_takes_a_service_down_that_others_see_up():
-    health, second, third = observer(), observer("edge-2"), observer("edge-3")
+    health = observer()
+    second = observer("edge-2")
+    third = observer("edge-3")
     for node_health in (health, second, third):
         probe(node_health, EU, True)
     probe(health, EU, False, False, False)
-    tell(health, second, third)
+    deliver_reports(health, second, third)
     assert down(health) == {}
     probe(second, EU, False, False, False)
-    tell(health, second, third, number=2)
+    deliver_reports(health, second, third, number=2)
     assert down(health) == {"api@eu": "2 of 3 see it down; from here: status 503"}
-    tell(third, health, second)
+    deliver_reports(third, health, second)
     assert down(third)["api@eu"].startswith("2 of 3 see it down; from here: status 200")
 
 
 def test_the_views_of_others_are_enough_and_end_with_their_reports():
-    health, others = observer(), [observer("edge-2"), observer("edge-3")]
+    health = observer()
+    others = [observer("edge-2"), observer("edge-3")]
     for node_health in others:
         probe(
             node_health, EU, False, False, False, True
         )  # as with two addresses of which one fails
-    tell(health, *others)
+    deliver_reports(health, *others)
     assert health.choose(1.0)
     assert down(health) == {"api@eu": "2 of 2 see it down; from edge-2: status 503"}
     assert health.choose(1.0 + FRESH_S + 0.1)
@@ -90,7 +94,8 @@ def test_the_views_of_others_are_enough_and_end_with_their_reports():
 
 
 def test_what_one_observer_sees_down_the_others_look_at_once():
-    health, second = observer(pairs=(EU,)), observer("edge-2")
+    health = observer(pairs=(EU,))
+    second = observer("edge-2")
     probe(second, EU, False, False, False)
     probe(second, US, False, False, False)
     report = second.report()
@@ -117,10 +122,8 @@ def test_the_state_of_the_region_goes_before():
 
 def test_a_region_name_follows_the_services_behind_it_if_they_agree():
     pairs = (EU, ("www", "eu"))
-    health, name = (
-        observer(pairs=pairs),
-        Service("eu.test", REGIONS, (), home="eu", users=("api", "www")),
-    )
+    health = observer(pairs=pairs)
+    name = Service("eu.test", REGIONS, (), home="eu", users=("api", "www"))
     probe(health, EU, False, False, False)
     assert down(health, services=(API, name)).keys() == {"api@eu"}
     probe(health, ("www", "eu"), False, False, False)

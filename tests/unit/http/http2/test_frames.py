@@ -29,7 +29,8 @@ VALID = b"".join(
 
 @given(st.lists(st.integers(0, len(VALID)), max_size=20))
 def test_valid_frames_pass_unchanged_however_they_are_split(cuts):
-    frames, edges = ClientFrames(), [0, *sorted(cuts), len(VALID)]
+    frames = ClientFrames()
+    edges = [0, *sorted(cuts), len(VALID)]
     read = [frames.read(VALID[start:end], 100) for start, end in pairwise(edges)]
     assert b"".join(data for data, _, _ in read) == VALID
     assert not any(bad_frames for _, bad_frames, _ in read)
@@ -41,8 +42,9 @@ def test_data_after_the_end_of_its_stream_is_found():
 
 
 @pytest.mark.parametrize(("kind", "start"), [(ClientFrames, PREFACE), (ServerFrames, b"")])
-def test_heads_beyond_the_bound_are_kept_for_the_next_call(kind, start):
-    frames, heads = kind(), [frame(1, stream, b"x", 5) for stream in (1, 3, 5, 7, 9)]
+def test_heads_beyond_the_limit_are_kept_for_the_next_call(kind, start):
+    frames = kind()
+    heads = [frame(1, stream, b"x", 5) for stream in (1, 3, 5, 7, 9)]
     assert frames.read(start + b"".join(heads), 2) == (start + heads[0] + heads[1], [], True)
     assert frames.read(b"", 2) == (heads[2] + heads[3], [], True)
     assert frames.read(b"", 2) == (heads[4], [], False)

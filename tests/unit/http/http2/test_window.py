@@ -23,7 +23,8 @@ def windows_at(round_trip_s: float) -> Windows:
 
 def transfer(windows: Windows, size_bytes: int, bytes_per_s: float) -> tuple[StreamWindow, int]:
     """In each round trip comes a window, or what the slowest part allows. Returns the number of round trips, too."""
-    window, trips = StreamWindow(0.0), 0
+    window = StreamWindow(0.0)
+    trips = 0
     while size_bytes > 0:
         frames = int(min(window.size_bytes, bytes_per_s * windows.round_trip_s)) // FRAME_BYTES
         for number in range(frames):
@@ -32,7 +33,8 @@ def transfer(windows: Windows, size_bytes: int, bytes_per_s: float) -> tuple[Str
                 FRAME_BYTES,
                 trips * windows.round_trip_s + number * FRAME_BYTES / bytes_per_s,
             )
-        size_bytes, trips = size_bytes - frames * FRAME_BYTES, trips + 1
+        size_bytes = size_bytes - frames * FRAME_BYTES
+        trips = trips + 1
     return window, trips
 
 

@@ -13,7 +13,10 @@ from gslb.http.listeners.client_connections import (
     ClientConnections,
 )
 
-HERE, ONE, OTHER, EDGE = "127.0.0.1", "192.0.2.1", "192.0.2.2", "198.51.100.7"
+HERE = "127.0.0.1"
+ONE = "192.0.2.1"
+OTHER = "192.0.2.2"
+EDGE = "198.51.100.7"
 NOW = 100.0
 
 

@@ -1,4 +1,4 @@
-"""What certificates say, and what is refused, with which words; openssl is the judge of what was read."""
+"""Reading certificates, checked against openssl, and the messages for those that are refused."""
 
 import subprocess
 import time

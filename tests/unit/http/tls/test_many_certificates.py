@@ -35,7 +35,8 @@ def sources(authority):
 
 def count(monkeypatch, module, name) -> list[object]:
     """The first argument of each call of a function."""
-    calls, function = [], getattr(module, name)
+    calls = []
+    function = getattr(module, name)
     monkeypatch.setattr(
         module, name, lambda *arguments: calls.append(arguments[0]) or function(*arguments)
     )
@@ -47,7 +48,8 @@ def test_each_file_is_read_once_and_openssl_tries_one_certificate_of_each_kind(
 ):
     loader._read_once.cache_clear()
     monkeypatch.setattr(loader, "_usable", set())
-    files, tries = count(monkeypatch, loader, "_read"), count(monkeypatch, loader, "try_pair")
+    files = count(monkeypatch, loader, "_read")
+    tries = count(monkeypatch, loader, "try_pair")
     for _ in range(3):
         assert [read_pair(source).facts.names for source in sources] == [
             (f"s{n}.example.com",) for n in range(MANY)
@@ -79,7 +81,8 @@ def test_a_damaged_rsa_key_is_refused(authority):
 
 def shown(terminator: TlsTerminator, authority: Authority, name: str) -> str:
     """The name in the certificate that a client of `name` gets."""
-    outgoing, back = ssl.MemoryBIO(), ssl.MemoryBIO()
+    outgoing = ssl.MemoryBIO()
+    back = ssl.MemoryBIO()
     trusting = ssl.create_default_context(cafile=str(authority.file))
     client = trusting.wrap_bio(back, outgoing, server_hostname=name)
     server = terminator.context.wrap_bio(outgoing, back, server_side=True)

@@ -43,7 +43,8 @@ def test_a_table_for_every_different_chain(tmp_path: Path) -> None:
     path = small(tmp_path / "small.mmdb")
     tables = build_tables(source(path), {"a": NEAR, "b": NEAR_TOO, "c": FIXED})
     assert tables.keys() == {chain_key(NEAR), chain_key(FIXED)}
-    near, fixed = tables[chain_key(NEAR)], tables[chain_key(FIXED)]
+    near = tables[chain_key(NEAR)]
+    fixed = tables[chain_key(FIXED)]
     class_id, scope = near.find(81 << 24, 4)
     assert (near.views[class_id], scope) == (((("eu-west", "ap-south", "us-east"), (1, 2, 3)),), 8)
     assert near.views[near.find(82 << 24, 4)[0]] == (None,)
@@ -75,8 +76,10 @@ def test_a_file_that_is_missing_or_damaged(tmp_path: Path) -> None:
 
 
 def test_a_database_of_the_world_says_the_same_with_and_without_tables() -> None:
-    database, services = Database(small_geo()), {"near": NEAR}
-    bare, full = Locator(database, services), Locator(database, services)
+    database = Database(small_geo())
+    services = {"near": NEAR}
+    bare = Locator(database, services)
+    full = Locator(database, services)
     full.install(unpack(pack(build_tables(source(small_geo()), services))))
     seeded = random.Random(5)
     for _ in range(3000):

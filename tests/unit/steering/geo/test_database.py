@@ -140,7 +140,7 @@ def test_countries_are_in_their_middle(tmp_path: Path) -> None:
         "DE",
     ],
 )
-def test_a_record_that_makes_no_sense_tells_no_place(tmp_path: Path, odd: Value) -> None:
+def test_a_record_that_makes_no_sense_gives_no_location(tmp_path: Path, odd: Value) -> None:
     four = {"81.0.0.0/8": 0, "82.0.0.0/8": 1}
     database = Database(write(tmp_path / "odd.mmdb", four, {}, [odd, record(BERLIN)]))
     assert database.lookup(81 << 24, 4) == (None, 8)
@@ -320,7 +320,8 @@ def test_every_width_of_record(tmp_path: Path, path: Path, bits: int) -> None:
     """The tree is packed anew by this test: the build writes 24 bits where they are enough."""
     content = path.read_bytes()
     with maxminddb.open_database(path) as reader:
-        count, old = reader.metadata().node_count, reader.metadata().record_size
+        count = reader.metadata().node_count
+        old = reader.metadata().record_size
     assert old == 24
     nodes = [int.from_bytes(content[start : start + 3]) for start in range(0, count * 6, 3)]
     packed = b"".join(

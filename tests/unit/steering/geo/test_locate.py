@@ -69,7 +69,8 @@ def number(text: str) -> int:
 
 
 def write(path: Path, four: list[tuple[int, int, int]], six: list[tuple[int, int, int]]) -> Path:
-    tree, header = graft(tree_of(four, 32), tree_of(six, 128)), MmdbHeader("Test-City", "a test", 1)
+    tree = graft(tree_of(four, 32), tree_of(six, 128))
+    header = MmdbHeader("Test-City", "a test", 1)
     path.write_bytes(serialize(tree, RECORDS, header).content)
     return path
 
@@ -113,7 +114,8 @@ ADDRESSES = [
 
 @pytest.mark.parametrize("name", SERVICES)
 def test_a_table_changes_scopes_only(path: Path, name: str) -> None:
-    database, prefix_table = Database(path), table(path, name)
+    database = Database(path)
+    prefix_table = table(path, name)
     for address in map(ipaddress.ip_address, ADDRESSES):
         locator = Locator(database, SERVICES)
         arguments = name, int(address), address.version, address.max_prefixlen
@@ -238,7 +240,8 @@ def test_every_full_length_client_inside_a_scope_gets_that_answer(
     )
     write(path, [(0, 32, 0), *four], six)
     near = {"near": SERVICES["near"]}
-    bare, full = Locator(Database(path), near), Locator(Database(path), near)
+    bare = Locator(Database(path), near)
+    full = Locator(Database(path), near)
     full.install(build_tables(source(path), near))
     starts4 = [0, (1 << 32) - 1, *(first for first, *_ in four)]
     starts6 = [first for first, *_ in (*six, *RANGES)]

@@ -22,7 +22,7 @@ def test_a_root_may_stand_for_everything() -> None:
     assert full_tree.find(5, 4) == (30, 0)
 
 
-def test_an_alias_is_a_gap_where_it_is_told_to_be_one() -> None:
+def test_an_alias_is_a_gap_where_the_caller_declares_it() -> None:
     # 95 nodes down to ::/96, whose node 96 the right of node 0 leads to as well
     nodes = [(1, 96), *((node + 1, 200) for node in range(1, 96)), (300, 400)]
     aliased = Tree(packed(*nodes), 97, 24, 6)
@@ -39,7 +39,7 @@ def test_a_loop_ends_at_the_depth_of_an_address() -> None:
         looped.find(0, 4)
 
 
-def test_a_tree_that_explodes_ends_at_the_bound(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_tree_that_explodes_ends_at_the_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each node leads to the next one twice: 2 to the power of 32 networks from 33 nodes."""
     monkeypatch.setattr(mmdb_tree, "NETWORKS_MAX", 1000)
     nodes = [(node + 1, node + 1) for node in range(31)]

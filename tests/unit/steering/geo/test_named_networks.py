@@ -24,7 +24,8 @@ from tests.support.mmdb_tree import tree_of
 Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 Address = ipaddress.IPv4Address | ipaddress.IPv6Address
 
-GERMANY, FRANCE = Location(52.5, 13.4, "DE", "EU"), Location(48.9, 2.4, "FR", "EU")
+GERMANY = Location(52.5, 13.4, "DE", "EU")
+FRANCE = Location(48.9, 2.4, "FR", "EU")
 RECORDS = [
     {
         "country": {"iso_code": location.country},
@@ -40,10 +41,8 @@ EMBEDDING = [
 
 
 def service(named: list[Network]) -> Service:
-    rules, asn = (
-        Cidr({str(network): ("eu",) for network in named}),
-        Asn({"AS64496": ("eu",), "AS64497": ("eu",)}),
-    )
+    rules = Cidr({str(network): ("eu",) for network in named})
+    asn = Asn({"AS64496": ("eu",), "AS64497": ("eu",)})
     return Service("any", REGIONS, (rules, Geo(countries={"DE": ("eu",), "FR": ("eu",)}), asn))
 
 
@@ -151,7 +150,8 @@ def locators(
         corrections,
         AsnDatabase(asn.path) if asn else None,
     )
-    bare, full = Locator(*opened), Locator(*opened)
+    bare = Locator(*opened)
+    full = Locator(*opened)
     full.install(unpack(pack(build_tables(geo, {"any": steered}, corrections, asn))))
     assert full.complete
     return [bare, full]

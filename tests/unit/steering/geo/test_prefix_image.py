@@ -34,7 +34,8 @@ def test_an_image_finds_what_the_table_finds(classes: int, bits: int) -> None:
     mapped = unpack(memoryview(image))
     assert mapped.keys() == {b"a" * 16, b"b" * 16}
     assert mapped[b"b" * 16].find(5, 4) == (1, 0)
-    seeded, mapped_table = random.Random(3), mapped[b"a" * 16]
+    seeded = random.Random(3)
+    mapped_table = mapped[b"a" * 16]
     assert isinstance(mapped_table, ClassTable)
     edges = [start + offset for start in (1 << 16, 1 << 31, 0xFFFF << 16) for offset in (-1, 0, 1)]
     for address in (0, *edges, (1 << 32) - 1, *(seeded.getrandbits(32) for _ in range(2000))):

@@ -14,7 +14,8 @@ from gslb.steering.geo.prefixes import ClassTable, Network, build
 
 BITS = {4: 32, 6: 128}
 LOCATIONS = (None, *(Location(10.0 * number, 0.0) for number in range(6)))
-TEREDO, NAT64 = ipaddress.ip_network("2001::/32"), ipaddress.ip_network("64:ff9b::/96")
+TEREDO = ipaddress.ip_network("2001::/32")
+NAT64 = ipaddress.ip_network("64:ff9b::/96")
 NOBODY = ipaddress.ip_network("::/96")
 
 
@@ -126,7 +127,8 @@ def check(table: ClassTable, truth: Truth, address: int, family: int) -> int:
 def test_an_answer_is_right_for_everybody_in_its_scope(
     networks: list[Network], data: st.DataObject
 ) -> None:
-    table, truth = build(networks, pair), Truth(networks)
+    table = build(networks, pair)
+    truth = Truth(networks)
     for family in (4, 6):
         bits = BITS[family]
         corners = sorted(truth.corners(0, (1 << bits) - 1, family))
@@ -141,7 +143,8 @@ def test_an_answer_is_right_for_everybody_in_its_scope(
 
 @given(spaces(), st.integers(0, (1 << 32) - 1))
 def test_no_wider_scope_would_do(networks: list[Network], address: int) -> None:
-    table, truth = build(networks, pair), Truth(networks)
+    table = build(networks, pair)
+    truth = Truth(networks)
     scope = check(table, truth, address, 4)
     if scope:
         first = address >> 33 - scope << 33 - scope
@@ -170,7 +173,8 @@ def test_one_class_has_scope_nought(
 @given(spaces())
 def test_regrouping_is_building(networks: list[Network]) -> None:
     by_location = build(networks, lambda location: location)
-    first, second = by_location.regroup(pair), build(networks, pair)
+    first = by_location.regroup(pair)
+    second = build(networks, pair)
     assert (first.starts4, first.classes4, first.starts6, first.lows6, first.classes6) == (
         second.starts4,
         second.classes4,

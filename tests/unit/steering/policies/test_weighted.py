@@ -33,10 +33,8 @@ def test_by_client_shares_follow_the_weights() -> None:
 
 
 def test_by_client_a_canary_moves_only_its_own_share() -> None:
-    before, after = (
-        Weighted(weights={"a": 99, "b": 0, "c": 0}),
-        Weighted(weights={"a": 99, "b": 1, "c": 0}),
-    )
+    before = Weighted(weights={"a": 99, "b": 0, "c": 0})
+    after = Weighted(weights={"a": 99, "b": 1, "c": 0})
     moved = [
         new
         for unit in range(CLIENTS)
@@ -87,7 +85,8 @@ def test_notes_say_the_weights() -> None:
 @given(st.lists(st.integers(0, 1_000_000), min_size=1, max_size=80).filter(any))
 def test_smooth_order_is_bounded_and_fair(weights: list[int]) -> None:
     turns = Counter(smooth_order(weights))
-    length, total = turns.total(), sum(weights)
+    length = turns.total()
+    total = sum(weights)
     assert length <= 64
     positive = [index for index, weight in enumerate(weights) if weight]
     assert set(turns) <= set(positive)

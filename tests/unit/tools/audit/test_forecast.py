@@ -1,4 +1,7 @@
-"""The rules of the forecast. `make clients CLIENTS=--audit` judges its figures by real clients."""
+"""The rules of the forecast.
+
+`make clients CLIENTS=--audit` checks its figures against real clients.
+"""
 
 from gslb.model import Record
 from gslb.tools.audit.forecast import CLIENTS, forecasts

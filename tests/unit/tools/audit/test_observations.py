@@ -13,10 +13,8 @@ def reply(ttl_s: int, *addresses: str) -> ServerAnswer:
 
 
 def test_the_answer_that_is_worst_for_users_counts():
-    second, short, long = (
-        reply(900, "192.0.2.1", "192.0.2.2"),
-        reply(30, "192.0.2.1"),
-        reply(60, "192.0.2.1"),
-    )
+    second = reply(900, "192.0.2.1", "192.0.2.2")
+    short = reply(30, "192.0.2.1")
+    long = reply(60, "192.0.2.1")
     assert QueriedZone("example.com", {}, [reply(5), second, short, long]).records == long.records
     assert QueriedZone("example.com", {}, [reply(5)]).records == ()

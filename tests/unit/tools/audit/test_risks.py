@@ -9,7 +9,9 @@ from gslb.tools.audit.observations import QueriedZone, ServerAnswer
 from gslb.tools.audit.risks import KINDS, abbreviated, find_risks
 from gslb.tools.delegation.findings import Answers
 
-NAME, NS1, NS2 = "www.example.com", "ns1.example.com", "ns2.example.com"
+NAME = "www.example.com"
+NS1 = "ns1.example.com"
+NS2 = "ns2.example.com"
 SERVERS = {NS1: ("192.0.2.53", "2001:db8:1::53"), NS2: ("198.51.100.53",)}
 NS = Answers(
     nameservers=frozenset(SERVERS),

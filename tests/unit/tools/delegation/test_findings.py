@@ -8,7 +8,8 @@ from gslb.model import Record
 from gslb.tools.delegation.findings import Answers, Delegation, NameServer, find_problems
 
 ZONE = "gslb.example.com"
-NS1, NS2 = f"ns1.{ZONE}", f"ns2.{ZONE}"
+NS1 = f"ns1.{ZONE}"
+NS2 = f"ns2.{ZONE}"
 DELEGATION = Delegation(ZONE, {NS1: ("192.0.2.53",), NS2: ("198.51.100.53",)})
 GLUE = {NS1: frozenset({"192.0.2.53"}), NS2: frozenset({"198.51.100.53"})}
 REFERRAL = Answers(authoritative=False, nameservers=frozenset(GLUE), ttl_s=3600, glue=GLUE)
@@ -129,9 +130,11 @@ def test_a_name_server_outside_the_zone_needs_an_address_there():
     assert [finding.kind for finding in findings] == ["no_address"]
 
 
-def test_edges_that_steer_clients_differently_are_told_once_for_a_service():
-    question, other = ("www.example.com", "141.20.0.0/24"), ("www.example.com", "128.122.0.0/24")
-    first_answer, second_answer = frozenset({"192.0.2.80"}), frozenset({"198.51.100.80"})
+def test_edges_that_steer_clients_differently_are_reported_once_for_a_service():
+    question = ("www.example.com", "141.20.0.0/24")
+    other = ("www.example.com", "128.122.0.0/24")
+    first_answer = frozenset({"192.0.2.80"})
+    second_answer = frozenset({"198.51.100.80"})
     our_servers = [
         NameServer(
             NS1,

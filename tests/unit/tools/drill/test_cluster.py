@@ -10,8 +10,9 @@ KEYS = "node_keys: {edge-1: AAA, edge-2: AAA, west: AAA, east: AAA}\n".replace(
 SECRETS = "secrets: {cluster: {env: SHARED}, node: {env: OWN}}\n"
 
 
-def test_all_nodes_of_a_drill_have_the_key_of_this_host_and_hear_each_other(tmp_path):
-    files, copy = tmp_path / "here/regions", tmp_path / "copy"
+def test_all_nodes_of_a_drill_have_the_key_of_this_host_and_trust_each_other(tmp_path):
+    files = tmp_path / "here/regions"
+    copy = tmp_path / "copy"
     files.mkdir(parents=True)
     copy.mkdir()
     write(files, {**FILES, "gslb.yaml": changed("gslb.yaml", "log: {", f"{SECRETS}{KEYS}log: {{")})

@@ -104,7 +104,8 @@ async def opened(browser, file, observations, fragment=""):
 @pytest.mark.needs("chromium")
 @pytest.mark.slow
 async def test_the_file_has_all_that_it_needs_also_for_a_drill_of_nothing(tmp_path):
-    file, observations = tmp_path / "drill.html", seen(description=EVIL)
+    file = tmp_path / "drill.html"
+    observations = seen(description=EVIL)
     async with Browser(tmp_path / "browser") as browser:
         text = (await opened(browser, file, observations)).replace("\xa0", " ")
         for name, value in measurement_rows(evaluate(observations)):

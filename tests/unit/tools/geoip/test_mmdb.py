@@ -1,4 +1,4 @@
-"""The writer of MaxMind DB files, judged by MaxMind's own readers."""
+"""The writer of MaxMind DB files, checked against MaxMind's own readers."""
 
 import ipaddress
 
@@ -149,7 +149,9 @@ def test_equal_branches_and_parts_are_stored_once():
 @pytest.mark.parametrize("offset", [0, 2047, 2048, 526335, 526336, 2**27 + 526335, 2**27 + 526336])
 def test_pointers_of_every_length_say_where_they_lead(offset):
     pointer = mmdb._pointer(offset)
-    size, high, low = pointer[0] >> 3 & 3, pointer[0] & 7, int.from_bytes(pointer[1:])
+    size = pointer[0] >> 3 & 3
+    high = pointer[0] & 7
+    low = int.from_bytes(pointer[1:])
     assert pointer[0] >> 5 == 1
     assert len(pointer) == size + 2
     assert [high << 8 | low, (high << 16 | low) + 2048, (high << 24 | low) + 526336, low][

@@ -20,10 +20,13 @@ from tests.support.mmdb_tree import tree_of
 
 REGIONS = (("eu-west", 53.34, -6.26), ("us-east", 38.95, -77.45), ("ap-south", 19.08, 72.88))
 HEADER = MmdbHeader("city", "a source", 1_700_000_000)
-DUBLIN, LONDON = ("IE", "Leinster", 53.34, -6.26), ("GB", "England", 51.5, -0.12)
+DUBLIN = ("IE", "Leinster", 53.34, -6.26)
+LONDON = ("GB", "England", 51.5, -0.12)
 CROYDON = ("GB", "England", 51.37, -0.1)  # 14 km from the middle of London
-FRISCO, AUSTIN = ("US", "California", 37.77, -122.42), ("US", "Texas", 30.27, -97.74)
-MUMBAI, NOWHERE = ("IN", "Maharashtra", 19.08, 72.88), ("US", "Atlantis", 39.0, -60.0)
+FRISCO = ("US", "California", 37.77, -122.42)
+AUSTIN = ("US", "Texas", 30.27, -97.74)
+MUMBAI = ("IN", "Maharashtra", 19.08, 72.88)
+NOWHERE = ("US", "Atlantis", 39.0, -60.0)
 NETWORKS4 = {
     "1.0.0.0/8": DUBLIN,
     "2.0.0.0/9": LONDON,
@@ -117,7 +120,8 @@ def city(reader, address):
 
 
 def test_a_city_database_comes_out(tmp_path, sources):
-    target, progress = tmp_path / "out.mmdb", []
+    target = tmp_path / "out.mmdb"
+    progress = []
     report = build(sources, target, progress=lambda stage, done: progress.append((stage, done)))
     with geoip2.database.Reader(target) as reader:
         assert "City" in reader.metadata().database_type
@@ -264,8 +268,10 @@ def test_samples_are_spread_by_addresses_or_by_networks(tmp_path):
         ("damaged", "has no places"),
     ],
 )
-def test_a_bad_source_is_told_in_one_line(tmp_path, sources, content, message):
-    good, bad, target = sources[0].read_bytes(), tmp_path / "bad.mmdb", tmp_path / "out.mmdb"
+def test_a_bad_source_is_reported_in_one_line(tmp_path, sources, content, message):
+    good = sources[0].read_bytes()
+    bad = tmp_path / "bad.mmdb"
+    target = tmp_path / "out.mmdb"
     target.write_bytes(b"what was there")
     if content == "asn":
         content = serialize(
@@ -303,7 +309,8 @@ def test_no_source_no_room_and_no_folder_are_errors(tmp_path, sources):
 
 
 def test_random_damage_gives_a_file_or_a_geo_error(tmp_path, sources):
-    good, numbers = sources[0].read_bytes(), agreement.random.Random(5)
+    good = sources[0].read_bytes()
+    numbers = agreement.random.Random(5)
     bad = tmp_path / "bad.mmdb"
     for _ in range(80):
         content = bytearray(good)

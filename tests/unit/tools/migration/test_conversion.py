@@ -13,7 +13,8 @@ SOA = RecordSet(ZONE, "SOA", 900, ("ns. x. 1 2 3 4 5",))
 
 def converted(*sets):
     """The zone, and its errors and notes."""
-    notes, servers = ImportNotes(), RecordSet(ZONE, "NS", 900, ("ns-1.awsdns-1.com.",))
+    notes = ImportNotes()
+    servers = RecordSet(ZONE, "NS", 900, ("ns-1.awsdns-1.com.",))
     conversion = convert([SOA, servers, *sets], HealthChecks({}), {}, notes)
     assert conversion.name == ZONE
     return conversion, [*(f"error: {error}" for error in notes.errors), *notes]
@@ -41,10 +42,8 @@ def test_the_aliases_of_both_families_are_one_record():
 
 
 def test_an_alias_stands_alone():
-    first, second = (
-        RecordSet(ZONE, "A", alias="d1.cloudfront.net"),
-        RecordSet(ZONE, "AAAA", alias="d2.cloudfront.net"),
-    )
+    first = RecordSet(ZONE, "A", alias="d1.cloudfront.net")
+    second = RecordSet(ZONE, "AAAA", alias="d2.cloudfront.net")
     conversion, notes = converted(first, second)
     assert [record.data for record in conversion.records] == ["d1.cloudfront.net."]
     assert notes[0].startswith("error: example.com: ") and "alias for AAAA is left out" in notes[0]
@@ -117,7 +116,7 @@ def aliases_to(values, count):
 @pytest.mark.parametrize(
     "values", [[f'"{number}"' for number in range(600)], ['"long" ' * 9000]], ids=["many", "long"]
 )
-def test_the_copies_for_aliases_have_a_bound(values):
+def test_the_copies_for_aliases_have_a_limit(values):
     with pytest.raises(GslbError, match=r"a\d+.example.com: .* copies of more than 8 MiB"):
         converted(*aliases_to(values, 600))
 

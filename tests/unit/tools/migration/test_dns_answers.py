@@ -22,7 +22,9 @@ from gslb.tools.migration.dns_answers import (
 )
 
 WWW = Question("www.example.com", "A")
-ONE, TWO, THREE = "192.0.2.1", "192.0.2.2", "192.0.2.3"
+ONE = "192.0.2.1"
+TWO = "192.0.2.2"
+THREE = "192.0.2.3"
 
 
 def answer(*data):
@@ -96,10 +98,8 @@ def test_our_answers_are_those_of_an_edge(tmp_path):
         FRA.replace("fra", "nyc").replace("lb.example.net", "192.0.2.9")
     )
     plan = compile_plan(load(tmp_path, environment={}), generation=1, region=None, geo=None)
-    region_addresses, elsewhere = (
-        RegionAddresses((ONE, TWO)),
-        RegionAddresses((THREE,), ("2001:db8::1",)),
-    )
+    region_addresses = RegionAddresses((ONE, TWO))
+    elsewhere = RegionAddresses((THREE,), ("2001:db8::1",))
     own_answers = OwnAnswers(
         plan,
         Locator(None, plan.services),
@@ -151,7 +151,7 @@ def test_any_region_is_a_right_answer_for_a_service_with_a_leader(tmp_path):
 # Comparing
 
 
-def found(*pairs, possible=(), **more):
+def differences_of(*pairs, possible=(), **more):
     return [
         (difference.countries, difference.theirs, difference.ours)
         for difference in differences(WWW, pairs, frozenset(possible), **more)
@@ -159,12 +159,13 @@ def found(*pairs, possible=(), **more):
 
 
 def test_countries_with_the_same_difference_stand_together():
-    same, other = ([ONE], [ONE]), ([ONE], [TWO])
-    assert found(pair("DE", *same), pair("FR", *same)) == []
-    assert found(pair("DE", *same), pair("FR", *other), pair("US", *other)) == [
+    same = ([ONE], [ONE])
+    other = ([ONE], [TWO])
+    assert differences_of(pair("DE", *same), pair("FR", *same)) == []
+    assert differences_of(pair("DE", *same), pair("FR", *other), pair("US", *other)) == [
         (("FR", "US"), (ONE,), (TWO,))
     ]
-    assert found(pair("FR", *other), pair("US", *other)) == [((), (ONE,), (TWO,))]
+    assert differences_of(pair("FR", *other), pair("US", *other)) == [((), (ONE,), (TWO,))]
 
 
 def test_shares_are_not_compared_but_what_can_be_answered_is():
@@ -172,20 +173,22 @@ def test_shares_are_not_compared_but_what_can_be_answered_is():
         pair(str(at), [ONE if at % 3 else TWO], [TWO if at % 2 else ONE], shared=True)
         for at in range(40)
     ]
-    assert found(*shared_pairs, possible=[ONE, TWO]) == []
-    assert found(*shared_pairs, possible=[ONE])  # the other server has an address that we lack
+    assert differences_of(*shared_pairs, possible=[ONE, TWO]) == []
+    assert differences_of(
+        *shared_pairs, possible=[ONE]
+    )  # the other server has an address that we lack
     lacking = [
         pair(str(at), [ONE], [TWO if at % 2 else ONE], shared=True) for at in range(2 * SEEN_MIN)
     ]
-    assert found(*lacking, possible=[ONE, TWO]) == [((), (ONE,), (ONE, TWO))]
+    assert differences_of(*lacking, possible=[ONE, TWO]) == [((), (ONE,), (ONE, TWO))]
     rare = [pair(str(at), [ONE], [ONE if at else TWO], shared=True) for at in range(40)]
-    assert found(*rare, possible=[ONE, TWO]) == []
+    assert differences_of(*rare, possible=[ONE, TWO]) == []
 
 
 def test_host_names_need_one_address_in_common():
     shared_pair = pair("DE", [ONE, TWO], [TWO, THREE], shared=True)
-    assert found(shared_pair, possible=[TWO, THREE], exact=False) == []
-    assert found(shared_pair, possible=[THREE], exact=False)
+    assert differences_of(shared_pair, possible=[TWO, THREE], exact=False) == []
+    assert differences_of(shared_pair, possible=[THREE], exact=False)
 
 
 # What is asked

@@ -1,4 +1,4 @@
-"""The files are read by the loader itself: what is written is what nodes get."""
+"""The generated configuration, read with the same loader that nodes use."""
 
 import pytest
 from ruamel.yaml import YAML
@@ -52,7 +52,7 @@ def test_values_are_read_as_they_were(value):
     assert read == (["a", {"NO": ["b"]}] if isinstance(value, list) else value)
 
 
-def test_the_loader_takes_the_files(tmp_path):
+def test_the_loader_accepts_the_generated_configuration(tmp_path):
     regions = {
         "eu": ImportedRegion(
             ("192.0.2.1", "2001:db8::1"), ALWAYS_UP, location=Location(53.3, -6.3, "IE")

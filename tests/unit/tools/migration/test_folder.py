@@ -6,7 +6,9 @@ from gslb.config.load import load
 from tests.support.config_files import FILES, write
 from tests.support.route53_exports import WWW, assert_same_answers, health_check, record, run_import
 
-ONE, TWO, THREE = "192.0.2.1", "192.0.2.2", "192.0.2.3"
+ONE = "192.0.2.1"
+TWO = "192.0.2.2"
+THREE = "192.0.2.3"
 CHECKS = [health_check(address) for address in (ONE, TWO, THREE)]
 SECOND = "example.org"
 
@@ -30,7 +32,8 @@ def folder(tmp_path):
 
 
 def test_a_second_zone_shares_the_name_servers_and_equal_regions(tmp_path, folder):
-    first, second = failover(WWW, ONE, TWO), failover(f"www.{SECOND}", ONE, THREE)
+    first = failover(WWW, ONE, TWO)
+    second = failover(f"www.{SECOND}", ONE, THREE)
     assert run_import(tmp_path, first, CHECKS, "--nameserver", "ns1=192.0.2.53").exit_code == 0
     result = run_import(tmp_path, second, CHECKS, zone=SECOND)
     assert result.exit_code == 0, result.output

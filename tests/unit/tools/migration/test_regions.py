@@ -10,7 +10,8 @@ from gslb.tools.migration.regions import ImportedRegion, Regions
 from gslb.tools.migration.routing_policies import Endpoint
 
 BLUE = Endpoint(("192.0.2.1",), label="Blue One")
-IRELAND, VIRGINIA = AWS_REGIONS["eu-west-1"], AWS_REGIONS["us-east-1"]
+IRELAND = AWS_REGIONS["eu-west-1"]
+VIRGINIA = AWS_REGIONS["us-east-1"]
 
 
 def names(regions, *endpoints):

@@ -18,8 +18,10 @@ from tests.support.route53_exports import (
 )
 
 ONE, TWO, THREE, FOUR = ADDRESSES = [f"192.0.2.{at}" for at in range(1, 5)]
-BALANCER, OTHER_BALANCER = "lb-1.example.net", "lb-2.example.net"
-EU, US = f"eu.{ZONE}", f"us.{ZONE}"
+BALANCER = "lb-1.example.net"
+OTHER_BALANCER = "lb-2.example.net"
+EU = f"eu.{ZONE}"
+US = f"us.{ZONE}"
 CHECKS = [health_check(address) for address in ADDRESSES]
 DEFAULT = {"CountryCode": "*"}
 BALANCER_CHECK = "--check=lb-*.example.net=https://www.example.com/healthz"
@@ -241,7 +243,8 @@ def test_the_health_of_a_single_record_needs_no_check(tmp_path):
 
 def test_services_share_the_regions_of_aws_if_one_check_fits_each_service(tmp_path):
     """A region for each address would be many, and a drain of eu-west-1 would miss most of them."""
-    api, aws_regions = f"api.{ZONE}", ["eu-west-1", "us-east-1"] * 2
+    api = f"api.{ZONE}"
+    aws_regions = ["eu-west-1", "us-east-1"] * 2
     names = [WWW, WWW, api, api]
     records = [
         checked(*pair, Region=aws_region)

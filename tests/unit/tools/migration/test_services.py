@@ -42,7 +42,9 @@ class GeneratedZone:
 
     def __init__(self, seed):
         self.rng = random.Random(seed)
-        self.records, self.checks, self.groups = [], {}, []
+        self.records = []
+        self.checks = {}
+        self.groups = []
         self.checked = self.rng.sample([*ADDRESSES, *ADDRESSES, *HOSTS], CHECKED_MAX)
         self.add_group(WWW, self.rng.choice(["A", "A", "A", "CNAME"]), depth=self.rng.randint(0, 3))
         style = self.rng.choice(["none", "none", "same", "own"])
@@ -55,7 +57,8 @@ class GeneratedZone:
 
     def policies(self, *, simple):
         """The routing policy of each record in a new group."""
-        rng, count = self.rng, self.rng.randint(1, 3)
+        rng = self.rng
+        count = self.rng.randint(1, 3)
         default = [{"CountryCode": "*"}] * (rng.random() < 0.95)
         failover = [{"Failover": role} for role in rng.sample(["PRIMARY", "SECONDARY"], 2)]
         geolocation = [
@@ -92,12 +95,11 @@ class GeneratedZone:
         self.groups.append((name, kind))
 
     def new_record(self, name, kind, depth, policy):
-        rng, is_multivalue = self.rng, "MultiValueAnswer" in policy
+        rng = self.rng
+        is_multivalue = "MultiValueAnswer" in policy
         if depth and not is_multivalue and rng.random() < 0.6:
-            target, check = (
-                self.target("A" if kind == "CNAME" else kind, depth - 1),
-                self.check(None, 0.15),
-            )
+            target = self.target("A" if kind == "CNAME" else kind, depth - 1)
+            check = self.check(None, 0.15)
             if kind == "CNAME":
                 return record(name, f"{target}.", kind=kind, check=check, **policy)
             return alias(
@@ -149,7 +151,8 @@ def _as_ipv6(record_set):
 
 def compare(folder, seed):
     """Compares each name that isn't refused. Returns whether www is one of them."""
-    zone, options = GeneratedZone(seed), ["--check", "lb-*=https://www.example.com/healthz"]
+    zone = GeneratedZone(seed)
+    options = ["--check", "lb-*=https://www.example.com/healthz"]
     checks = list(zone.checks.values())
     steered = {
         record_set["Name"].rstrip(".")

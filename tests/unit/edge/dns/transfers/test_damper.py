@@ -53,7 +53,8 @@ def test_drains_and_services_count_but_an_unknown_state_does_not():
 
 
 def test_addresses_of_a_region_that_rotate_change_once_in_a_while():
-    damper, seen = Damper(TransferInputs()), []
+    damper = Damper(TransferInputs())
+    seen = []
     for now in range(100):
         addresses = RegionAddresses((f"192.0.2.{now}",))
         damper.observe(Status(addresses={"eu": addresses}), {}, now)

@@ -74,7 +74,8 @@ def test_equal_digests_mean_equal_transfers():
 
 
 def test_what_the_zone_does_not_use_changes_nothing():
-    views, address = SecondaryViews(plan()), RegionAddresses(("192.0.2.7",))
+    views = SecondaryViews(plan())
+    address = RegionAddresses(("192.0.2.7",))
     states = dict.fromkeys(("ap", "other.b@eu", "www.b@ap"), State.DOWN)
     unused = TransferInputs(states, {"ap": address}, {"other.net": AliasTarget(address)})
     served = views.add_to({}, unused, {"cdn.net", "lb.net"})

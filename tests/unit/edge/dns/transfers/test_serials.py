@@ -1,4 +1,4 @@
-"""Serials of zones: edges as they change their content, hear of each other, restart, have wrong clocks, or lie."""
+"""Zone serials when edges change content, exchange reports, restart, have wrong clocks, or lie."""
 
 import json
 from dataclasses import replace
@@ -21,7 +21,9 @@ class Edge:
     """One edge with one zone. `serial` is what it answers, and must never fall."""
 
     def __init__(self, name="edge-1", content=1, file_serial=0, now_s=NOW_S):
-        self.name, self.table, self.seen = name, ZoneSerials(), []
+        self.name = name
+        self.table = ZoneSerials()
+        self.seen = []
         self.load(content, now_s, file_serial)
 
     def load(self, content, now_s=NOW_S, file_serial=0, names=None):
@@ -49,7 +51,8 @@ class Edge:
 
 
 def test_the_first_edge_with_new_content_sets_it_and_the_others_adopt_it():
-    first, second = Edge("one"), Edge("two", now_s=NOW_S + 7)
+    first = Edge("one")
+    second = Edge("two", now_s=NOW_S + 7)
     assert (first.receive(second), second.receive(first)) == (NOW_S + 7, NOW_S + 7)
     assert first.load(2, NOW_S + 100) == NOW_S + 100
     assert second.receive(first, now_s=NOW_S + 200) == NOW_S + 7, "it has the old content still"
@@ -58,28 +61,32 @@ def test_the_first_edge_with_new_content_sets_it_and_the_others_adopt_it():
 
 
 def test_old_content_that_returns_gets_a_new_serial_also_where_it_never_left():
-    first, second = Edge("one"), Edge("two")
+    first = Edge("one")
+    second = Edge("two")
     first.load(2, NOW_S + 10)
     assert first.load(1, NOW_S + 20) == NOW_S + 20
     assert second.receive(first, now_s=NOW_S + 21) == NOW_S + 20
 
 
 def test_two_that_change_at_the_same_time_end_with_the_higher_one():
-    first, second = Edge("one"), Edge("two")
+    first = Edge("one")
+    second = Edge("two")
     first.load(2, NOW_S + 10)
     second.load(2, NOW_S + 12)
     assert (first.receive(second), second.receive(first)) == (NOW_S + 12, NOW_S + 12)
 
 
 def test_the_next_content_is_above_that_of_an_edge_whose_clock_is_ahead():
-    first, second = Edge("one"), Edge("two")
+    first = Edge("one")
+    second = Edge("two")
     first.load(2, NOW_S + 3600)
     second.receive(first)
     assert second.load(3, NOW_S + 10) == NOW_S + 3601
 
 
 def test_dynamic_updates_and_their_end_raise_it():
-    first, second = Edge("one"), Edge("two")
+    first = Edge("one")
+    second = Edge("two")
     names = {b"\1x\7example\3com\0": {16: (60, (b"\1a",))}}
     assert first.load(1, NOW_S, names=names) == NOW_S + 1
     assert first.load(1, NOW_S) == NOW_S + 2
@@ -116,7 +123,8 @@ def test_the_serial_of_the_file_counts_if_it_is_higher():
 
 
 def test_lies_have_little_effect():
-    honest, liar = Edge("one"), Edge("liar")
+    honest = Edge("one")
+    liar = Edge("liar")
     for number in range(40):
         liar.table.own[ZONE.origin] = 1, (NOW_S + number * 2**28) % 2**32
         liar.table._reported = -1, ""
@@ -135,7 +143,8 @@ def test_many_zones_reach_others_by_turns(monkeypatch):
     zones = {
         f"{number}.example": replace(ZONE, origin=f"{number}.example") for number in range(115)
     }
-    first, second = ZoneSerials(), ZoneSerials()
+    first = ZoneSerials()
+    second = ZoneSerials()
     first.number(zones, {}, NOW_S)
     second.number(zones, {}, NOW_S - 100)
     assert first.report(NOW_S) == first.report(NOW_S + 1), "it doesn't change all the time"
@@ -164,7 +173,8 @@ class Primary:
     """An edge whose zone has secondaries. `position`: among the edges of the configuration."""
 
     def __init__(self, name, position=(0, 1)):
-        self.name, self.table = name, ZoneSerials()
+        self.name = name
+        self.table = ZoneSerials()
         self.table.position = position
         self.zones = {ZONE.origin: replace(ZONE, secondaries=(Secondary(None),))}
 
@@ -180,7 +190,7 @@ def test_it_rises_with_what_secondaries_get():
     assert [primary.serial(digest) - NOW_S for digest in (1, 1, 2, 1)] == [0, 0, 1, 2]
 
 
-def test_edges_that_do_not_hear_each_other_never_make_the_same_serial():
+def test_edges_that_do_not_reach_each_other_never_make_the_same_serial():
     edges = [Primary(str(index), (index, 3)) for index in range(3)]
     serials = [edge.serial(digest) for digest in range(10) for edge in edges]
     assert len(set(serials)) == len(serials)
@@ -188,7 +198,8 @@ def test_edges_that_do_not_hear_each_other_never_make_the_same_serial():
 
 
 def test_edges_that_have_made_the_same_serial_for_different_contents_part_again():
-    first, second = Primary("one"), Primary("two")
+    first = Primary("one")
+    second = Primary("two")
     assert first.serial(1) == second.serial(2)
     parted = first.serial(1, second), second.serial(2, first)
     assert sorted(parted) == [NOW_S, NOW_S + 1]
@@ -196,7 +207,8 @@ def test_edges_that_have_made_the_same_serial_for_different_contents_part_again(
 
 
 def test_secondaries_do_not_keep_the_content_of_an_edge_that_is_gone():
-    first, second = Primary("one", (0, 2)), Primary("two", (1, 2))
+    first = Primary("one", (0, 2))
+    second = Primary("two", (1, 2))
     assert first.serial(1) < second.serial(2)
     assert not first.table.expire(serials.SILENT_S)
     assert first.serial(1, second) < second.serial(2)
@@ -224,7 +236,8 @@ FILE_SERIALS = st.sampled_from([0, 1, 2_027_010_203, NOW_S + 2**31 - 9])
 @example(steps=[(True, -(2**30)), (True, 0), (True, 2**30)], file_serial=0, has_secondaries=False)
 def test_no_lies_make_a_serial_older_than_any_before_it(steps, file_serial, has_secondaries):
     zone = replace(ZONE, file_serial=file_serial, secondaries=(Secondary(None),) * has_secondaries)
-    table, served = ZoneSerials(), []
+    table = ZoneSerials()
+    served = []
     table.position = 1, 3
     for number, step in enumerate(steps):
         if step is None:
@@ -245,7 +258,8 @@ def test_no_lies_make_a_serial_older_than_any_before_it(steps, file_serial, has_
 
 
 def test_an_edge_without_a_state_takes_the_serial_of_a_zone_that_is_ten_years_old():
-    old, new = Edge("old", now_s=NOW_S - 10 * 366 * 86_400), ZoneSerials()
+    old = Edge("old", now_s=NOW_S - 10 * 366 * 86_400)
+    new = ZoneSerials()
     new.receive("old", old.table.report(NOW_S))
     assert new.number({ZONE.origin: ZONE}, {}, NOW_S)[0][ZONE.origin].serial == old.seen[0]
 

@@ -162,7 +162,8 @@ def test_a_dynamic_record_hides_no_wildcard(kind, data):
 
 
 def test_the_copies_of_a_wildcard_service_are_steered_once(monkeypatch):
-    decide, decisions = static_view.decide, []
+    decide = static_view.decide
+    decisions = []
     monkeypatch.setattr(
         static_view, "decide", lambda *args: decisions.append(args) or decide(*args)
     )

@@ -126,7 +126,8 @@ def test_changes_of_a_wrong_form_are_formerr(client, tools, kind, cls, ttl_s, rd
 
 
 def test_a_name_has_at_most_eight_labels_below_its_zone(client):
-    deepest, deeper = client.message(), client.message()
+    deepest = client.message()
+    deeper = client.message()
     deepest.add("_acme-challenge" + ".a" * 7, 60, "TXT", "x")
     deeper.add("_acme-challenge" + ".a" * 8, 60, "TXT", "x")
     assert client.send(deepest) == "NOERROR"
@@ -135,7 +136,9 @@ def test_a_name_has_at_most_eight_labels_below_its_zone(client):
 
 
 def test_a_record_set_must_fit_into_an_answer(client):
-    full, more, replaced = client.message(), client.message(), client.message()
+    full = client.message()
+    more = client.message()
+    replaced = client.message()
     for number in range(243):
         full.add("_acme-challenge", 60, "TXT", f"{number:0255}")
     more.add("_acme-challenge", 60, "TXT", "x" * 255)

@@ -61,7 +61,8 @@ def test_the_data_of_each_type_is_checked(client, kind):
 def test_anything_else_is_formerr(client):
     update = client.message()
     update.add("_acme-challenge", 60, "TXT", "x")
-    wire, rng = update.to_wire(), random.Random(2136)
+    wire = update.to_wire()
+    rng = random.Random(2136)
     end = update_signature(wire).start  # after the signature is verified, the message is whole
     for parse, size in ((parse_update, end), (update_signature, len(wire))):
         for length in range(12, size):

@@ -1,4 +1,4 @@
-"""The records of updates among nodes: they expire, merge, have a bound, and a replay doesn't bring one back."""
+"""Dynamic records across nodes: expiry, merging, limits, and protection against replays."""
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -57,7 +57,8 @@ def test_a_record_expires_and_the_revision_never_falls():
 
 
 def test_two_nodes_that_add_at_the_same_time_keep_both():
-    first, second = DynamicRecords("a"), DynamicRecords("b")
+    first = DynamicRecords("a")
+    second = DynamicRecords("b")
     add(first)
     add(second, b"\3two")
     first.merge(second.rows(), 1000)
@@ -69,7 +70,8 @@ def test_two_nodes_that_add_at_the_same_time_keep_both():
 
 
 def test_a_replay_is_known_on_every_node():
-    first, second = DynamicRecords("a"), DynamicRecords("b")
+    first = DynamicRecords("a")
+    second = DynamicRecords("b")
     add(first, signed_s=5)
     add(first, signed_s=7, ttl_s=None)
     second.merge(first.rows(), 1000)
@@ -77,7 +79,7 @@ def test_a_replay_is_known_on_every_node():
     assert not second.is_replay(ZONE, [Change(OWNER, 16, b"\3one", 60)], 8)
 
 
-def test_there_is_a_bound_and_nothing_is_half_done():
+def test_there_is_a_limit_and_nothing_is_half_done():
     records = DynamicRecords("a")
     for change in challenges(RECORDS_MAX - 1):
         assert records.change(ZONE, [change], lifetime_ms=HOUR_MS, signed_s=1, now_ms=1000)
@@ -186,7 +188,7 @@ def large(number):
     return (b"%d " % number).ljust(RDATA_MAX)
 
 
-def test_the_data_of_all_records_has_a_bound():
+def test_the_data_of_all_records_has_a_limit():
     records = DynamicRecords("a")
     accepted = [bool(add(records, large(number))) for number in range(50)]
     assert accepted == [True] * 47 + [False] * 3
@@ -194,7 +196,7 @@ def test_the_data_of_all_records_has_a_bound():
     assert add(records, large(49))
 
 
-def test_deleted_data_has_a_bound_and_refuses_nothing():
+def test_deleted_data_has_a_limit_and_refuses_nothing():
     records = DynamicRecords("a")
     for number in range(100):
         assert add(records, large(number))
@@ -216,7 +218,8 @@ def test_one_update_replaces_all_records():
 
 
 def test_updates_at_two_edges_at_once_do_not_evict_an_earlier_record():
-    first, second = DynamicRecords("a"), DynamicRecords("b")
+    first = DynamicRecords("a")
+    second = DynamicRecords("b")
     add(first, b"\7earlier")
     second.merge(first.rows(), 1000)
     changes = challenges(RECORDS_MAX + 10)

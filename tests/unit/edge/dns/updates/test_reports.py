@@ -67,7 +67,8 @@ def test_anything_invalid_is_nothing():
 
 def test_another_edge_sets_only_what_an_update_could():
     """The last rows are of an edge that somebody took over: what is always newer, or stays, would stop all updates."""
-    now_ms, records = 1_800_000_000_000, DynamicRecords("edge-2")
+    now_ms = 1_800_000_000_000
+    records = DynamicRecords("edge-2")
     key = UpdateKey("k", "hmac-sha256", b"", ("_acme-challenge.*",), frozenset({16}), 3600.0)
     records.change(
         "example.com",
@@ -106,7 +107,9 @@ def test_another_edge_sets_only_what_an_update_could():
 
 
 def test_an_edge_whose_clock_is_late_takes_the_records_of_others_and_still_refuses_replays():
-    now_ms, late_s, records = 1_800_000_000_000, 1_800_000_000 - 3600, DynamicRecords("edge-2")
+    now_ms = 1_800_000_000_000
+    late_s = 1_800_000_000 - 3600
+    records = DynamicRecords("edge-2")
     key = UpdateKey("k", "hmac-sha256", b"", ("_acme-challenge.*",), frozenset({16}), 3600.0)
     change = [Change(OWNER, 16, b"\1x", 60)]
     records.change(
@@ -122,7 +125,9 @@ def test_an_edge_whose_clock_is_late_takes_the_records_of_others_and_still_refus
 
 
 def test_a_change_waits_for_each_edge_that_is_alive():
-    local, remote, edges = DynamicRecords("edge-1"), DynamicRecords("edge-2"), EdgeReports()
+    local = DynamicRecords("edge-1")
+    remote = DynamicRecords("edge-2")
+    edges = EdgeReports()
     assert edges.receive("edge-2", PackedRecords(""), 10.0)
     changed = add(local, b"\3one")
     assert edges.behind(changed, 10.0) == ["edge-2"]
@@ -234,10 +239,8 @@ def test_invalid_receipts_confirm_nothing(receipts):
     ],
 )
 def test_another_edge_sets_no_deeper_names_than_an_update(zone, labels, is_taken):
-    key, records = (
-        UpdateKey("k", "hmac-sha256", b"", ("*",), frozenset({16}), 3600.0),
-        DynamicRecords("edge-2"),
-    )
+    key = UpdateKey("k", "hmac-sha256", b"", ("*",), frozenset({16}), 3600.0)
+    records = DynamicRecords("edge-2")
     change = Change(encode_name("a." * labels + zone + "."), 16, b"\1x", 60)
     records.change(zone, [change], lifetime_ms=1000, signed_s=1, now_ms=1000)
     assert bool(permitted(received(records.rows()), {zone: (key,)}, 1000, 1.0)) == is_taken

@@ -12,7 +12,8 @@ from gslb.edge.dns.updates.tsig import BADTIME, FUDGE_MAX_S
 def test_a_response_is_signed(client, key):
     update = client.message(key)
     update.add("_acme-challenge", 60, "TXT", "x")
-    wire, now_s = update.to_wire(), update.tsig[0].time_signed
+    wire = update.to_wire()
+    now_s = update.tsig[0].time_signed
     request = client.verifier.update(wire, now_s)
     assert request.result == 0
     answer = dns.message.from_wire(
@@ -63,7 +64,8 @@ def test_a_long_fudge_is_not_believed(client):
 def test_each_byte_is_signed(client):
     update = client.message()
     update.add("_acme-challenge", 60, "TXT", "x")
-    wire, now_s = update.to_wire(), update.tsig[0].time_signed
+    wire = update.to_wire()
+    now_s = update.tsig[0].time_signed
     for at in range(2, len(wire)):  # the ID may change: edges forward updates with another one
         broken = wire[:at] + bytes((wire[at] ^ 1,)) + wire[at + 1 :]
         assert client.verifier.update(broken, now_s).result, at
