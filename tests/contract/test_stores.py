@@ -153,12 +153,12 @@ async def test_a_report_ends_by_itself_and_only_its_own_life_counts(store):
     await store.publish(report(node="short"), 0.15)
     await store.publish(report(node="long"), 60)
     await store.publish(report("region", node="short"), 0.15)
-    assert {report.node for report in await reports_in(store, "view")} <= {"short", "long"}
+    assert {stored.node for stored in await reports_in(store, "view")} <= {"short", "long"}
     deadline = time.monotonic() + 60
     while len(await reports_in(store, "view")) > 1 or await reports_in(store, "region"):
         assert time.monotonic() < deadline
         await asyncio.sleep(0.02)
-    assert [report.node for report in await reports_in(store, "view")] == ["long"]
+    assert [stored.node for stored in await reports_in(store, "view")] == ["long"]
     assert await store.publish(report(node="short", incarnation=0, sequence=0), 60) == (0, 0)
 
 
@@ -166,7 +166,7 @@ async def test_publishing_again_prolongs_the_life(store):
     await store.publish(report(sequence=1), 0.2)
     await store.publish(report(sequence=2), 60)
     await asyncio.sleep(0.3)
-    assert [report.sequence for report in await reports_in(store, "view")] == [2]
+    assert [stored.sequence for stored in await reports_in(store, "view")] == [2]
 
 
 @pytest.mark.parametrize(
@@ -203,7 +203,7 @@ async def test_what_nobody_could_read_is_refused(store, bad):
 async def test_the_number_of_nodes_is_bounded(store):
     for number in range(NODES_MAX + 3):
         await store.publish(report(node=f"n{number}"), 60 + number)
-    nodes = {report.node for report in await reports_in(store, "view")}
+    nodes = {stored.node for stored in await reports_in(store, "view")}
     assert len(nodes) == NODES_MAX
     assert f"n{NODES_MAX + 2}" in nodes
 

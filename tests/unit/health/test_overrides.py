@@ -250,9 +250,8 @@ def test_there_is_a_limit_and_tombstones_are_forgotten_in_time():
     with pytest.raises(ValueError, match="remove one first"):
         overrides.set("one-more", "drain", reason="", author="", now_ms=NOW)
     overrides.set("r0", "auto", reason="", author="", now_ms=NOW)
-    overrides.set(
-        "one-more", "drain", reason="", author="", now_ms=NOW
-    )  # a removed one takes no room
+    # a removed one takes no room
+    overrides.set("one-more", "drain", reason="", author="", now_ms=NOW)
     assert not overrides.purge(NOW + TOMBSTONE_MS - 1)
     assert overrides.purge(NOW + TOMBSTONE_MS + 10)
     assert len(overrides.rows()) == OVERRIDES_MAX

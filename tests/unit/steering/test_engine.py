@@ -178,9 +178,8 @@ def test_all_down_fallback_addresses_of_the_family() -> None:
 def test_without_a_fallback_of_the_family_all_steer() -> None:
     service = when_all_down(WhenAllDown.FALLBACK, ("198.51.100.1",))
     assert names(decide(service, family=6, cluster_status=DOWN)) == ["eu"]
-    front_door = decide(
-        service, family=None, cluster_status=DOWN
-    )  # nobody can be redirected to an address
+    # nobody can be redirected to an address
+    front_door = decide(service, family=None, cluster_status=DOWN)
     assert (names(front_door), front_door.addresses) == (["eu"], ())
 
 
@@ -751,9 +750,8 @@ def test_the_own_name_of_a_region_has_only_its_families() -> None:
     cluster_status = replace(UP, addresses={"eu": RegionAddresses(("192.0.2.70",))})
     assert decide(home_service, family=6, cluster_status=cluster_status).outcome == "no_address"
     assert names(decide(home_service, cluster_status=cluster_status)) == ["eu"]
-    assert names(decide(home_service)) == [
-        "us"
-    ]  # while it can't be resolved, another one stands in
+    # while it can't be resolved, another one stands in
+    assert names(decide(home_service)) == ["us"]
 
 
 def test_addresses_of_one_service_stay_beside_what_happens_to_the_regions():

@@ -78,7 +78,7 @@ def test_losing_a_region_moves_its_clients_only_and_spreads_them() -> None:
 def test_weight_nought_comes_last_in_the_order_given() -> None:
     candidates = [candidate(name) for name in ("z", "a", "m")]
     ranked = rendezvous(candidates, 7, {"z": 0.0, "a": 1.0, "m": 0.0}.__getitem__)
-    assert [candidate.region.name for candidate in ranked] == ["a", "z", "m"]
+    assert [entry.region.name for entry in ranked] == ["a", "z", "m"]
 
 
 @given(st.integers(0, 1 << 130), st.text(max_size=20), st.floats(0, 1e9))

@@ -530,9 +530,8 @@ def test_sessions_are_looked_up_again_after_their_region_has_lost_its_clients():
     stickiness.take_unsent()
     stickiness.mark_stale(NOW + 9)
     assert stickiness.find(incoming, state_of(), NOW + 10).unknown == key
-    assert (
-        stickiness.find(incoming, state_of(), NOW + 10, MOVES).server == B
-    )  # no answer came in time
+    # no answer came in time
+    assert stickiness.find(incoming, state_of(), NOW + 10, MOVES).server == B
     assert stickiness.find(incoming, state_of(), NOW + 11).server == B
     assert stickiness.take_unsent() == ((key, "b"),)
     stickiness.mark_stale(NOW + 20)

@@ -384,7 +384,7 @@ async def test_other_work_has_its_turn_in_a_flood_and_so_has_another_key(tmp_pat
     component, sent = serving(tmp_path)
     saved = slow_disk(component, monkeypatch, 0.0)
     updates = [*(update(str(number)) for number in range(10)), update("last", key="another")]
-    flood = asyncio.gather(*(component._answer(1, update) for update in updates))
+    flood = asyncio.gather(*(component._answer(1, wire) for wire in updates))
     seen = set()
     while not flood.done():
         seen.add(len(saved))

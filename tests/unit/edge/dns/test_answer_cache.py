@@ -25,9 +25,8 @@ def answer(reply, *addresses: bytes) -> CachedAnswer:
 def test_an_answers_tail_is_its_records(reply):
     first = answer(reply, bytes(4))
     second = answer(reply, bytes(4), bytes([1] * 4))
-    assert (
-        len(second.tail) == len(first.tail) + 16
-    )  # pointer, type, class, TTL, length and an address
+    # pointer, type, class, TTL, length and an address
+    assert len(second.tail) == len(first.tail) + 16
     assert first.tail[:2] == b"\xc0\x0c"
 
 

@@ -30,9 +30,14 @@ def probe(
         ({"url": "https://eu.test"}, "https://eu.test:443", "api.example.com", "api.example.com"),
         ({"url": "http://192.0.2.1:81"}, "http://192.0.2.1:81", "api.example.com:81", ""),
         ({"url": "http://[2001:db8::1]"}, "http://[2001:db8::1]:80", "api.example.com", ""),
-        ({"own": "https://api.eu.test"}, "https://api.eu.test:443", "api.eu.test", "api.eu.test"),
         (
-            {"url": "http://eu.test", "asked": "https://x.test:444"},
+            {"service_url": "https://api.eu.test"},
+            "https://api.eu.test:443",
+            "api.eu.test",
+            "api.eu.test",
+        ),
+        (
+            {"url": "http://eu.test", "check_url": "https://x.test:444"},
             "https://eu.test:444",
             "x.test:444",
             "x.test",

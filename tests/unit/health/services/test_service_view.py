@@ -80,9 +80,8 @@ def test_the_views_of_others_are_enough_and_end_with_their_reports():
     health = observer()
     others = [observer("edge-2"), observer("edge-3")]
     for node_health in others:
-        probe(
-            node_health, EU, False, False, False, True
-        )  # as with two addresses of which one fails
+        # as with two addresses of which one fails
+        probe(node_health, EU, False, False, False, True)
     deliver_reports(health, *others)
     assert health.choose(1.0)
     assert down(health) == {"api@eu": "2 of 2 see it down; from edge-2: status 503"}

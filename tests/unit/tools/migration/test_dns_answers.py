@@ -174,9 +174,8 @@ def test_shares_are_not_compared_but_what_can_be_answered_is():
         for at in range(40)
     ]
     assert differences_of(*shared_pairs, possible=[ONE, TWO]) == []
-    assert differences_of(
-        *shared_pairs, possible=[ONE]
-    )  # the other server has an address that we lack
+    # the other server has an address that we lack
+    assert differences_of(*shared_pairs, possible=[ONE])
     lacking = [
         pair(str(at), [ONE], [TWO if at % 2 else ONE], shared=True) for at in range(2 * SEEN_MIN)
     ]
