@@ -15,7 +15,8 @@ BODY = b'{"a":1}'
 
 @given(st.dictionaries(st.text(min_size=1), st.integers() | st.text(), min_size=1), st.text())
 def test_what_is_signed_is_valid_and_still_json(value, name):
-    signer, body = Signer("c", ["old"]), json.dumps(value).encode()
+    signer = Signer("c", ["old"])
+    body = json.dumps(value).encode()
     data = signer.sign(name, body)
     assert signer.is_signed(name, data)
     assert len(data) == len(body) + SIGNATURE_BYTES
@@ -26,12 +27,14 @@ def test_what_is_signed_is_valid_and_still_json(value, name):
 def test_no_changed_byte_and_no_other_name_is_valid(data):
     signer = Signer("c", ["old"])
     signed = signer.sign("view:a", BODY)
-    place = data.draw(st.integers(0, len(signed) - 1))
-    other = data.draw(st.integers(0, 255).filter(lambda byte: byte != signed[place]))
-    assert not signer.is_signed("view:a", signed[:place] + bytes([other]) + signed[place + 1 :])
+    position = data.draw(st.integers(0, len(signed) - 1))
+    other = data.draw(st.integers(0, 255).filter(lambda byte: byte != signed[position]))
+    assert not signer.is_signed(
+        "view:a", signed[:position] + bytes([other]) + signed[position + 1 :]
+    )
     assert not signer.is_signed("view:b", signed)
     assert not Signer("d", ["old"]).is_signed("view:a", signed)
-    assert not signer.is_signed("view:a", signed[:place])
+    assert not signer.is_signed("view:a", signed[:position])
 
 
 @given(st.binary(max_size=200))
@@ -41,9 +44,9 @@ def test_bytes_of_any_kind_have_no_signature(data):
 
 def test_keys_rotate_without_a_moment_in_which_nodes_refuse_each_other():
     steps = [Signer("c", keys) for keys in (["old"], ["old", "new"], ["new", "old"], ["new"])]
-    for one, other in itertools.pairwise(steps):
-        assert one.is_signed("x", other.sign("x", BODY))
-        assert other.is_signed("x", one.sign("x", BODY))
+    for first, second in itertools.pairwise(steps):
+        assert first.is_signed("x", second.sign("x", BODY))
+        assert second.is_signed("x", first.sign("x", BODY))
     assert not steps[0].is_signed("x", steps[-1].sign("x", BODY))
 
 
@@ -60,9 +63,9 @@ SEEDS = {"edge-1": "11" * 32, "edge-2": "22" * 32, "eu": "33" * 32, "new": "44" 
 
 def node(name, *listed, key=""):
     """The signer of a node; `listed` are names in SEEDS, or pairs of a name and another one's key."""
-    pairs = [(one, one) if isinstance(one, str) else one for one in listed]
+    pairs = [(entry, entry) if isinstance(entry, str) else entry for entry in listed]
     keys = {
-        one: frozenset(public(seed) for other, seed in pairs if other == one) for one, _ in pairs
+        node: frozenset(public(seed) for other, seed in pairs if other == node) for node, _ in pairs
     }
     signer = Signer("c", ["shared"])
     signer.configure(
@@ -82,7 +85,9 @@ def accepts(reader, name, data):
 
 
 def test_a_node_signs_for_its_own_name_alone():
-    reader, edge, region = node("edge-2", "edge-1", "edge-2", "eu"), node("edge-1"), node("eu")
+    reader = node("edge-2", "edge-1", "edge-2", "eu")
+    edge = node("edge-1")
+    region = node("eu")
     assert accepts(reader, "view:edge-1", edge.sign("view:edge-1", BODY))
     assert accepts(reader, "region:eu/a", region.sign("region:eu/a", BODY))
     for name in ("view:edge-2", "region:eu/a", "view:edge-9"):
@@ -95,13 +100,14 @@ def test_a_node_signs_for_its_own_name_alone():
 @given(st.data())
 def test_who_has_the_shared_key_changes_no_byte_of_another_node(data):
     """He can sign the changed report with the shared key, but not with that of its sender."""
-    reader, shared = node("edge-2", "edge-1"), Signer("c", ["shared"])
+    reader = node("edge-2", "edge-1")
+    shared = Signer("c", ["shared"])
     signed = node("edge-1").sign("view:edge-1", BODY)
     inner = signed[: -SIGNATURE_BYTES - 1] + b"}"
-    place = data.draw(st.integers(0, len(inner) - 3))  # what is after it is always the same
-    other = data.draw(st.integers(0, 255).filter(lambda byte: byte != inner[place]))
+    position = data.draw(st.integers(0, len(inner) - 3))  # what is after it is always the same
+    other = data.draw(st.integers(0, 255).filter(lambda byte: byte != inner[position]))
     assert accepts(reader, "view:edge-1", shared.sign("view:edge-1", inner))
-    forged = shared.sign("view:edge-1", inner[:place] + bytes([other]) + inner[place + 1 :])
+    forged = shared.sign("view:edge-1", inner[:position] + bytes([other]) + inner[position + 1 :])
     assert not accepts(reader, "view:edge-1", forged)
 
 
@@ -130,9 +136,9 @@ def test_own_keys_come_and_are_replaced_without_a_moment_in_which_nodes_refuse_e
         ),
     ]
     for before, after in [*itertools.pairwise(steps), *itertools.pairwise(steps[::-1])]:
-        for one, two in ((after[0], before[1]), (before[0], after[1]), after):
-            assert accepts(two, "view:edge-1", one.sign("view:edge-1", BODY))
-            assert accepts(one, "view:edge-2", two.sign("view:edge-2", BODY))
+        for first, second in ((after[0], before[1]), (before[0], after[1]), after):
+            assert accepts(second, "view:edge-1", first.sign("view:edge-1", BODY))
+            assert accepts(first, "view:edge-2", second.sign("view:edge-2", BODY))
     assert not accepts(steps[-1][1], "view:edge-1", steps[2][0].sign("view:edge-1", BODY)), (
         "the old key is worthless"
     )
@@ -144,13 +150,14 @@ def test_a_signature_is_verified_once_and_the_memory_for_that_is_bounded(monkeyp
         signatures, "_verify", lambda key, signature, digest: verified.append(digest) is None
     )
     monkeypatch.setattr(signatures, "VERIFIED_MAX", 3)
-    reader, edge = node("edge-2", "edge-1"), node("edge-1")
+    reader = node("edge-2", "edge-1")
+    edge = node("edge-1")
     reports = [edge.sign("view:edge-1", b'{"a":%d}' % number) for number in range(5)]
     for _ in range(3):
         assert accepts(reader, "view:edge-1", reports[0])
     assert len(verified) == 1
-    for one in reports:
-        assert accepts(reader, "view:edge-1", one)
+    for report in reports:
+        assert accepts(reader, "view:edge-1", report)
     assert len(reader._verified) == 3
 
 

@@ -1,4 +1,7 @@
-"""A route's breaker in one worker: its own count, control's word, leased probes, the way back."""
+"""A route's breaker in one worker.
+
+Local counts, the state from control, leased probes, recovery.
+"""
 
 import pytest
 
@@ -30,13 +33,14 @@ class World:
     def wake(self):
         self.woken += 1
 
-    def tell(self, now):
+    def synchronize(self, now):
         """Outcomes to control, its standing back, and leases."""
         for outcome in self.breaker.tally.take():
             self.guards.add(outcome, {}, now)
         self.guards.tick({}, now)
         self.breaker.update(
-            {f"{self.name}/{one}": state for one, state in self.guards.states.items()}, now
+            {f"{self.name}/{route_id}": state for route_id, state in self.guards.states.items()},
+            now,
         )
         for grant in self.guards.lease([1], now):
             self.breaker.lease(grant.server, grant.epoch, grant.lease, now)
@@ -53,7 +57,7 @@ def test_it_shuts_by_its_own_count_and_opens_by_controls():
     world = World()
     assert [world.ask(GATEWAY, 1.0) for _ in range(5)] == [True] * 3 + [False] * 2
     assert world.woken == 3
-    world.tell(1.1)
+    world.synchronize(1.1)
     assert world.guards.states[ALL].phase is BreakerPhase.OPEN
     assert not world.ask("", 5.0)
 
@@ -82,13 +86,13 @@ def test_a_leased_probe_decides(result, phase):
     world = World()
     for _ in range(3):
         world.ask(GATEWAY, 1.0)
-    world.tell(1.0)
-    world.tell(11.5)
+    world.synchronize(1.0)
+    world.synchronize(11.5)
     probe = world.breaker.admit(11.6)
     assert probe is not None
     assert world.breaker.admit(11.6) is None  # one at a time
     probe(result, 11.7)
-    world.tell(11.8)
+    world.synchronize(11.8)
     assert world.guards.states[ALL].phase is phase
     # half-open: by a fresh lease
     assert (world.breaker.admit(11.9) is not None) is (phase is not BreakerPhase.OPEN)
@@ -98,11 +102,11 @@ def test_a_lease_that_nobody_uses_goes_back():
     world = World()
     for _ in range(3):
         world.ask(GATEWAY, 1.0)
-    world.tell(1.0)
-    world.tell(11.5)
+    world.synchronize(1.0)
+    world.synchronize(11.5)
     late = 11.5 + PROBE_START_S
     assert world.breaker.admit(late) is None
-    world.tell(late)
+    world.synchronize(late)
     assert world.breaker.admit(late) is not None
 
 
@@ -110,8 +114,8 @@ def test_what_began_before_a_change_counts_for_nothing():
     world = World()
     old = [world.breaker.admit(1.0) for _ in range(3)]
     world.breaker.update({f"{world.name}/{ALL}": BreakerState(BreakerPhase.CLOSED, 7)}, 1.0)
-    for one in old:
-        one(GATEWAY, 2.0)
+    for report_result in old:
+        report_result(GATEWAY, 2.0)
     assert world.ask("", 2.0)
 
 
