@@ -27,8 +27,10 @@ def load_simulator() -> None:
     if os.environ.get("PYTHONHASHSEED") != "0":  # it determines the order of sets of strings
         command = [sys.executable, *sys.orig_argv[1:]]
         os.execve(sys.executable, command, os.environ | {"PYTHONHASHSEED": "0"})  # noqa: S606 - this program
+    sys.dont_write_bytecode = False  # compiling gslb takes longer than most simulated tests
     event_loop.install()
     importlib.import_module("tests.simulation.cluster").prepare()
+    importlib.import_module("tests.simulation.shortcuts").install()
 
 
 def run_forked(simulation: Callable[[Path], T]) -> T:
