@@ -1,4 +1,7 @@
-"""YAML text to values that know their lines. The judge of values is ruamel's own safe loader."""
+"""Parsing YAML into values with line numbers.
+
+The reference implementation is ruamel's safe loader.
+"""
 
 import io
 
@@ -82,9 +85,9 @@ def print_errors(text):
     ],
 )
 def test_scalars_follow_the_core_schema(text, value):
-    found = parsed(f"k: {text}")["k"]
-    assert found == value
-    assert type(found) in {type(value), YamlMapping, YamlSequence}
+    actual = parsed(f"k: {text}")["k"]
+    assert actual == value
+    assert type(actual) in {type(value), YamlMapping, YamlSequence}
 
 
 def test_keys_are_text_as_written():
@@ -163,7 +166,7 @@ def test_everything_knows_its_line(path, line):
 
 def test_a_word_is_found_as_key_and_as_value():
     document = read("f", TEXT.encode())
-    assert [document.line_of(word, "b") for word in ("y", "f", "g", "d", "nowhere")] == [
+    assert [document.line_of(key, "b") for key in ("y", "f", "g", "d", "nowhere")] == [
         4,
         7,
         8,
@@ -181,7 +184,7 @@ def test_what_is_taken_out_moves_the_lines_too():
     assert document.holder("b", "c") == (document.tree, "b")
 
 
-def test_a_mistake_that_follows_from_a_wrong_value_is_not_told():
+def test_a_mistake_that_follows_from_a_wrong_value_is_not_reported():
     document = Document("f", YamlMapping(1), invalid_paths=[("a", "b")])
     for path in (("a",), ("a", "b"), ("a", "b", 0)):
         document.add_at(path, "follows")
@@ -198,7 +201,7 @@ def test_paths_are_dotted():
 
 
 @pytest.mark.parametrize(
-    ("text", "line", "words"),
+    ("text", "line", "message"),
     [
         ("k:\n  " + "[" * (DEPTH_MAX + 1), 2, f"more than {DEPTH_MAX} levels deep"),
         ("k: " + "{a: " * 2_000, 1, "levels deep"),
@@ -218,15 +221,15 @@ def test_paths_are_dotted():
         ("a: 1\n\x00", 2, "a control character"),
     ],
 )
-def test_what_is_refused(text, line, words):
-    found = print_errors(text)
-    assert found[0][0] == line
-    assert words in found[0][1]
+def test_what_is_refused(text, line, message):
+    errors = print_errors(text)
+    assert errors[0][0] == line
+    assert message in errors[0][1]
 
 
 @pytest.mark.timed
 @pytest.mark.parametrize("level", [b"{a: ", b"["])
-def test_parsing_ends_at_the_bound_of_depth(level):
+def test_parsing_ends_at_the_limit_of_depth(level):
     """The time of libyaml grows with the square of the depth: these would take minutes."""
     assert cpu_s(lambda: read("f", b"k: " + level * 200_000), 2.0) < 2.0
 

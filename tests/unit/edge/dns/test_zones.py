@@ -33,7 +33,7 @@ RFC_4592 = zone_of(
 
 
 @pytest.mark.parametrize(
-    ("name", "kind", "found"),
+    ("name", "kind", "expected"),
     [  # RFC 4592 §2.2.1, in its order: synthesised …
         ("host3.example.", MX, True),
         ("host3.example.", A, False),
@@ -49,12 +49,12 @@ RFC_4592 = zone_of(
         ("host2.example.", MX, False),
     ],
 )
-def test_wildcards_by_the_example_of_rfc_4592(name, kind, found):
+def test_wildcards_by_the_example_of_rfc_4592(name, kind, expected):
     zone = CompiledZone(RFC_4592, {})
     wire = encode_name(name)
     node = zone.node(wire) if zone.cut(wire) is None else None
     # False is NODATA, None NXDOMAIN or a referral
-    assert (kind in node.rrsets if node is not None else None) is found
+    assert (kind in node.rrsets if node is not None else None) is expected
 
 
 def test_a_delegation_holds_for_all_below_and_the_topmost_counts():
@@ -94,7 +94,7 @@ def test_a_name_of_many_labels_is_looked_up_like_a_short_one(tools):
     long = encode_name("x." * 100 + "a.example.")
     zone = zones.find(long)
     assert A in zone.node(long).rrsets
-    assert len(zone._possible(long)) == 4  # the wildcard's depth, not the question's
+    assert len(zone._possible_ancestors(long)) == 4  # the wildcard's depth, not the question's
 
 
 def test_the_zone_with_the_longest_name_is_found():

@@ -11,16 +11,17 @@ from gslb.health.services.service_view import ServiceHealth
 from gslb.model import Location, Region, RegionStatus, Service, State
 
 OPTIONS = ProbeOptions(rise=2, fall=3)
-EU, US = ("api", "eu"), ("api", "us")
+EU = ("api", "eu")
+US = ("api", "us")
 UP = {name: RegionStatus(State.UP) for name in ("eu", "us")}
 REGIONS = tuple(Region(name, Location(0, 0), (), (), "") for name in UP)
 API = Service("api", REGIONS, ())
 
 
 def observer(node="edge-1", pairs=(EU, US), vantage=""):
-    made = ServiceHealth(node, vantage)
-    made.configure({pair: pair for pair in pairs}, dict.fromkeys(pairs, OPTIONS))
-    return made
+    health = ServiceHealth(node, vantage)
+    health.configure({pair: pair for pair in pairs}, dict.fromkeys(pairs, OPTIONS))
+    return health
 
 
 def probe(health, pair, *results):
@@ -28,7 +29,7 @@ def probe(health, pair, *results):
         health.record_probe(pair, ok, "status 200" if ok else "status 503", 1.0)
 
 
-def tell(health, *others, number=1, now=1.0):
+def deliver_reports(health, *others, number=1, now=1.0):
     """`health` gets the reports of the others, as they come from the store."""
     for other in others:
         report = json.loads(json.dumps(other.report()))
@@ -38,8 +39,8 @@ def tell(health, *others, number=1, now=1.0):
 
 
 def down(health, regions=UP, services=(API,), **evidence):
-    found = health.statuses(services, regions, health.evaluate(regions, **evidence))
-    return {key: one.reason for key, one in found.items() if one.state is State.DOWN}
+    statuses = health.statuses(services, regions, health.evaluate(regions, **evidence))
+    return {key: status.reason for key, status in statuses.items() if status.state is State.DOWN}
 
 
 def test_a_service_fails_alone():
@@ -60,24 +61,28 @@ def test_a_service_fails_alone():
 
 
 def test_one_observer_never_takes_a_service_down_that_others_see_up():
-    health, second, third = observer(), observer("edge-2"), observer("edge-3")
-    for one in (health, second, third):
-        probe(one, EU, True)
+    health = observer()
+    second = observer("edge-2")
+    third = observer("edge-3")
+    for node_health in (health, second, third):
+        probe(node_health, EU, True)
     probe(health, EU, False, False, False)
-    tell(health, second, third)
+    deliver_reports(health, second, third)
     assert down(health) == {}
     probe(second, EU, False, False, False)
-    tell(health, second, third, number=2)
+    deliver_reports(health, second, third, number=2)
     assert down(health) == {"api@eu": "2 of 3 see it down; from here: status 503"}
-    tell(third, health, second)
+    deliver_reports(third, health, second)
     assert down(third)["api@eu"].startswith("2 of 3 see it down; from here: status 200")
 
 
 def test_the_views_of_others_are_enough_and_end_with_their_reports():
-    health, others = observer(), [observer("edge-2"), observer("edge-3")]
-    for one in others:
-        probe(one, EU, False, False, False, True)  # as with two addresses of which one fails
-    tell(health, *others)
+    health = observer()
+    others = [observer("edge-2"), observer("edge-3")]
+    for node_health in others:
+        # as with two addresses of which one fails
+        probe(node_health, EU, False, False, False, True)
+    deliver_reports(health, *others)
     assert health.choose(1.0)
     assert down(health) == {"api@eu": "2 of 2 see it down; from edge-2: status 503"}
     assert health.choose(1.0 + FRESH_S + 0.1)
@@ -88,7 +93,8 @@ def test_the_views_of_others_are_enough_and_end_with_their_reports():
 
 
 def test_what_one_observer_sees_down_the_others_look_at_once():
-    health, second = observer(pairs=(EU,)), observer("edge-2")
+    health = observer(pairs=(EU,))
+    second = observer("edge-2")
     probe(second, EU, False, False, False)
     probe(second, US, False, False, False)
     report = second.report()
@@ -115,10 +121,8 @@ def test_the_state_of_the_region_goes_before():
 
 def test_a_region_name_follows_the_services_behind_it_if_they_agree():
     pairs = (EU, ("www", "eu"))
-    health, name = (
-        observer(pairs=pairs),
-        Service("eu.test", REGIONS, (), home="eu", users=("api", "www")),
-    )
+    health = observer(pairs=pairs)
+    name = Service("eu.test", REGIONS, (), home="eu", users=("api", "www"))
     probe(health, EU, False, False, False)
     assert down(health, services=(API, name)).keys() == {"api@eu"}
     probe(health, ("www", "eu"), False, False, False)
@@ -137,9 +141,9 @@ def test_services_with_equal_checks_share_the_result():
 def test_300_services_in_24_regions(observers):
     """Each node checks its part, and its report leaves room for everything else in it."""
     pairs = [
-        (f"service-{one}.example.com", f"region-{place}")
-        for one in range(300)
-        for place in range(24)
+        (f"service-{service}.example.com", f"region-{region}")
+        for service in range(300)
+        for region in range(24)
     ]
     nodes = [observer(f"edge-{number}", pairs) for number in range(min(observers, 2))]
     for other in range(observers):
