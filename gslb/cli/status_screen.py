@@ -141,11 +141,10 @@ class StatusScreen:
     def _problems(self) -> _Section:
         rows = []
         for problem in self._cluster.problems:
-            impact = f"{problem.clients}: " if problem.clients else ""
-            text = f"{impact}{problem.text}; since {self._time(problem.since_unix_s)}"
+            text = f"{problem.text}; since {self._time(problem.since_unix_s)}"
             if problem.stale:
                 text += "; may be resolved: the nodes that reported it are unreachable"
-            style = CRITICAL if problem.clients else WARNING
+            style = CRITICAL if problem.level == "page" else WARNING
             rows.append(self._row(text, problem.level, style, problem.command))
         return _Section("Problems", rows, weight=4)
 

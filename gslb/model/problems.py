@@ -12,6 +12,8 @@ Level = Literal["", "page", "ticket"]
 class Problem:
     """One problem, as one node sees it.
 
+    It says nothing about its impact on clients: control/status/ derives that from measurements.
+
     Attributes:
         rule: Its alert rule, which has a section of the same name in docs/problems.md.
         component: A region, a pool, a server, a service or a node. Problems with the same rule and
@@ -20,7 +22,6 @@ class Problem:
             that see it.
         level: "page" if clients are affected or the next failure would affect them, "ticket" if it
             can wait, "" for the level of the rule.
-        clients: The impact on clients, as a sentence; "" if there is none.
         command: The gslb command to run next; "" if there is none.
         since: When it began, on the monotonic clock of its node; 0 for when it was first detected.
     """
@@ -29,6 +30,5 @@ class Problem:
     component: str
     text: str
     level: Level = ""
-    clients: str = ""
     command: str = ""
     since: float = 0.0

@@ -17,7 +17,7 @@ from collections.abc import Collection, Hashable, Iterable
 from dataclasses import dataclass
 from typing import cast
 
-from gslb.model import ClientNetwork, Leadership, Policy, Service, State, Status
+from gslb.model import ClientNetwork, Leadership, Policy, Service, Status
 from gslb.steering.policies.fence import UNKNOWN, Fence
 from gslb.steering.policies.leader import Leader
 
@@ -121,19 +121,6 @@ def fenced_groups(service: Service) -> dict[frozenset[str], list[str]]:
         for location, regions in fence.rules().items():
             groups.setdefault(frozenset(regions), []).append(location)
     return groups
-
-
-def is_fenced_in(service: Service, region: str, status: Status) -> bool:
-    """Whether some clients can't leave `region`, because the rest of their fence is down."""
-    groups = list(fenced_groups(service))
-    if status.geo_missing and groups:
-        groups.append(frozenset.intersection(*groups))
-
-    def is_down(name: str) -> bool:
-        health = status.of(service.name, name)
-        return health is not None and health.state is State.DOWN
-
-    return any(region in group and all(map(is_down, group - {region})) for group in groups)
 
 
 def groups_by_key(services: Iterable[Service]) -> dict[str, dict[str, frozenset[str]]]:

@@ -31,11 +31,9 @@ def node(region: str = "", state: str = "up", *, at_s: float = NOW_S, **report: 
     )
 
 
-def problem(
-    text: str, level: AlertLevel = "ticket", clients: str = "", command: str = ""
-) -> ClusterProblem:
+def problem(text: str, level: AlertLevel = "ticket", command: str = "") -> ClusterProblem:
     return ClusterProblem(
-        "node_unreachable", "edge-1", level, NOW_S - 600, text, clients, command, ("edge-1",)
+        "node_unreachable", "edge-1", level, NOW_S - 600, text, command, ("edge-1",)
     )
 
 
@@ -120,7 +118,6 @@ def large(nodes: int = 73, unreachable_each: int = 10) -> ClusterFacts:
             problem(
                 text.format(number),
                 "page",
-                "3 % of the requests to pool web take too long",
                 f"gslb drain region-1/web/web-{number}",
             )
             for number in range(nodes)

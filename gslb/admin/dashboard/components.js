@@ -142,13 +142,7 @@ export function serverOverrideLink(target, server) {
 export const sentence = (text) => text && `${text[0].toUpperCase()}${text.slice(1)}.`;
 
 export const problemNotice = (problem) =>
-  notice(
-    problem.level,
-    sentence(problem.text),
-    " ",
-    problem.clients && h("b", {}, sentence(problem.clients)),
-    ` Since ${timestamp(problem.since_unix_s)}.`,
-  );
+  notice(problem.level, sentence(problem.text), ` Since ${timestamp(problem.since_unix_s)}.`);
 
 const ACTION_LABELS = { drain: "draining", down: "forced down", up: "forced up" };
 

@@ -109,7 +109,6 @@ function problemItem(problem) {
       elapsed(problem.since_unix_s),
     ),
     h("p", {}, sentence(problem.text)),
-    problem.clients && h("p.impact", {}, sentence(problem.clients)),
     problem.stale &&
       h("p.muted", {}, `No recent report from ${problem.nodes.join(", ")}: this may be resolved.`),
     problem.command && suggestedCommand(problem.command),

@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from gslb.http.request import host_name
-from gslb.model import Plan, RegionFailoverRule, Route, Service, State, Status
-from gslb.steering.restrictions import is_fenced_in
+from gslb.model import Plan, Route
 
 
 def services_of_pools(plan: Plan) -> Mapping[str, str]:
@@ -48,39 +47,6 @@ def services_of_pools(plan: Plan) -> Mapping[str, str]:
         name: next(iter(served)) if len(served) == 1 else f"pool {name}"
         for name, served in by_pool.items()
     }
-
-
-def is_served_elsewhere(service: str, rule: RegionFailoverRule, status: Status) -> bool:
-    """Whether another region takes the requests for a pool that has no servers.
-
-    `service` is a value of `services_of_pools`.
-    """
-    services = _failing_over(service, rule)
-
-    def is_up(service_name: str, region_name: str) -> bool:
-        health = status.of(service_name, region_name)
-        return health is None or health.state is State.UP
-
-    return bool(services) and all(
-        any(is_up(served.name, region.name) for region in served.regions) for served in services
-    )
-
-
-def has_fenced_clients(service: str, region: str, rule: RegionFailoverRule, status: Status) -> bool:
-    """Whether a fence keeps some requests in `region` when a pool has no servers.
-
-    `service` is a value of `services_of_pools`.
-    """
-    return any(is_fenced_in(served, region, status) for served in _failing_over(service, rule))
-
-
-def _failing_over(service: str, rule: RegionFailoverRule) -> list[Service]:
-    """Return the services with region failover that a pool may serve."""
-    if service in rule.services:
-        return [rule.services[service]]
-    if service.startswith("pool "):
-        return list(rule.services.values())
-    return []
 
 
 def _hosts(route: Route) -> list[str]:

@@ -99,7 +99,6 @@ class AlertSummary:
     text: str
     level: AlertLevel
     duration_s: Annotated[float, doc("the time since the problem began")]
-    clients: Annotated[str, doc("the impact on clients; empty if there is none")]
     command: Annotated[str, doc("the command to run next; empty if there is none")]
     fingerprint: Annotated[str, doc("the alert's identity, the same on every node")]
 

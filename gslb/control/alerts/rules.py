@@ -69,7 +69,6 @@ class _Alert:
     began: float  # when the problem began
     text: str
     level: AlertLevel = "ticket"  # the worst one with which it has fired
-    clients: str = ""
     command: str = ""
     explained_at: float = -math.inf  # when it was last a symptom of another problem
     explained_by: Key = ("", "")  # that other problem
@@ -152,7 +151,6 @@ class Alerts:
             )
         alert = self._alerts[key]
         alert.text = one_line(problem.text)[:TEXT_MAX]
-        alert.clients = problem.clients
         alert.command = problem.command
         if alert.state is AlertState.PENDING:
             alert.level = problem.level
@@ -238,7 +236,6 @@ class Alerts:
             round(duration_s, 1),
             started_unix_s=round(unix_s - (now - alert.began), 1),
             ended_unix_s=ended_unix_s,
-            clients="" if is_resolved else alert.clients,
             command="" if is_resolved else alert.command,
         )
 
@@ -267,7 +264,6 @@ class Alerts:
                     text=text,
                     level=alert.level,
                     duration_s=round(now - alert.began, 1),
-                    clients=alert.clients,
                     command=alert.command,
                     fingerprint=self.fingerprint(rule, subject),
                 )

@@ -41,5 +41,4 @@ def expiring_certificates(uses: Iterable[CertificateUse], days: int) -> Iterator
             yield Problem("certificate_expiry", label, text, command="gslb check")
         else:
             text = f"the certificate {label} has expired {-days_left:.1f} days ago; used by {users}"
-            clients = f"clients of {users} refuse the connection"
-            yield Problem("certificate_expiry", label, text, "page", clients, "gslb check")
+            yield Problem("certificate_expiry", label, text, "page", "gslb check")

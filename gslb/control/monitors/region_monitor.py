@@ -383,7 +383,7 @@ class RegionMonitor(Component):
         status = snapshot.status
         services = snapshot.plan.services.values()
         yield from self._losses.update(
-            services, status, self.health.restored, is_starting=snapshot.is_starting
+            status, self.health.restored, is_starting=snapshot.is_starting
         )
         yield from held_regions(self.health.mass_failure.held)
         for name, views in self.health.split.items():

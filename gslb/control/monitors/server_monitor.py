@@ -11,11 +11,6 @@ import time
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 
-from gslb.balancer.routing.pool_services import (
-    has_fenced_clients,
-    is_served_elsewhere,
-    services_of_pools,
-)
 from gslb.balancer.self_report import has_servers, healthy_capacity, self_report
 from gslb.balancer.server_stats import NOTHING, ServerStats
 from gslb.common.events import emit
@@ -110,7 +105,6 @@ class ServerMonitor(Component):
         self._draining_servers: list[str] = []
         self._overrides: Mapping[str, tuple[State, str]] = {}
         self._balancer: Balancer | None = None
-        self._services: Mapping[str, str] = {}  # the service of each pool
         self._generation = 0
         self._state_changes = StateChanges()
 
@@ -121,7 +115,6 @@ class ServerMonitor(Component):
         self._generation = plan.generation
         if plan.balancer is None:
             return
-        self._services = services_of_pools(plan)
         previous = self._watched
         self._watched = {}
         self._unchecked_servers = []
@@ -301,21 +294,7 @@ class ServerMonitor(Component):
         for name, down in pools.items():
             if self._balancer is not None and name in self._balancer.pools:
                 count = len(self._balancer.pools[name].servers)
-                service = self._services.get(name, "")
-                rule = self._balancer.region_failover
-                fails_over = is_served_elsewhere(service, rule, self._publisher.status)
-                fenced = has_fenced_clients(
-                    service, self._balancer.region, rule, self._publisher.status
-                )
-                yield servers_down(
-                    self._balancer.region,
-                    name,
-                    count,
-                    down,
-                    threshold,
-                    fails_over=fails_over,
-                    fenced=fenced,
-                )
+                yield servers_down(self._balancer.region, name, count, down, threshold)
 
     # Status and metrics
 

@@ -258,11 +258,11 @@ class TargetNames(Component):
                 level: Level
                 if resolved.at:
                     level = ""
-                    clients = "clients get its last known addresses"
+                    text += "; its last known addresses are in use"
                 else:
                     level = "page"
-                    clients = "its ALIAS records have no address"
-                yield Problem("alias_unresolved", name, text, level, clients, "gslb status")
+                    text += "; its ALIAS records have no address"
+                yield Problem("alias_unresolved", name, text, level, "gslb status")
 
     def describe(self) -> TargetNamesSection:
         now = time.time()

@@ -54,10 +54,9 @@ def absent_nodes(absent: Iterable[Absence], edges: Collection[str]) -> Iterator[
         by = f" by {absence.author}" if absence.author else ""
         command = f"gslb history --subject {name}"
         if absence.is_edge:
-            clients = "DNS answers take longer" if edges else "DNS queries get no answer"
             text = f"{name} was stopped{by}{remaining}"
             level: Level = "" if edges else "page"
-            yield Problem("node_missing", name, text, level, clients, command, absence.since)
+            yield Problem("node_missing", name, text, level, command, absence.since)
         else:
             text = f"the nodes of {name} were stopped{by}"
             yield Problem("node_missing", name, text, command=command, since=absence.since)
@@ -103,10 +102,7 @@ def lost_nodes(
             text += f"; {peers or 'no'} other {kind} is running"
             if not region or region_count == 1:
                 level = "page"
-        clients = ""
-        if not region:
-            clients = "DNS answers take longer" if peers else "DNS queries get no answer"
-        yield Problem("node_unreachable", node, text, level, clients, command, since=seen_at)
+        yield Problem("node_unreachable", node, text, level, command, since=seen_at)
 
 
 def _region_of(node: str) -> str:
@@ -117,14 +113,8 @@ def _region_of(node: str) -> str:
 def node_differences(differences: Iterable[Difference]) -> Iterator[Problem]:
     """Report what differs between nodes. Different cookie secrets page."""
     for difference in differences:
-        level: Level = ""
-        clients = ""
-        if difference.entry == "cookie":
-            level = "page"
-            clients = "clients are logged out when they change nodes"
-        yield Problem(
-            "node_differs", difference.entry, difference.text, level, clients, "gslb reload"
-        )
+        level: Level = "page" if difference.entry == "cookie" else ""
+        yield Problem("node_differs", difference.entry, difference.text, level, "gslb reload")
 
 
 def resource_shortages(node: str, shortages: Mapping[str, str]) -> Iterator[Problem]:

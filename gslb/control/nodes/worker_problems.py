@@ -12,7 +12,7 @@ from gslb.model.problems import Problem
 FAILURE_WINDOW_S = 600.0  # a replaced process or a failed task is reported for this time
 OVERLOAD_WINDOW_S = 60.0  # a request over the front door's limit is reported for this time
 TASKS_MAX = 10  # failed tasks that get an alert of their own
-# What clients notice, by the label `result` of gslb_frontdoor_over_limit_total.
+# What happens to the requests, by the label `result` of gslb_frontdoor_over_limit_total.
 OVERLOAD_EFFECTS = {
     "redirected": "requests are redirected instead",
     "forwarded": "those that can't be redirected may wait",
@@ -33,8 +33,7 @@ class WorkerProblems:
         text = f"{self._node}: {descriptions[0]}"
         if len(descriptions) > 1:
             text += f"; {len(descriptions) - 1} more workers are behind"
-        clients = "some clients get stale answers, or none"
-        yield Problem("worker_behind", self._node, text, clients=clients, command="gslb restart")
+        yield Problem("worker_behind", self._node, text, command="gslb restart")
 
     def replaced(self, count: int, now: float) -> Iterator[Problem]:
         """Report if the `count` of replaced processes has risen recently."""
@@ -60,11 +59,13 @@ class WorkerProblems:
         if not effects:
             return
         node = self._node
-        text = f"{node} gets more requests than its workers can forward: add workers or edges"
+        text = (
+            f"{node} gets more requests than its workers can forward ({'; '.join(effects)}): "
+            "add workers or edges"
+        )
         if max_rate:
             text += f", or raise edge.frontdoor.max_rate ({max_rate}) if they have spare CPU time"
-        clients = "; ".join(effects)
-        yield Problem("frontdoor_full", node, text, clients=clients, command="gslb status")
+        yield Problem("frontdoor_full", node, text, command="gslb status")
 
 
 def failed_task_problems(tasks: Iterable[FailedTask]) -> Iterator[Problem]:

@@ -22,6 +22,6 @@ def geo_database_unusable(error: str, services: Iterable[Service], *, geo_missin
     """
     text = f"a new GeoIP database can't be used at {{nodes}}: {error}"
     if geo_missing and any(fences(service.chain) for service in services):
-        clients = "no client has a location, so every rule of a fence applies to all clients"
-        return Problem("geo_database", "GeoIP", text, "page", clients, "gslb reload")
+        text += "; no client has a location, so every rule of a fence applies to all clients"
+        return Problem("geo_database", "GeoIP", text, "page", "gslb reload")
     return Problem("geo_database", "GeoIP", text, command="gslb reload")

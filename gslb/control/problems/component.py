@@ -198,7 +198,6 @@ class ProblemList(Component):
                 level=problem.level or rules[problem.rule].level,
                 since_unix_s=since_unix_s,
                 text=_sanitize(problem.text),
-                clients=_sanitize(problem.clients),
                 command=_sanitize(problem.command),
             )
         self._seen = {

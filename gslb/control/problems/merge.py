@@ -34,7 +34,6 @@ class ClusterProblem:
     level: AlertLevel
     since_unix_s: float
     text: Annotated[str, doc("what is wrong, with the evidence")]
-    clients: Annotated[str, doc("the impact on clients; empty if there is none")] = ""
     command: Annotated[str, doc("the command to run next; empty if there is none")] = ""
     nodes: Annotated[tuple[str, ...], doc("the nodes that report it")] = ()
     stale: Annotated[bool, doc("all of these nodes are unreachable, so it may be resolved")] = False
@@ -66,15 +65,10 @@ def worst_level(levels: Iterable[AlertLevel]) -> AlertLevel:
 
 
 def worst_first(problems: Iterable[ClusterProblem]) -> list[ClusterProblem]:
-    """Sort problems: first those that page, then those that affect clients, then by age."""
+    """Sort problems: first those that page, then by age."""
     return sorted(
         problems,
-        key=lambda problem: (
-            problem.level != "page",
-            not problem.clients,
-            problem.since_unix_s,
-            problem.key,
-        ),
+        key=lambda problem: (problem.level != "page", problem.since_unix_s, problem.key),
     )
 
 
@@ -92,7 +86,6 @@ def to_rows(problems: Iterable[ClusterProblem]) -> list[ProblemRow]:
             problem.level,
             round(problem.since_unix_s),
             problem.text,
-            problem.clients,
             problem.command,
         )
         size += len(json.dumps(row))
@@ -110,9 +103,7 @@ def from_rows(rows: Iterable[ProblemRow], unix_s: float) -> list[ClusterProblem]
         # Another node must not be able to make an operator run anything but gslb.
         command = row.command if _COMMAND.fullmatch(row.command) else ""
         problems.append(
-            ClusterProblem(
-                row.rule, row.component, row.level, since_unix_s, row.text, row.clients, command
-            )
+            ClusterProblem(row.rule, row.component, row.level, since_unix_s, row.text, command)
         )
     return problems
 

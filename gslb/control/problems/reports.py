@@ -31,7 +31,6 @@ class ProblemRow(NamedTuple):
     level: AlertLevel
     since_unix_s: UnixSeconds
     text: Text
-    clients: Text
     command: Text
 
 

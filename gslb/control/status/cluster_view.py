@@ -585,14 +585,6 @@ def _worst_impact(
             since_unix_s=failing[0].since_unix_s,
             others=len(failing) - 1,
         )
-    if problems := [problem for problem in facts.problems if problem.clients]:
-        worst = problems[0]
-        return ClientImpact(
-            level=worst.level,
-            text=worst.clients[:1].upper() + worst.clients[1:],
-            since_unix_s=worst.since_unix_s,
-            others=len(problems) - 1,
-        )
     return None
 
 

@@ -62,7 +62,6 @@ def test_the_first_screen_says_what_is_wrong_and_what_to_do():
                 problem(
                     text,
                     "page",
-                    "4 % of the requests take too long",
                     "gslb drain eu-west/web/web-1",
                 )
             ],
@@ -82,8 +81,8 @@ def test_the_first_screen_says_what_is_wrong_and_what_to_do():
         "The error rate at eu-west/b is unknown: no recent report.",
         "",
         "Problems",
-        "  page    4 % of the requests take too long: web-1 in eu-west takes 3.1 s, its",
-        "          peers 0.042 s; since 04:02 → gslb drain eu-west/web/web-1",
+        "  page    web-1 in eu-west takes 3.1 s, its peers 0.042 s; since 04:02",
+        "          → gslb drain eu-west/web/web-1",
         "Active overrides",
         "  drain eu-west by ada: new disks, since 02:10, for another 40 min; healthy",
         "  weight us-east 10% by ada, since yesterday 03:12, without expiry; healthy",

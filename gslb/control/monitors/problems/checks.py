@@ -17,9 +17,6 @@ def servers_down(
     count: int,
     down: Mapping[str, tuple[str, float]],
     threshold: float,
-    *,
-    fails_over: bool = False,
-    fenced: bool = False,
 ) -> Problem:
     """Return one problem for all servers of a pool that are down.
 
@@ -33,8 +30,6 @@ def servers_down(
         down: By server, the error of its check, and since when it is down on the monotonic clock (0
             if unknown).
         threshold: The share of the servers below which the problem pages.
-        fails_over: Whether another region gets the requests while no server is left.
-        fenced: Whether a fence excludes some requests from that.
     """
     servers_by_reason: dict[str, list[str]] = {}
     for server, (reason, _) in down.items():
@@ -48,17 +43,11 @@ def servers_down(
     verb = "is" if len(down) == 1 else "are"
     text = f"{len(down)} of {count} servers of {pool} in {region} {verb} down: {details}"
     remaining = count - len(down)
-    effect = f"requests to {pool} reach {region}, which sends them on to other regions"
-    if fenced:
-        effect += ", except those of clients in a fence"
-    if not fails_over:
-        effect = f"{region} can't answer requests to {pool}"
     return Problem(
         "servers_down",
         str(OverrideTarget(region, pool)),
         text,
         "" if remaining >= threshold * count else "page",
-        "" if remaining else effect,
         f"gslb servers --region {region}",
         since=min(since for _, since in down.values()),
     )

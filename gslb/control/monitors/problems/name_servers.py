@@ -98,11 +98,6 @@ def _silent_problem(
     over = "" if len(transports) > 1 else f" over {min(transports)}"
     addresses = ", ".join(sorted({server.address for server in errors}))
     text = f"{component} doesn't answer DNS at {addresses}{over}: {min(errors.values())}"
-    clients = "DNS answers take longer" if answering else "DNS queries get no answer"
-    if "UDP" not in transports:
-        clients = "long DNS answers don't arrive"
     pages = "UDP" in transports and answering < 2
     command = f"gslb delegation {zone} --verify"
-    return Problem(
-        "name_server_unreachable", component, text, "page" if pages else "", clients, command
-    )
+    return Problem("name_server_unreachable", component, text, "page" if pages else "", command)

@@ -46,14 +46,12 @@ def pool_problems(
                 text += f", nearly all of them {source}"
             if fault := common_fault(pool):
                 text += f"; {fault}"
-            clients = f"requests to {pool} in {region} fail"
-            yield Problem("error_rate", component, text, clients=clients, command=command)
+            yield Problem("error_rate", component, text, command=command)
         if _exceeds_latency(traffic, summary.window_s, rules):
             percentile = rules.latency.percentile
             latency_s = getattr(traffic, percentile)
             text = f"pool {pool} is slow at {{nodes}}: {percentile} is {latency_s:.2f} s"
-            clients = f"clients wait for {pool} in {region}"
-            yield Problem("latency", component, text, clients=clients, command=command)
+            yield Problem("latency", component, text, command=command)
 
 
 def _failed_share(traffic: RequestStatistics) -> float:

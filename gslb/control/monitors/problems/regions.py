@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping
 
-from gslb.health.quorum import some_names
 from gslb.health.region_view import RegionHealth
 from gslb.health.targets import Targets
-from gslb.model import Region, Service, State, Status
+from gslb.model import Region, State, Status
 from gslb.model.problems import Problem
-from gslb.steering.restrictions import follows_leader, is_fenced_in
 
 
 class RegionLosses:
@@ -20,7 +18,6 @@ class RegionLosses:
 
     def update(
         self,
-        services: Collection[Service],
         status: Status,
         restored: Collection[str],
         *,
@@ -29,7 +26,6 @@ class RegionLosses:
         """Return one problem for each region that is down without an override.
 
         Args:
-            services: All services, to describe the effect on their clients.
             status: The current Status.
             restored: The regions that this node knows from before its start.
             is_starting: If true, only regions that were up or are `restored` count as lost.
@@ -44,53 +40,9 @@ class RegionLosses:
             if is_starting and name not in self._seen_up:
                 continue
             text = f"region {name} is down: {region.reason}"
-            clients = effect_of_loss(name, services, status)
             command = f"gslb history --subject {name}"
-            problems.append(Problem("region_down", name, text, clients=clients, command=command))
+            problems.append(Problem("region_down", name, text, command=command))
         return problems
-
-
-def effect_of_loss(region: str, services: Collection[Service], status: Status) -> str:
-    """Describe what happens to the clients of a region that is down."""
-    affected = [
-        service
-        for service in services
-        if not service.home and any(member.name == region for member in service.regions)
-    ]
-    failing_over = [service for service in affected if not follows_leader(service.chain)]
-    effects = []
-    if failing_over or not affected:
-        effects.append(_effect_of_failover(region, failing_over, status))
-    led = [name for name, leader in status.leaders.items() if leader.region == region]
-    if led:
-        effects.append(f"clients of {some_names(led)} stay with its leader {region}")
-    return "; ".join(effects)
-
-
-def _effect_of_failover(region: str, services: Sequence[Service], status: Status) -> str:
-    stranded = []
-    fenced = []
-    for service in services:
-        if not _has_region_left(service, status):
-            stranded.append(service.name)
-        elif is_fenced_in(service, region, status):
-            fenced.append(service.name)
-    if stranded and len(stranded) == len(services):
-        return f"no other region can take the clients of {region}"
-    effect = f"clients of {region} are sent to other regions"
-    if fenced:
-        effect += f", except those in a fence of {some_names(fenced)}"
-    if stranded:
-        effect += f", but none is left for {some_names(stranded)}"
-    return effect
-
-
-def _has_region_left(service: Service, status: Status) -> bool:
-    for region in service.regions:
-        region_status = status.of(service.name, region.name)
-        if region_status is None or region_status.state is not State.DOWN:
-            return True
-    return False
 
 
 def held_regions(reasons: Mapping[str, str]) -> Iterator[Problem]:
@@ -100,7 +52,6 @@ def held_regions(reasons: Mapping[str, str]) -> Iterator[Problem]:
             "region_held",
             name,
             f"region {name} keeps its state: {reason}",
-            clients=f"clients may be sent to {name} although it fails",
             command="gslb status",
         )
 
@@ -152,8 +103,7 @@ def missing_evidence(
     # If a region node observes only one other region, that region is lost, and the edges report it.
     if health.isolated and (is_edge or len(health.observations) > 1):
         text = f"no region can be reached from {{nodes}}; {health.failures()}"
-        clients = "clients get the last known good answers, which may be wrong by now"
-        yield Problem("isolated", "regions", text, clients=clients, command="gslb status")
+        yield Problem("isolated", "regions", text, command="gslb status")
     elif status.stale and not is_starting:
         text = "the last known state of a region is in use at {nodes}: there is no fresh evidence"
         yield Problem("stale_state", "regions", text, command="gslb status")

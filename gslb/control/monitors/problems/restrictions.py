@@ -30,8 +30,8 @@ def fences_down(services: Iterable[Service], status: Status) -> Iterator[Problem
         yield Problem(
             "fence_down",
             fence,
-            f"all regions in the fence for {some_names(all_locations)} are down: {fence}",
-            clients=f"{some_names(names)} fails for clients from {some_names(all_locations)}",
+            f"all regions in the fence of {some_names(names)} for {some_names(all_locations)} "
+            f"are down: {fence}",
             command="gslb status",
         )
 
@@ -42,11 +42,9 @@ def unclear_leaders(leaders: Mapping[str, Leadership]) -> Iterator[Problem]:
         if leader.passing == [leader.region]:
             continue
         several = len(leader.passing) > 1
-        clients = f"clients of {service} are sent to {leader.region}, which may not be the leader"
         yield Problem(
             "several_leaders" if several else "no_leader",
             service,
             f"{service} has {'several leaders' if several else 'no leader'}: {leader.reason}",
-            clients=clients if leader.region else f"DNS queries for {service} get SERVFAIL",
             command=f"gslb history --subject {service}",
         )

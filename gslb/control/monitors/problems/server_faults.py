@@ -54,7 +54,6 @@ class ServerFault:
         outlier: The comparison with its peers.
         behavior: The predicate of the problem's text, such as "takes 1.2 s".
         notes: Further details for that text.
-        share: The share of the pool's requests that are affected; 0.0 if retries hide the fault.
     """
 
     pool: str
@@ -62,7 +61,6 @@ class ServerFault:
     outlier: Outlier
     behavior: str
     notes: tuple[str, ...] = field(default=())
-    share: float = 0.0
 
     @property
     def server(self) -> str:
@@ -79,13 +77,7 @@ def slow_servers(
 ) -> Iterator[ServerFault]:
     """Yield the servers that are slower than their peers. For `times`, see `PoolWindow.slow`."""
     for outlier in window.slow(times):
-        yield ServerFault(
-            pool,
-            SLOW,
-            outlier,
-            f"takes {figure(outlier.value)} s",
-            share=outlier.bad / window.total,
-        )
+        yield ServerFault(pool, SLOW, outlier, f"takes {figure(outlier.value)} s")
 
 
 def failing_servers(pool: Pool, window: PoolWindow, failures: Failures) -> Iterator[ServerFault]:
@@ -101,9 +93,7 @@ def failing_servers(pool: Pool, window: PoolWindow, failures: Failures) -> Itera
         for outlier in window.failing("client_errors"):
             percent = figure(100 * outlier.value)
             behavior = f"answers {percent} % of its requests with a 4xx status, such as 404"
-            yield ServerFault(
-                pool.name, FAILING, outlier, behavior, share=outlier.bad / window.total
-            )
+            yield ServerFault(pool.name, FAILING, outlier, behavior)
 
     unserved = sum(count for _, request, count in failures if not request.server)
     by_path: dict[str, dict[str, list[int]]] = {}  # the failures of each server in each third
@@ -128,13 +118,13 @@ def failing_servers(pool: Pool, window: PoolWindow, failures: Failures) -> Itera
             for third, request, count in failures
             if request.server == outlier.server and path in {"", _first_segment(request.path)}
         ]
-        fault = _failure_fault(pool, outlier, server_failures, unserved, window.total)
+        fault = _failure_fault(pool, outlier, server_failures, unserved)
         if fault is not None:
             yield fault
 
 
 def _failure_fault(
-    pool: Pool, outlier: Outlier, failures: Failures, unserved: int, total: int
+    pool: Pool, outlier: Outlier, failures: Failures, unserved: int
 ) -> ServerFault | None:
     """Return the fault of one server; None if its clients may be the cause.
 
@@ -143,7 +133,6 @@ def _failure_fault(
         outlier: Its comparison with its peers.
         failures: Its failed requests.
         unserved: The number of requests to the pool that got an error from the proxy itself.
-        total: The number of all requests to the pool.
     """
     kinds = Counter[str]()
     paths = Counter[str]()
@@ -171,14 +160,12 @@ def _failure_fault(
     if is_hidden:
         notes.append("retries hide it")
     behavior = f"{_LOSS_VERBS.get(kind, 'fails')} {figure(100 * outlier.value)} % of its requests"
-    share = outlier.bad / total if visible and not is_hidden else 0.0
     return ServerFault(
         pool.name,
         RESETS if kind in _LOSS_VERBS else FAILING,
         outlier,
         behavior,
         tuple(notes),
-        share,
     )
 
 
@@ -224,7 +211,6 @@ def problems_of(region: str, faults: Iterable[ServerFault]) -> Iterator[Problem]
                 rule,
                 component,
                 "; ".join((comparison, *fault.notes)),
-                clients=_client_effect(fault, fault.share, region),
                 command=f"gslb drain {component}",
             )
 
@@ -237,17 +223,8 @@ def _pool_problem(rule: str, region: str, pool: str, group: Sequence[ServerFault
         f"{len(group)} servers of {component} perform worse than their peers: {names} …; "
         f"{worst.outlier.server} {worst.behavior}"
     )
-    share = sum(fault.share for fault in group)
-    return Problem(rule, component, text, clients=_client_effect(worst, share, region))
+    return Problem(rule, component, text)
 
 
 def _format_share(share: float) -> str:
     return f"{figure(100 * share)} %" if share >= 0.0005 else "none"
-
-
-def _client_effect(fault: ServerFault, share: float, region: str) -> str:
-    """Describe the effect on clients; return "" if there is none."""
-    if not share:
-        return ""
-    effect = "take too long" if fault.kind == SLOW else "fail"
-    return f"{figure(100 * share)} % of the requests to {fault.pool} in {region} {effect}"

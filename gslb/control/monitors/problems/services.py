@@ -7,7 +7,6 @@ from collections.abc import Iterable, Iterator
 from gslb.model import Service, State, Status
 from gslb.model.identifiers import service_key
 from gslb.model.problems import Problem
-from gslb.steering.restrictions import is_fenced_in
 
 
 def services_down(services: Iterable[Service], status: Status) -> Iterator[Problem]:
@@ -31,19 +30,13 @@ def _service_down(service: Service, region: str, reason: str, status: Status) ->
     text = f"service {service.name} is down in region {region}"
     if not remaining:
         text += ", and has no region left"
-        clients = f"{service.name} fails for all clients"
-    else:
-        if len(remaining) == 1:
-            text += f", and has only {remaining[0]} left"
-        clients = f"clients of {service.name} are sent to other regions"
-        if is_fenced_in(service, region, status):
-            clients += ", except those in a fence"
+    elif len(remaining) == 1:
+        text += f", and has only {remaining[0]} left"
     return Problem(
         "service_down",
         service_key(service.name, region),
         f"{text}: {reason}",
         level="page" if len(remaining) <= 1 else "",
-        clients=clients,
         command=f"gslb history --subject {service.name}",
     )
 

@@ -22,9 +22,7 @@ RULE = {"region_down": AlertRule(keep_s=0.0)}
 
 
 def lost(region, text):
-    return ClusterProblem(
-        "region_down", region, "page", time.time() + 3600, text, "they wait", "gslb status"
-    )
+    return ClusterProblem("region_down", region, "page", time.time() + 3600, text, "gslb status")
 
 
 def messages(*problems):
@@ -66,7 +64,7 @@ async def test_slack_shows_a_hostile_text_and_carries_out_nothing_of_it(notify):
     assert (receiver.sent, receiver.error, slack.sequences) == (2, "", [])
     began, over = slack.shown
     assert began.splitlines()[1].startswith(f"firing (page): {EVIL.splitlines()[0]} resolved")
-    assert began.rstrip().endswith(". They wait. Next: gslb status")
+    assert began.rstrip().endswith(". Next: gslb status")
     assert len(began.splitlines()) == 2
     assert "region_down eu<!here>: ended at " in over and over.endswith(" UTC, after 14 min")
 

@@ -28,7 +28,6 @@ def test_an_alert_counts_until_it_is_resolved(state, has_fired):
         "text": "region eu-west is down",
         "level": "page",
         "duration_s": 7.0,
-        "clients": "",
         "command": "",
         "fingerprint": "f00d",
     }

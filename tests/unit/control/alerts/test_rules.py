@@ -107,7 +107,7 @@ def test_what_only_silent_nodes_have_seen_begins_nothing_and_ends_nothing():
 
 def test_an_event_says_all_there_is():
     alerts = Alerts("cluster")
-    seen = replace(LOST, since_unix_s=990.0, clients="they wait", command="gslb status")
+    seen = replace(LOST, since_unix_s=990.0, command="gslb status")
     alerts.update([seen], RULES, 0.0, 1000.0)
     (event,) = alerts.update([seen], RULES, 6.0, 1006.0)
     assert event == AlertEvent(
@@ -119,7 +119,6 @@ def test_an_event_says_all_there_is():
         event.fingerprint,
         16.0,
         started_unix_s=990.0,
-        clients="they wait",
         command="gslb status",
     )
     assert event.fingerprint == Alerts("cluster").fingerprint("region_down", "eu")

@@ -16,9 +16,7 @@ def test_an_edge_that_was_stopped_says_by_whom_and_how_many_are_left():
     (problem,) = absent_nodes([stopped._replace(author="")], ["edge-2", "edge-3"])
     assert (problem.text, problem.level) == ("edge-1 was stopped", "")
     (problem,) = absent_nodes([stopped], [])
-    assert (problem.level, problem.clients) == ("page", "DNS queries get no answer"), (
-        "nobody orders that"
-    )
+    assert problem.level == "page", "nobody orders that"
 
 
 @pytest.mark.parametrize("is_edge", [True, False])
@@ -30,8 +28,7 @@ def test_a_node_that_has_never_reported_may_run_outside_the_cluster(is_edge):
         problem.text
         == "no reports from west have reached {nodes}: it isn't running, or doesn't use the same Redis"
     )
-    assert (problem.level, problem.clients, problem.command) == (
-        "",
+    assert (problem.level, problem.command) == (
         "",
         "gslb status --node http://192.0.2.1:9470",
     )
@@ -57,4 +54,4 @@ def test_a_lost_node_pages_if_the_next_loss_would_hurt_clients(lost, left, regio
     assert "last seen at 00:01:00 UTC" in problem.text
     [problem] = lost_nodes({lost: 0.0}, running, has_store=False, **facts)
     assert "can't detect whether it is running again" in problem.text
-    assert (problem.level, problem.clients) == ("", "")
+    assert problem.level == ""

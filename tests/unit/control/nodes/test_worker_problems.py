@@ -26,10 +26,10 @@ def test_a_replaced_process_is_reported_for_a_while():
 def test_a_full_front_door_names_what_clients_have_noticed_recently():
     detector = WorkerProblems("edge-1")
     [problem] = detector.frontdoor_full({"redirected": 7, "forwarded": 0}, 0, 0.0)
-    assert problem.clients == "requests are redirected instead"
+    assert "(requests are redirected instead)" in problem.text
     assert "max_rate" not in problem.text
     [problem] = detector.frontdoor_full({"redirected": 7, "forwarded": 1}, 500, OVERLOAD_WINDOW_S)
-    assert problem.clients == "those that can't be redirected may wait"
+    assert "(those that can't be redirected may wait)" in problem.text
     assert "max_rate (500)" in problem.text
 
 

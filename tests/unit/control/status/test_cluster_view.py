@@ -58,11 +58,6 @@ def test_failing_requests_are_summed_over_all_nodes_the_worst_service_first():
     assert impact(nodes=everywhere)[0] == ["www: 4 % of the requests fail, mostly from GB"]
 
 
-def test_the_impact_of_a_problem_is_the_summary():
-    noticed = problem("api is down in eu-west", "page", "api fails for all clients")
-    assert impact(problems=[noticed]) == (["Api fails for all clients"], "page", False)
-
-
 def test_without_an_edge_no_client_gets_an_answer():
     dead = {
         "edge-1": node(state="unreachable", at_s=NOW_S - 60),

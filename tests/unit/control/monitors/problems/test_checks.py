@@ -10,12 +10,7 @@ def test_servers_with_one_reason_are_named_together():
         "eu-west", "web", 3, {"web-2": (REDIRECT, 7.0), "web-1": (REDIRECT, 5.0)}, 0.3
     )
     assert problem.text == f"2 of 3 servers of web in eu-west are down: web-1, web-2: {REDIRECT}"
-    assert (problem.component, problem.level, problem.clients, problem.since) == (
-        "eu-west/web",
-        "",
-        "",
-        5.0,
-    )
+    assert (problem.component, problem.level, problem.since) == ("eu-west/web", "", 5.0)
 
 
 def test_the_most_frequent_reason_comes_first_and_too_few_servers_page():
@@ -25,21 +20,4 @@ def test_the_most_frequent_reason_comes_first_and_too_few_servers_page():
         problem.text
         == "3 of 4 servers of web in eu-west are down: web-2, web-3: refused; web-1: status 503"
     )
-    assert (problem.level, problem.clients, problem.since) == ("page", "", 0.0)
-    assert (
-        servers_down("eu-west", "web", 3, down, 0.5).clients
-        == "eu-west can't answer requests to web"
-    )
-
-
-def test_requests_that_another_region_gets_are_answered():
-    problem = servers_down("eu-west", "web", 1, {"web-1": ("refused", 1.0)}, 0.5, fails_over=True)
-    assert problem.clients == "requests to web reach eu-west, which sends them on to other regions"
-    assert (
-        servers_down("eu-west", "web", 2, {"web-1": ("refused", 1.0)}, 0.5, fails_over=True).clients
-        == ""
-    )
-    problem = servers_down(
-        "eu-west", "web", 1, {"web-1": ("refused", 1.0)}, 0.5, fails_over=True, fenced=True
-    )
-    assert problem.clients.endswith("to other regions, except those of clients in a fence")
+    assert (problem.level, problem.since) == ("page", 0.0)

@@ -27,7 +27,7 @@ def problems(**views):
     found = silent_name_servers(
         "example.com", {name.replace("_", "-"): view for name, view in views.items()}
     )
-    return [(one.rule, one.component, one.level, one.text, one.clients) for one in found]
+    return [(one.rule, one.component, one.level, one.text) for one in found]
 
 
 def test_what_most_see_is_a_problem_at_the_node_behind_it():
@@ -35,24 +35,23 @@ def test_what_most_see_is_a_problem_at_the_node_behind_it():
     text = "edge-2 doesn't answer DNS at 10.0.0.2: no answer within 2 s"
     # edge-2 reaches itself: there is no firewall between
     found = problems(edge_1=lost, edge_2=seen(), eu=lost)
-    assert found == [("name_server_unreachable", "edge-2", "page", text, "DNS answers take longer")]
+    assert found == [("name_server_unreachable", "edge-2", "page", text)]
     assert problems(edge_1=seen(), edge_2=seen()) == []
 
 
-def test_without_any_left_no_query_gets_an_answer():
+def test_without_any_left_all_of_them_page():
     found = problems(eu=seen((NS1, "UDP", "TCP"), (NS2, "UDP", "TCP")))
-    assert {(one[1], one[2], one[4]) for one in found} == {
-        ("edge-1", "page", "DNS queries get no answer"),
-        ("edge-2", "page", "DNS queries get no answer"),
+    assert {(one[1], one[2]) for one in found} == {
+        ("edge-1", "page"),
+        ("edge-2", "page"),
     }
 
 
-def test_tcp_alone_is_for_long_answers():
+def test_tcp_alone_does_not_page():
     [found] = problems(eu=seen((NS1, "TCP")), us=seen((NS1, "TCP")))
     assert found[2:] == (
         "",
         "edge-1 doesn't answer DNS at 10.0.0.1 over TCP: no answer within 2 s",
-        "long DNS answers don't arrive",
     )
 
 
@@ -61,7 +60,7 @@ def test_one_observer_of_several_has_a_path_that_is_refused():
         eu=seen((NS1, "UDP"), reason="no connection: Connection refused"), us=seen(), asia=seen()
     )
     text = "eu can't reach ns1.example.com over UDP: Connection refused (2 others can)"
-    assert found == [("quorum_split", "ns1.example.com over UDP", "", text, "")]
+    assert found == [("quorum_split", "ns1.example.com over UDP", "", text)]
 
 
 def test_an_address_of_several_nodes_is_named_by_its_host():

@@ -1,4 +1,4 @@
-"""Which regions an edge reports as lost, and what that means for their clients."""
+"""Which regions an edge reports as lost."""
 
 from dataclasses import replace
 
@@ -8,24 +8,19 @@ from gslb.control.monitors.problems.regions import (
     RegionLosses,
     addresses_down,
     cluster_capacity_short,
-    effect_of_loss,
     missing_evidence,
 )
 from gslb.health.probe_options import ProbeOptions
 from gslb.health.region_view import RegionHealth
 from gslb.health.targets import Targets
 from gslb.model import (
-    Leadership,
     Location,
     Region,
     RegionAddresses,
     RegionStatus,
-    Service,
     State,
     Status,
 )
-from gslb.steering.policies.fence import Fence
-from gslb.steering.policies.leader import Leader
 
 
 def test_a_region_that_starts_with_the_edge_is_not_lost():
@@ -35,7 +30,7 @@ def test_a_region_that_starts_with_the_edge_is_not_lost():
     def lost(is_starting, restored=()):
         return [
             problem.component
-            for problem in losses.update((), status, restored, is_starting=is_starting)
+            for problem in losses.update(status, restored, is_starting=is_starting)
         ]
 
     assert lost(True) == []
@@ -43,82 +38,6 @@ def test_a_region_that_starts_with_the_edge_is_not_lost():
     assert lost(True) == ["us"], "it was up"
     assert lost(False) == ["eu", "us"], "it should have started by now"
     assert lost(True, restored={"eu"}) == ["eu", "us"], "it is known from before a restart"
-
-
-@pytest.mark.parametrize(
-    ("down", "clients"),
-    [
-        ({"eu"}, "clients of eu are sent to other regions"),
-        ({"eu", "us"}, "clients of eu are sent to other regions, but none is left for api"),
-        ({"eu", "us", "ap"}, "no other region can take the clients of eu"),
-    ],
-)
-def test_clients_are_said_to_move_only_if_a_region_is_left_for_them(down, clients):
-    regions = tuple(Region(name, Location(0, 0), (), (), "") for name in ("eu", "us", "ap"))
-    services = {
-        "www": Service("www", regions, ()),
-        "api": Service("api", regions[:2], ()),
-        "us-only": Service("us-only", regions[1:2], ()),
-        "eu.test": Service("eu.test", regions[:1], (), home="eu"),
-    }
-    status = Status(
-        regions={
-            one.name: RegionStatus(State.DOWN if one.name in down else State.UP) for one in regions
-        }
-    )
-    assert effect_of_loss("eu", services.values(), status) == clients
-
-
-@pytest.mark.parametrize(
-    ("names", "down", "leader", "clients"),
-    [
-        (["db"], {"eu", "us"}, "us", ""),
-        (["db"], {"eu"}, "eu", "clients of db stay with its leader eu"),
-        (["db", "www"], {"eu", "us"}, "us", "clients of eu are sent to other regions"),
-        (
-            ["db", "www"],
-            {"eu"},
-            "eu",
-            "clients of eu are sent to other regions; clients of db stay with its leader eu",
-        ),
-        (["app"], {"eu"}, "", "clients of eu are sent to other regions"),
-        (
-            ["app"],
-            {"eu", "us"},
-            "",
-            "clients of eu are sent to other regions, except those in a fence of app",
-        ),
-    ],
-)
-def test_a_leader_and_a_fence_keep_their_clients(names, down, leader, clients):
-    regions = tuple(Region(name, Location(0, 0), (), (), "") for name in ("eu", "us", "ap"))
-    known = {
-        "www": Service("www", regions, ()),
-        "db": Service("db", regions[:2], (Leader(),)),
-        "app": Service("app", regions, (Fence(countries={"DE": ("eu", "us")}),)),
-    }
-    states = {
-        one.name: RegionStatus(State.DOWN if one.name in down else State.UP) for one in regions
-    }
-    status = Status(regions=states, leaders={"db": Leadership(leader)})
-    assert effect_of_loss("eu", [known[name] for name in names], status) == clients
-
-
-@pytest.mark.parametrize(
-    ("rules", "geo_missing", "is_stuck"),
-    [
-        ({"DE": ("eu",)}, False, True),
-        ({"DE": ("eu", "us"), "IN": ("eu", "ap")}, False, False),
-        ({"DE": ("eu", "us"), "IN": ("eu", "ap")}, True, True),  # every rule binds all clients
-        ({"US": ("us",)}, False, False),
-    ],
-)
-def test_fenced_clients_are_not_said_to_leave_a_region_that_is_down(rules, geo_missing, is_stuck):
-    regions = tuple(Region(name, Location(0, 0), (), (), "") for name in ("eu", "us", "ap"))
-    service = Service("app", regions, (Fence(countries=rules),))
-    states = {region.name: RegionStatus(State.UP) for region in regions}
-    status = Status(regions=states | {"eu": RegionStatus(State.DOWN)}, geo_missing=geo_missing)
-    assert ("except those in a fence" in effect_of_loss("eu", [service], status)) is is_stuck
 
 
 def test_a_dead_address_is_reported_while_another_one_serves_and_none_that_drains():

@@ -22,12 +22,12 @@ def found(west, north, **services):
 def test_a_fence_that_is_down_is_one_problem_for_all_its_services():
     (problem,) = found(DOWN, FORCED)
     assert (problem.rule, problem.component) == ("fence_down", "north, west")
-    assert problem.clients == "a.test, b.test fails for clients from country DE, country FR"
+    assert "of a.test, b.test for country DE, country FR are down" in problem.text
 
 
 def test_the_check_of_one_service_counts():
     (problem,) = found(DOWN, UP, **{"b.test@north": DOWN})
-    assert problem.clients.startswith("b.test fails")
+    assert "the fence of b.test for" in problem.text
 
 
 def test_a_region_that_still_serves_and_what_an_operator_wanted_are_none():

@@ -11,7 +11,6 @@ from gslb.model import Pool, Sticky
 from tests.support.pool_windows import BAD, GOOD, window
 
 WEB = Pool("web", (), RoundRobin())
-NOTICED = "10 % of the requests to web in eu-west fail"
 
 
 def failures(server="b", kind="500", path="/checkout", clients=6):
@@ -29,10 +28,7 @@ def failures(server="b", kind="500", path="/checkout", clients=6):
 
 def texts(pool, failed, thirds=BAD, peers=GOOD):
     servers = window({"a": (peers, 0.01), "b": (thirds, 0.01), "c": (peers, 0.01)})
-    return [
-        (one.text, one.clients)
-        for one in problems_of("eu-west", failing_servers(pool, servers, failed))
-    ]
+    return [one.text for one in problems_of("eu-west", failing_servers(pool, servers, failed))]
 
 
 def test_a_slow_server():
@@ -47,24 +43,21 @@ def test_a_slow_server():
 
 def test_a_server_that_fails():
     text = "b in eu-west fails 30 % of its requests, its peers none"
-    assert texts(WEB, failures(path="")) == [(text, NOTICED)]
-    assert texts(WEB, failures()) == [(f"{text}; nearly all of them are for /checkout", NOTICED)]
+    assert texts(WEB, failures(path="")) == [text]
+    assert texts(WEB, failures()) == [f"{text}; nearly all of them are for /checkout"]
     one = f"{text}; all are from one client, 192.0.2.0"
-    assert texts(WEB, failures(path="", clients=1)) == [(one, NOTICED)]
+    assert texts(WEB, failures(path="", clients=1)) == [one]
 
 
 def test_a_server_that_answers_with_4xx_as_after_a_bad_deploy():
     def found(pool, peers=GOOD):
         servers = window({"a": (peers, 0.01), "b": (BAD, 0.01), "c": (peers, 0.01)}, status=4)
-        return [
-            (one.text, one.clients)
-            for one in problems_of("eu-west", failing_servers(pool, servers, []))
-        ]
+        return [one.text for one in problems_of("eu-west", failing_servers(pool, servers, []))]
 
     text = (
         "b in eu-west answers 30 % of its requests with a 4xx status, such as 404, its peers none"
     )
-    assert found(WEB) == [(text, NOTICED)]
+    assert found(WEB) == [text]
     assert found(WEB, peers=BAD) == [], "clients ask for what doesn't exist"
     assert found(Pool("web", (), RoundRobin(), sticky=Sticky())) == [], "one client may do that"
 
@@ -74,21 +67,16 @@ def test_a_server_whose_failures_are_hidden_by_retries():
         "b in eu-west resets 30 % of its requests, its peers none",
         failures(kind="upstream_closed", path=""),
     )
-    assert texts(WEB, lost) == [(f"{text}; retries hide it", "")]
-    assert texts(WEB, [*lost, *failures("", kind="upstream_closed")]) == [(text, NOTICED)]
+    assert texts(WEB, lost) == [f"{text}; retries hide it"]
+    assert texts(WEB, [*lost, *failures("", kind="upstream_closed")]) == [text]
     (cut,) = texts(WEB, failures(kind="truncated", path=""))
-    assert cut == (
-        "b in eu-west truncates the response to 30 % of its requests, its peers none",
-        NOTICED,
-    )
+    assert cut == ("b in eu-west truncates the response to 30 % of its requests, its peers none")
 
 
 def test_one_path_that_fails_among_many_requests():
     many = [(10_000, 30)] * 3
     text = "b in eu-west fails 0.3 % of its requests, its peers none; nearly all of them are for /checkout"
-    assert [one for one, _ in texts(WEB, failures(), thirds=many, peers=[(10_000, 0)] * 3)] == [
-        text
-    ]
+    assert texts(WEB, failures(), thirds=many, peers=[(10_000, 0)] * 3) == [text]
     everywhere = [*failures("a"), *failures("b"), *failures("c")]
     assert texts(WEB, everywhere, thirds=many, peers=many) == []
 

@@ -13,7 +13,6 @@ from gslb.model import (
     State,
     Status,
 )
-from gslb.steering.policies.fence import Fence
 
 
 def test_a_service_that_is_down_alone_is_reported_and_none_that_an_operator_took_out():
@@ -60,23 +59,3 @@ def test_a_service_with_one_region_left_or_none_pages(service, region, left):
     regions += (replace(regions[0], name="ap"),)
     [problem] = services_down([Service("api", regions, ())], status)
     assert problem.level == ("" if left == "only us" else "page")
-
-
-@pytest.mark.parametrize(
-    ("rules", "geo_missing", "is_stuck"),
-    [
-        ({"DE": ("eu",)}, False, True),
-        ({"DE": ("eu", "us"), "IN": ("eu", "ap")}, False, False),
-        ({"DE": ("eu", "us"), "IN": ("eu", "ap")}, True, True),  # every rule binds all clients
-        ({"US": ("us",)}, False, False),
-    ],
-)
-def test_fenced_clients_are_not_said_to_leave_a_service_that_is_down(rules, geo_missing, is_stuck):
-    regions = tuple(Region(name, Location(0, 0), (), (), "") for name in ("eu", "us", "ap"))
-    status = Status(
-        regions={region.name: RegionStatus(State.UP) for region in regions},
-        services={"app@eu": RegionStatus(State.DOWN)},
-        geo_missing=geo_missing,
-    )
-    [problem] = services_down([Service("app", regions, (Fence(countries=rules),))], status)
-    assert ("except those in a fence" in problem.clients) is is_stuck
