@@ -51,4 +51,6 @@ class _Database(sqlite3.Connection):
             error = sqlite3.OperationalError("database or disk is full")
             error.sqlite_errorcode = sqlite3.SQLITE_FULL
             raise error
+        if statement.startswith("PRAGMA synchronous"):
+            statement = "PRAGMA synchronous = OFF"  # simulated hosts never lose power
         return super().execute(statement, *parameters)

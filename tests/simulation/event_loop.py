@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import contextvars
+import heapq
 import itertools
 import os
 import random
@@ -16,22 +18,18 @@ from functools import partial
 from typing import Any
 
 from tests.simulation.network import FIRST_DESCRIPTOR, SimulatedPoll, SimulatedSocket, network
-from tests.simulation.processes import Process, clock, current_process
+from tests.simulation.processes import clock, current_process
 
 TURN_S = 1e-6  # each turn of the loop takes this long, so that a busy loop can't stop the clock
 
 
-def _process_of(handle: asyncio.Handle) -> Process | None:
-    return handle._context.get(current_process)
-
-
 def _may_run(handle: asyncio.Handle) -> bool:
-    process = _process_of(handle)
+    process = handle._context.get(current_process)
     return process is None or process.is_running
 
 
 class Selector(selectors.SelectSelector):
-    """Reports the ready sockets of running processes, or else moves the clock to the next timer."""
+    """Knows the readers and writers of simulated sockets, and of real ones."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -49,20 +47,23 @@ class Selector(selectors.SelectSelector):
             self._real.unregister(key.fd)
         return key
 
-    def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
-        readable = network.readable.union(descriptor for descriptor, _ in self._real.poll(0))
-        ready = []
-        for descriptor in sorted(readable & self._readers):
-            key = self._fd_to_key[descriptor]
-            if _may_run(key.data[0]):
-                ready.append((key, selectors.EVENT_READ))
+    def ready_handles(self) -> list[asyncio.Handle]:
+        """Return the readers and writers of running processes whose sockets are ready."""
+        readable = network.readable & self._readers
+        for descriptor, _ in self._real.poll(0):
+            readable.add(descriptor)
+        handles = []
+        for descriptor in sorted(readable):
+            reader, _ = self._fd_to_key[descriptor].data
+            if _may_run(reader):
+                handles.append(reader)
         for descriptor in sorted(self._writers):
-            key = self._fd_to_key[descriptor]
             sock = network.sockets.get(descriptor)
-            if _may_run(key.data[1]) and not (sock is not None and sock.is_connecting):
-                ready.append((key, selectors.EVENT_WRITE))
-        clock.elapsed_s += TURN_S if ready else TURN_S + timeout
-        return ready
+            if sock is None or not sock.is_connecting:
+                _, writer = self._fd_to_key[descriptor].data
+                if _may_run(writer):
+                    handles.append(writer)
+        return handles
 
 
 class SimulatedLoop(asyncio.SelectorEventLoop):
@@ -75,6 +76,50 @@ class SimulatedLoop(asyncio.SelectorEventLoop):
     def __init__(self) -> None:
         super().__init__(Selector())
         self.is_in_turn = False
+        # A heap of tuples is faster than asyncio's, and keeps the order of simultaneous timers.
+        self._timers: list[tuple[float, int, asyncio.TimerHandle]] = []
+        self._timer_numbers = itertools.count()
+        self.time = clock.monotonic
+
+    def call_at(
+        self,
+        when: float,
+        callback: Callable[..., object],
+        *args: object,
+        context: contextvars.Context | None = None,
+    ) -> asyncio.TimerHandle:
+        timer = asyncio.TimerHandle(when, callback, args, self, context)
+        heapq.heappush(self._timers, (when, next(self._timer_numbers), timer))
+        return timer
+
+    def _run_once(self) -> None:
+        """Run one turn. If nothing is ready, first move the clock to the next timer."""
+        ready = self._ready
+        timers = self._timers
+        ready.extend(self._selector.ready_handles())
+        idle_s = 0.0
+        if not ready:
+            while timers[0][2]._cancelled:  # the timer of `run_until` is left at least
+                heapq.heappop(timers)
+            idle_s = max(0.0, timers[0][0] - self.time())
+        clock.elapsed_s += TURN_S + idle_s
+        now = self.time()
+        while timers and timers[0][0] <= now:
+            ready.append(heapq.heappop(timers)[2])
+
+        for _ in range(len(ready)):
+            handle = ready.popleft()
+            if handle._cancelled:
+                continue
+            process = handle._context.get(current_process)
+            if process is None:
+                handle._run()
+            elif process.is_running:
+                if process.host.callback_s:
+                    process.charge_callback()
+                handle._run()
+            else:
+                process.hold(handle)
 
     def run_until(self, is_done: Callable[[], object], timeout_s: float) -> bool:
         """Run turns until `is_done()` is true or the time is over. Return whether it is true."""
@@ -132,7 +177,6 @@ def install() -> None:
     socket.socket = SimulatedSocket
     select.poll = SimulatedPoll
     _seed_everything_from_random()
-    _hold_callbacks_of_stopped_processes()
     hash_by_creation(asyncio.BaseProtocol)
 
 
@@ -146,23 +190,6 @@ def _seed_everything_from_random() -> None:
         seed(self, random.getrandbits(64) if value is None else value, version)
 
     random.Random.seed = seed_repeatably
-
-
-def _hold_callbacks_of_stopped_processes() -> None:
-    run = asyncio.Handle._run
-
-    def run_or_hold(handle: asyncio.Handle) -> None:
-        process = _process_of(handle)
-        if process is None:
-            run(handle)
-        elif process.is_running:
-            if process.host.callback_s:
-                process.charge_callback()
-            run(handle)
-        else:
-            process.hold(handle)
-
-    asyncio.Handle._run = run_or_hold
 
 
 def hash_by_creation(cls: type) -> None:

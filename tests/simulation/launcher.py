@@ -50,6 +50,7 @@ def run_forked(simulation: Callable[[Path], T]) -> T:
 def _run_as_child(simulation: Callable[[Path], object], result: Path) -> None:
     try:
         gc.disable()  # finalizers would run at times that depend on more than the seed
+        gc.collect = lambda: 0  # each worker calls it once, and would copy the parent's memory
         result.write_bytes(pickle.dumps(simulation(result.parent)))
     except BaseException:  # noqa: BLE001 - the child must never return
         traceback.print_exc()

@@ -367,7 +367,7 @@ class SimulatedSocket:
         if self._error and not self._inbox:
             raise _error(self._error)
         data = self._take()
-        if data == END_OF_STREAM or flags & socket.MSG_PEEK:
+        if data == END_OF_STREAM or (flags and flags & socket.MSG_PEEK):
             self._put_back(data)
         elif len(data) > size:
             self._put_back(data[size:])
