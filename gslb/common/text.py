@@ -2,9 +2,32 @@
 
 from __future__ import annotations
 
+import re
+
+# The word "gslb" before a subcommand. tests/unit/common/test_text.py compares the list.
+_COMMAND = re.compile(
+    r"gslb[\"']?\s+[\"']?(?:alerts|audit|check|delegation|demo|drain|drill|edge|explain|force|geo"
+    r"|history|import|keys|plan|region|reload|restart|scaling|servers|status|token|undrain|weight)"
+)
+_WEB_SCHEME = re.compile(r"(https?)://", re.IGNORECASE)
+_CLAUSE_SEPARATORS = ("; ", ": ", ". ", " (")
+
 
 def one_line(text: str) -> str:
     """Replace line breaks, and characters that could hide or reorder others, by spaces."""
     if text.isprintable():
         return text
     return "".join(character if character.isprintable() else " " for character in text)
+
+
+def without_instructions(text: str) -> str:
+    """Cut a text before the clause with its first gslb command, and break its web addresses.
+
+    A message may quote a compromised node, a server or a client. An operator would take a command
+    or a link in it for the advice of gslb, and might send a token there.
+    """
+    if command := _COMMAND.search(text):
+        before = text[: command.start()]
+        clause_start = max(map(before.rfind, _CLAUSE_SEPARATORS))
+        text = f"{before[:clause_start] if clause_start > 0 else before.rstrip()} …"
+    return _WEB_SCHEME.sub(r"\1[:]//", text)

@@ -43,7 +43,7 @@ class StateFiles(Component):
             text = (
                 f"{self._node} can't save {', '.join(unsaved)} in {self._directory.path}: {error}"
             )
-            yield Problem("state_unsaved", f"{self._node} disk", text, command="gslb status")
+            yield Problem("state_unsaved", f"{self._node} disk", text)
 
     def describe(self) -> StateFilesStatus:
         return StateFilesStatus(dict(self._directory.unsaved))

@@ -1,4 +1,4 @@
-"""A problem is something that is wrong now, with its evidence and the next step."""
+"""A problem is something that is wrong now, with its evidence."""
 
 from __future__ import annotations
 
@@ -19,10 +19,9 @@ class Problem:
         component: A region, a pool, a server, a service or a node. Problems with the same rule and
             component are merged, so it names the reporting node only if that node is affected.
         text: What is wrong, with the evidence, in one sentence. `{nodes}` is replaced by the nodes
-            that see it.
+            that see it. A command in it is cut off: control/problems/commands.py suggests one.
         level: "page" if clients are affected or the next failure would affect them, "ticket" if it
             can wait, "" for the level of the rule.
-        command: The gslb command to run next; "" if there is none.
         since: When it began, on the monotonic clock of its node; 0 for when it was first detected.
     """
 
@@ -30,5 +29,4 @@ class Problem:
     component: str
     text: str
     level: Level = ""
-    command: str = ""
     since: float = 0.0

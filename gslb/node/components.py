@@ -281,6 +281,7 @@ class Components:
             self.all,
             sync.lost,
             out_of_service=lambda: self.overrides.taken_out() | self.presence.stopped(),
+            overrides=lambda: self.overrides.overrides.active(context.now_ms()),
         )
         self._alerts = AlertManager(context, plans, self._problems)
 

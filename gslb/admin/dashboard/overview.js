@@ -87,7 +87,7 @@ function summary() {
 
 // The command that a problem suggests, with a button if the dashboard can do the same.
 function suggestedCommand(command) {
-  const [, verb, target] = command.match(/^gslb (drain|undrain) (\S+)/) || [];
+  const [, verb, target] = command.match(/^gslb (drain|undrain) '?([^'\s]+)/) || [];
   return h(
     "p.actions",
     {},

@@ -284,6 +284,13 @@ class RulesSection(Section):
         AlertRule(for_s=60.0),
         description="file descriptors, disk or memory of a node are nearly used up",
     )
+    host_overloaded: AlertRule = Field(
+        AlertRule(for_s=60.0),
+        description=(
+            "a node gets so little CPU time that its timers are late. The timeouts that follow "
+            "from this are not reported separately"
+        ),
+    )
     frontdoor_full: AlertRule = Field(
         AlertRule(),
         description=(

@@ -376,12 +376,11 @@ class Autoscaler(Component):
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
         """Report pools that can't be scaled, and servers that gslb didn't start."""
         region = self._context.region
-        command = f"gslb scaling --region {region}"
         for name, reconciler in self._reconcilers.items():
             problems = reconciler.problems()
             if problems:
                 text = f"pool {name} in {region} can't be scaled: {'; '.join(problems)}"
-                yield Problem("scaling_suspended", f"{region}/{name}", text, command=command)
+                yield Problem("scaling_suspended", f"{region}/{name}", text)
             unknown = reconciler.journal.unknown
             if unknown:
                 examples = ", ".join(map(str, unknown[:UNKNOWN_SHOWN]))
@@ -391,7 +390,7 @@ class Autoscaler(Component):
                     f"the driver of pool {name} lists {len(unknown)} servers "
                     f"that gslb didn't start: {examples}"
                 )
-                yield Problem("unknown_servers", f"{region}/{name}", text, command=command)
+                yield Problem("unknown_servers", f"{region}/{name}", text)
 
     def gauge(self, put: Callable[..., None]) -> None:
         for (pool, action, result), count in self.counts.items():

@@ -228,7 +228,7 @@ class CertificateWatcher(Component):
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
         for error in self.errors.values():
             text = f"{self._node} can't use new certificate files: {error}"
-            yield Problem("certificate_expiry", self._node, text, command="gslb check")
+            yield Problem("certificate_expiry", self._node, text)
         now = time.time()
         uses = [
             CertificateUse(user, info.expires - now, info.label)

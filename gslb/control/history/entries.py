@@ -21,7 +21,7 @@ from gslb.common.events import TEXT_MAX_CHARACTERS, Event
 from gslb.common.json_documents import json_fields
 from gslb.common.lww_map import HybridClock
 from gslb.common.report_fields import Count, Displayed, Entries, ReportType
-from gslb.common.text import one_line
+from gslb.common.text import one_line, without_instructions
 from gslb.control.history.models import EventResponse
 from gslb.model.identifiers import NodeId, is_region_node
 from gslb.store.senders import Senders
@@ -230,9 +230,20 @@ def _parse_entry(node: str, row: object, now_ms: int) -> Entry | None:
     if not isinstance(row, dict):
         return None
     entry = _ENTRY.parse(row | {"node": node})
-    if entry is not None and entry.at_ms > now_ms + AHEAD_MAX_MS:
-        return replace(entry, at_ms=now_ms)
-    return entry
+    if entry is None:
+        return None
+    if entry.at_ms > now_ms + AHEAD_MAX_MS:
+        entry = replace(entry, at_ms=now_ms)
+    if not is_region_node(node):
+        return entry
+    # A compromised region must not give operators instructions.
+    return replace(
+        entry,
+        subject=without_instructions(entry.subject),
+        text=without_instructions(entry.text),
+        author=without_instructions(entry.author),
+        details={name: without_instructions(value) for name, value in entry.details.items()},
+    )
 
 
 # Filtering and grouping

@@ -154,8 +154,7 @@ def unusual_traffic_problems(region: str, findings: Sequence[Unusual]) -> Iterab
         text = "; ".join(_text(region, finding) for finding in findings[:NAMED_MAX])
         if len(findings) > NAMED_MAX:
             text += f"; and {len(findings) - NAMED_MAX} more"
-        command = f"gslb history --from 2h --subject {region}"
-        yield Problem("traffic_unusual", region, text, command=command)
+        yield Problem("traffic_unusual", region, text)
 
 
 def _text(region: str, finding: Unusual) -> str:

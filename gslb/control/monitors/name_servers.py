@@ -67,7 +67,6 @@ class NameServerMonitor(Component):
             lambda key: self._trackers[cast("NameServerAddress", key)].changing,
             probe=probe,
         )
-        self._zone = ""  # the zone to name in the command of a problem
         self._trackers: dict[NameServerAddress, Tracker] = {}
         self._own_views: dict[NameServerAddress, NameServerView] = {}
         # By node: the time and the rows of its last report.
@@ -75,7 +74,6 @@ class NameServerMonitor(Component):
 
     def configure(self, plan: Plan) -> None:
         zones = self._plans.config.zones
-        self._zone = next(iter(zones), "")
         by_address = {
             address: (host, zone)
             for zone, section in reversed(zones.items())
@@ -128,7 +126,7 @@ class NameServerMonitor(Component):
         }
         if not self._isolated():
             views[self._context.node] = self._own_views
-        return silent_name_servers(self._zone, views)
+        return silent_name_servers(views)
 
     # Reports between nodes
 

@@ -252,7 +252,7 @@ class TargetNames(Component):
                     f"the last known addresses of {name} are in use at {{nodes}}, "
                     f"for a day at most: {resolved.problem}"
                 )
-                yield Problem("stale_state", name, text, command="gslb status")
+                yield Problem("stale_state", name, text)
             if name in self._aliases and resolved.has_failed:
                 text = f"the ALIAS target {name} can't be resolved at {{nodes}}: {resolved.problem}"
                 level: Level
@@ -262,7 +262,7 @@ class TargetNames(Component):
                 else:
                     level = "page"
                     text += "; its ALIAS records have no address"
-                yield Problem("alias_unresolved", name, text, level, "gslb status")
+                yield Problem("alias_unresolved", name, text, level)
 
     def describe(self) -> TargetNamesSection:
         now = time.time()

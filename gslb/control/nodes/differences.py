@@ -20,33 +20,26 @@ UPDATE_S = 86_400.0  # hosts fetch new GeoIP data once a day
 CANARIES = 2
 _PLAIN = {"version", "geo", "asn"}  # these values aren't fingerprints, so they can be shown
 _CLUSTER_KEY = "cluster_key"
-
-
-@dataclass(frozen=True, slots=True)
-class _Kind:
-    title: str
-    remedy: str
-
-
+# By entry of the summary: its name in a message.
 KINDS = {
-    "configuration": _Kind("gslb.yaml", "copy it from another node, then run `gslb reload` there"),
-    "regions": _Kind("region files", "copy them from another node, then run `gslb reload` there"),
-    "cluster_key": _Kind(
-        "cluster key", "make `secrets.cluster` the same there, then run `gslb reload`"
-    ),
-    "cookie": _Kind(
-        "cookie key",
-        "sessions are lost; make `secrets.cookie` the same there, then run `gslb reload`",
-    ),
-    "dns_cookie": _Kind(
-        "DNS cookie key", "make `secrets.dns_cookie` the same there, then restart the node"
-    ),
-    "update_keys": _Kind(
-        "key for dynamic updates", "make `updates` the same there, then run `gslb reload`"
-    ),
-    "geo": _Kind("GeoIP database", "copy the newest file there"),
-    "asn": _Kind("ASN database", "copy the newest file there"),
-    "version": _Kind("version", "upgrade the older nodes"),
+    "configuration": "gslb.yaml",
+    "regions": "region files",
+    "cluster_key": "cluster key",
+    "cookie": "cookie key",
+    "dns_cookie": "DNS cookie key",
+    "update_keys": "key for dynamic updates",
+    "geo": "GeoIP database",
+    "asn": "ASN database",
+    "version": "version",
+}
+# The majority may be the nodes that a change hasn't reached yet, so no remedy says to follow it.
+_DEFAULT_REMEDY = "give all nodes the intended one, and reload them"
+_REMEDIES = {
+    "cookie": "sessions are lost; give all nodes the intended `secrets.cookie`, and reload them",
+    "dns_cookie": "give all edges the intended `secrets.dns_cookie`, and restart them",
+    "geo": "give all nodes the newest file",
+    "asn": "give all nodes the newest file",
+    "version": "upgrade the older nodes",
 }
 
 
@@ -118,9 +111,10 @@ class NodeComparison:
                 continue
             if has_majority:
                 text = _describe_minority(entry, lasting, values, majority)
-                differences.append(Difference(entry, lasting, text))
             else:
-                differences.append(Difference(entry, (), _describe_split(entry, live_values)))
+                text = _describe_split(entry, live_values)
+            text += f"; {_REMEDIES.get(entry, _DEFAULT_REMEDY)}"
+            differences.append(Difference(entry, lasting if has_majority else (), text))
         self._since = since
         return differences
 
@@ -149,8 +143,8 @@ def _comparison_group(entry: str, summary: Mapping[str, str]) -> str:
     return f"{summary.get(_CLUSTER_KEY)} {summary.get('version') if is_configuration else ''}"
 
 
-def _kind(entry: str) -> _Kind:
-    return KINDS.get(entry) or _Kind(f"file of {entry}", KINDS["configuration"].remedy)
+def _title(entry: str) -> str:
+    return KINDS.get(entry, f"file of {entry}")
 
 
 def _list_names(nodes: Collection[str]) -> str:
@@ -163,19 +157,17 @@ def _list_names(nodes: Collection[str]) -> str:
 def _describe_minority(
     entry: str, nodes: tuple[str, ...], values: Mapping[str, str], majority: str
 ) -> str:
-    kind = _kind(entry)
     count = sum(value == majority for value in values.values())
     detail = ""
     if entry in _PLAIN:
         detail = f" ({_list_names({values[node] for node in nodes})}, not {majority})"
     return (
-        f"the {kind.title} of {_list_names(nodes)} differs from that of {count} other nodes"
-        f"{detail}; {kind.remedy}"
+        f"the {_title(entry)} of {_list_names(nodes)} differs from that of {count} other nodes"
+        f"{detail}"
     )
 
 
 def _describe_split(entry: str, values: Mapping[str, str]) -> str:
-    kind = _kind(entry)
     groups: dict[str, list[str]] = {}
     for node, value in values.items():
         groups.setdefault(value, []).append(node)
@@ -183,4 +175,4 @@ def _describe_split(entry: str, values: Mapping[str, str]) -> str:
         f"{value}: {_list_names(nodes)}" if entry in _PLAIN else _list_names(nodes)
         for value, nodes in groups.items()
     ]
-    return f"the {kind.title} differs between {' | '.join(listed[:NAMED_MAX])}; {kind.remedy}"
+    return f"the {_title(entry)} differs between {' | '.join(listed[:NAMED_MAX])}"

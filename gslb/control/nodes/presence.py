@@ -9,8 +9,6 @@ import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
-from gslb.admin.client import admin_url
-from gslb.config.compile.plan import edge_settings
 from gslb.control.nodes.models import STOPPED_BY
 from gslb.control.nodes.problems import Absence, absent_nodes, lost_nodes
 from gslb.control.plans.component import Plans
@@ -135,8 +133,6 @@ class NodePresence(Component):
 
     def _absence(self, site: _Site, stop: tuple[float, str] | None) -> Absence:
         """Describe a missing edge or region; `stop` is its entry in `_left`, if any."""
-        config = self._plans.config
         name, is_edge = site
-        address = edge_settings(config, name).admin if is_edge else config.balancers[name].admin
         since, author = stop or (0.0, "")
-        return Absence(name, is_edge, stop is not None, author, since, admin_url(config, address))
+        return Absence(name, is_edge, stop is not None, author, since)

@@ -20,7 +20,6 @@ class Absence(NamedTuple):
         stopped: Whether its nodes have announced their stop. Otherwise, none has reported.
         author: Who stopped them; "" if unknown.
         since: When they stopped, on the monotonic clock; 0 if unknown.
-        url: Its admin address.
     """
 
     name: str
@@ -28,7 +27,6 @@ class Absence(NamedTuple):
     stopped: bool
     author: str = ""
     since: float = 0.0
-    url: str = ""
 
 
 def absent_nodes(absent: Iterable[Absence], edges: Collection[str]) -> Iterator[Problem]:
@@ -49,17 +47,16 @@ def absent_nodes(absent: Iterable[Absence], edges: Collection[str]) -> Iterator[
                 f"no reports from {name} have reached {{nodes}}: "
                 "it isn't running, or doesn't use the same Redis"
             )
-            yield Problem("node_missing", name, text, command=f"gslb status --node {absence.url}")
+            yield Problem("node_missing", name, text)
             continue
         by = f" by {absence.author}" if absence.author else ""
-        command = f"gslb history --subject {name}"
         if absence.is_edge:
             text = f"{name} was stopped{by}{remaining}"
             level: Level = "" if edges else "page"
-            yield Problem("node_missing", name, text, level, command, absence.since)
+            yield Problem("node_missing", name, text, level, absence.since)
         else:
             text = f"the nodes of {name} were stopped{by}"
-            yield Problem("node_missing", name, text, command=command, since=absence.since)
+            yield Problem("node_missing", name, text, since=absence.since)
 
 
 def lost_nodes(
@@ -84,13 +81,12 @@ def lost_nodes(
     running_regions = [_region_of(node) for node in running]
     for node, seen_at in last_seen.items():
         clock = datetime.fromtimestamp(unix_s - (now - seen_at), UTC).strftime("%H:%M:%S")
-        command = f"gslb history --subject {node}"
         if not has_store:
             text = (
                 f"node {node} became unreachable at {clock} UTC; "
                 "without Redis, {nodes} can't detect whether it is running again"
             )
-            yield Problem("node_unreachable", node, text, command=command, since=seen_at)
+            yield Problem("node_unreachable", node, text, since=seen_at)
             continue
 
         region = _region_of(node)
@@ -102,7 +98,7 @@ def lost_nodes(
             text += f"; {peers or 'no'} other {kind} is running"
             if not region or region_count == 1:
                 level = "page"
-        yield Problem("node_unreachable", node, text, level, command, since=seen_at)
+        yield Problem("node_unreachable", node, text, level, since=seen_at)
 
 
 def _region_of(node: str) -> str:
@@ -114,12 +110,10 @@ def node_differences(differences: Iterable[Difference]) -> Iterator[Problem]:
     """Report what differs between nodes. Different cookie secrets page."""
     for difference in differences:
         level: Level = "page" if difference.entry == "cookie" else ""
-        yield Problem("node_differs", difference.entry, difference.text, level, "gslb reload")
+        yield Problem("node_differs", difference.entry, difference.text, level)
 
 
 def resource_shortages(node: str, shortages: Mapping[str, str]) -> Iterator[Problem]:
     """Report the resources that run out on this node, given a text for each component."""
     for component, text in shortages.items():
-        yield Problem(
-            "resource_shortage", component, text, command=f"gslb history --subject {node}"
-        )
+        yield Problem("resource_shortage", component, text)

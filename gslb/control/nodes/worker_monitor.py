@@ -13,6 +13,7 @@ from functools import partial
 from gslb.common.tasks import RECENT_S, TaskFailures
 from gslb.common.telemetry import Counters, total
 from gslb.control.nodes.models import FailedTask, WorkerStatus
+from gslb.control.nodes.overload import OverloadDetector
 from gslb.control.nodes.worker_problems import (
     FAILURE_WINDOW_S,
     OVERLOAD_EFFECTS,
@@ -44,6 +45,7 @@ class WorkerMonitor(Component):
         self._context = context
         self._control, *self._workers = context.scoreboard.rows
         self._problems = WorkerProblems(context.node)
+        self._overload = OverloadDetector(context.node)
         # By slot: the result of `behind`, and since when it is the same.
         self._behind: dict[int, tuple[tuple[int, int], float]] = {}
         self._failures: dict[int, tuple[TaskFailures, ...]] = {}  # by slot
@@ -57,7 +59,10 @@ class WorkerMonitor(Component):
     async def run(self) -> None:
         while True:
             self.check(time.monotonic())
+            due = time.monotonic() + CHECK_INTERVAL_S
             await asyncio.sleep(CHECK_INTERVAL_S)
+            now = time.monotonic()
+            self._overload.record(now - due, now)
 
     def check(self, now: float) -> None:
         """Check which workers are behind control, and which have reached a connection limit."""
@@ -116,6 +121,7 @@ class WorkerMonitor(Component):
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
         now = snapshot.now
         scoreboard = self._context.scoreboard
+        yield from self._overload.problems(now)
         yield from self._problems.behind(list(self.problems(now).values()))
         yield from self._problems.replaced(scoreboard.replaced, now)
         yield from failed_task_problems(self.failed_tasks(FAILURE_WINDOW_S))

@@ -33,14 +33,13 @@ class WorkerProblems:
         text = f"{self._node}: {descriptions[0]}"
         if len(descriptions) > 1:
             text += f"; {len(descriptions) - 1} more workers are behind"
-        yield Problem("worker_behind", self._node, text, command="gslb restart")
+        yield Problem("worker_behind", self._node, text)
 
     def replaced(self, count: int, now: float) -> Iterator[Problem]:
         """Report if the `count` of replaced processes has risen recently."""
         if self._counters.changed_within("processes", count, FAILURE_WINDOW_S, now):
             text = f"a process of {self._node} crashed or hung and was replaced"
-            command = f"gslb history --subject {self._node}"
-            yield Problem("process_replaced", self._node, text, command=command)
+            yield Problem("process_replaced", self._node, text)
 
     def frontdoor_full(
         self, over_limit: Mapping[str, int], max_rate: float, now: float
@@ -65,7 +64,7 @@ class WorkerProblems:
         )
         if max_rate:
             text += f", or raise edge.frontdoor.max_rate ({max_rate}) if they have spare CPU time"
-        yield Problem("frontdoor_full", node, text, command="gslb status")
+        yield Problem("frontdoor_full", node, text)
 
 
 def failed_task_problems(tasks: Iterable[FailedTask]) -> Iterator[Problem]:
@@ -73,4 +72,4 @@ def failed_task_problems(tasks: Iterable[FailedTask]) -> Iterator[Problem]:
     for task in islice(tasks, TASKS_MAX):
         process = f"{task.process} of {{nodes}}"
         text = f"{task.task} failed {task.failures} times in {process}: {task.error}"
-        yield Problem("task_failed", task.task, text, command="gslb status")
+        yield Problem("task_failed", task.task, text)

@@ -34,10 +34,8 @@ def forgotten_overrides(
             description = _describe(override, _format_date(unix_s - age_s, unix_s))
             descriptions.setdefault(override.target, []).append(description)
     for target, texts in descriptions.items():
-        is_state = texts[0].startswith("is ")
-        command = f"gslb undrain {target}" if is_state else f"gslb weight {target} auto"
         text = f"{target} {'; it '.join(texts)}"
-        yield Problem("override_forgotten", target, text, command=command)
+        yield Problem("override_forgotten", target, text)
 
 
 def _describe(override: Override, since: str) -> str:
@@ -77,7 +75,7 @@ def forced_up(failing: Iterable[tuple[Override, str, str]]) -> Iterator[Problem]
         else:
             names = some_names(errors)
             text = f"{target} is forced up{by}, but the checks of {names} fail: {error}"
-        yield Problem("forced_up", target, text, command=f"gslb undrain {target}")
+        yield Problem("forced_up", target, text)
 
 
 def failback_pending(active: Iterable[Override]) -> Iterator[Problem]:
@@ -86,4 +84,4 @@ def failback_pending(active: Iterable[Override]) -> Iterator[Problem]:
         if override.author == FAILBACK and not override.expires_ms:
             target = override.target
             text = f"{target} has recovered, and waits for a manual failback"
-            yield Problem("failback_pending", target, text, command=f"gslb undrain {target}")
+            yield Problem("failback_pending", target, text)

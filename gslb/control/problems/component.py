@@ -9,9 +9,10 @@ from typing import NamedTuple
 
 from gslb.common.json_documents import from_json
 from gslb.common.tasks import Contained
-from gslb.common.text import one_line
+from gslb.common.text import one_line, without_instructions
 from gslb.config.compile.plan import alert_rules
 from gslb.control.plans.component import Plans
+from gslb.control.problems.commands import CommandBuilder
 from gslb.control.problems.merge import (
     ClusterProblem,
     Key,
@@ -21,8 +22,10 @@ from gslb.control.problems.merge import (
     names_in,
     to_rows,
 )
+from gslb.control.problems.region_nodes import name_cut_off_nodes
 from gslb.control.problems.reports import PROBLEMS, TEXT_MAX, ProblemRow
 from gslb.control.problems.symptoms import link_symptoms, without_symptoms
+from gslb.health.overrides import Override
 from gslb.model.alerts import AlertLevel, AlertRule
 from gslb.model.identifiers import NodeId
 from gslb.model.problems import Problem
@@ -67,7 +70,7 @@ class ProblemStart(NamedTuple):
 
 
 def _sanitize(text: str) -> str:
-    return one_line(text)[:TEXT_MAX]
+    return without_instructions(one_line(text))[:TEXT_MAX]
 
 
 class ProblemList(Component):
@@ -85,6 +88,7 @@ class ProblemList(Component):
         components: Sequence[Component],
         lost: UnreachableNodes,
         out_of_service: Callable[[], Collection[str]],
+        overrides: Callable[[], Sequence[Override]] = tuple,
     ) -> None:
         """Create an empty list.
 
@@ -96,6 +100,7 @@ class ProblemList(Component):
             lost: Tracks the nodes whose reports have ended.
             out_of_service: Returns the regions that an operator has drained, forced down or
                 stopped. Their problems never page.
+            overrides: Returns the active overrides, for the commands that end them.
         """
         self._context = context
         self._plans = plans
@@ -104,6 +109,7 @@ class ProblemList(Component):
         self._started_at = time.monotonic()
         self._lost = lost
         self._out_of_service = out_of_service
+        self._overrides = overrides
         self._own: list[ClusterProblem] = []
         self._seen: dict[Key, _Seen] = {}
         self._received: dict[str, _Received] = {}  # by node
@@ -137,7 +143,8 @@ class ProblemList(Component):
             needed = rules[symptom].receivers
             return not receivers or (bool(needed) and set(needed) <= set(receivers))
 
-        merged = merge(self._context.node, self._problems_by_node(now, unix_s), regions)
+        reports = self._problems_by_node(now, unix_s)
+        merged = self._complete(merge(self._context.node, reports, regions), reports)
         out_of_service = frozenset(self._out_of_service())
         problems = {key: problem for key, problem in merged.items() if problem.rule in rules}
         for key, problem in problems.items():
@@ -162,6 +169,22 @@ class ProblemList(Component):
                 self._converted[node] = received.rows, from_rows(received.rows, unix_s)
             by_node[node] = NodeProblems(received.region, is_recent, self._converted[node][1])
         return by_node
+
+    def _complete(
+        self, merged: Mapping[Key, ClusterProblem], reports: Mapping[str, NodeProblems]
+    ) -> dict[Key, ClusterProblem]:
+        """Give the merged problems their final texts, and the commands that this node suggests."""
+        if not merged:
+            return {}
+        commands = CommandBuilder(self._context.node, self._plans.config, self._overrides())
+        return {
+            key: replace(
+                problem,
+                text=without_instructions(name_cut_off_nodes(problem, reports).text),
+                command=commands.command_for(problem),
+            )
+            for key, problem in merged.items()
+        }
 
     def _query_components(self, now: float) -> list[Problem]:
         snapshot = NodeSnapshot(
@@ -198,7 +221,6 @@ class ProblemList(Component):
                 level=problem.level or rules[problem.rule].level,
                 since_unix_s=since_unix_s,
                 text=_sanitize(problem.text),
-                command=_sanitize(problem.command),
             )
         self._seen = {
             key: seen for key, seen in self._seen.items() if now - seen.last_at <= GAP_MAX_S

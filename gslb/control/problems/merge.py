@@ -21,7 +21,6 @@ NAMED_MAX = 3  # nodes that a text names
 OLDEST_S = 30 * 86_400.0
 LEVELS = ("page", "ticket")
 Key = tuple[str, str]  # a rule and a component
-_COMMAND = re.compile(r"gslb( [\w.:/@*=%-]+)+", re.ASCII)
 _SEPARATORS = re.compile(r"[ /@]+")
 
 
@@ -86,7 +85,6 @@ def to_rows(problems: Iterable[ClusterProblem]) -> list[ProblemRow]:
             problem.level,
             round(problem.since_unix_s),
             problem.text,
-            problem.command,
         )
         size += len(json.dumps(row))
         if size > BYTES_MAX:
@@ -100,11 +98,7 @@ def from_rows(rows: Iterable[ProblemRow], unix_s: float) -> list[ClusterProblem]
     problems = []
     for row in rows:
         since_unix_s = min(max(row.since_unix_s, unix_s - OLDEST_S), unix_s)
-        # Another node must not be able to make an operator run anything but gslb.
-        command = row.command if _COMMAND.fullmatch(row.command) else ""
-        problems.append(
-            ClusterProblem(row.rule, row.component, row.level, since_unix_s, row.text, command)
-        )
+        problems.append(ClusterProblem(row.rule, row.component, row.level, since_unix_s, row.text))
     return problems
 
 

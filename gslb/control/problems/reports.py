@@ -15,6 +15,7 @@ from gslb.common.report_fields import (
     UnixSeconds,
     declare_field,
 )
+from gslb.common.text import without_instructions
 from gslb.model.alerts import AlertLevel
 
 ROWS_MAX = 20  # problems in one report
@@ -23,15 +24,18 @@ TEXT_MAX = 300
 Text = Annotated[str, Strict(), MaxLen(TEXT_MAX), PRINTABLE]
 
 
+def _is_component(text: str) -> bool:
+    return bool(text.strip()) and without_instructions(text) == text
+
+
 class ProblemRow(NamedTuple):
     """One problem in a report. See Problem for the fields."""
 
     rule: Text
-    component: Annotated[Text, Predicate(lambda component: bool(component.strip()))]
+    component: Annotated[Text, Predicate(_is_component)]
     level: AlertLevel
     since_unix_s: UnixSeconds
     text: Text
-    command: Text
 
 
 PROBLEMS: ReportField[tuple[ProblemRow, ...]] = declare_field(

@@ -481,7 +481,7 @@ class Reloads(Component):
     def find_problems(self, snapshot: NodeSnapshot) -> Iterator[Problem]:
         if self.refused:
             text = f"the new configuration isn't in use at {{nodes}}: {self.refused}"
-            yield Problem("config_refused", "configuration", text, command="gslb reload")
+            yield Problem("config_refused", "configuration", text)
 
     def describe(self) -> RolloutStatus:
         if self._pending is None:

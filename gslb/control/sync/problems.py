@@ -10,7 +10,7 @@ from gslb.model.problems import Problem
 
 NODES_MAX = 5  # nodes that have a problem of their own
 WRONG_SIGNATURE_WINDOW_S = 60.0  # a value with a wrong signature is reported for this time
-REMEDY = "make `secrets.cluster` the same there, then run `gslb reload`"
+REMEDY = "give all nodes the intended `secrets.cluster`, and reload them"
 
 
 def store_trouble(endpoint: StoreEndpointStatus) -> str:
@@ -45,7 +45,7 @@ def wrong_keys(
 
     def key_differs(subject: str, others: int) -> Problem:
         text = f"the cluster key of {subject} differs from that of {others} other nodes: {advice}"
-        return Problem("invalid_signature", subject, text, command="gslb reload")
+        return Problem("invalid_signature", subject, text)
 
     if len(ignored) > agreeing:
         yield key_differs(node, len(ignored))
@@ -85,14 +85,14 @@ class StoreProblems:
         for endpoint in endpoints:
             name = endpoint.endpoint
             if trouble := store_trouble(endpoint):
-                yield Problem("store_unreachable", name, trouble, command="gslb status")
+                yield Problem("store_unreachable", name, trouble)
             if own_key_problem:
                 continue  # this node's own reports are among those with a wrong signature
             count = endpoint.ignored.get("signature", 0)
             if self._counters.changed_within(name, count, WRONG_SIGNATURE_WINDOW_S, now):
                 yield from wrong_keys(self._node, endpoint.unsigned, accepted, name)
         if own_key_problem:
-            yield Problem("invalid_signature", self._node, own_key_problem, command="gslb keys")
+            yield Problem("invalid_signature", self._node, own_key_problem)
 
 
 def duplicate_name(node: str) -> Problem:
@@ -101,4 +101,4 @@ def duplicate_name(node: str) -> Problem:
         f"two nodes are named {node}, and overwrite each other's reports: "
         "give one of them a different --node-id"
     )
-    return Problem("node_differs", node, text, command="gslb status")
+    return Problem("node_differs", node, text)

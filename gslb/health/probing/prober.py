@@ -2,17 +2,15 @@
 
 from __future__ import annotations
 
-import asyncio
 import errno
 import logging
 import os
 import ssl
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
 from dataclasses import replace
 from functools import lru_cache
 
 from gslb.common.tasks import Contained
+from gslb.common.time_limit import time_limit
 from gslb.errors import HttpError
 from gslb.health.check import (
     Command,
@@ -92,7 +90,7 @@ class Prober:
         """Return the result, and the reply if there is one. I/O errors become failed results."""
         request = target.check.request()
         try:
-            async with _time_limit(target.timeout_s):
+            async with time_limit(target.timeout_s):
                 reply = await self._send(target, request, self._context_for(target, request))
         except TimeoutError:
             reason = f"no answer within {target.timeout_s:g} s"
@@ -134,28 +132,6 @@ class Prober:
         if isinstance(action, Command):
             return await self._commands.run(target, action)
         return await connect(target)
-
-
-@asynccontextmanager
-async def _time_limit(seconds: float) -> AsyncIterator[None]:
-    """Raise TimeoutError after `seconds`, or up to twice as late if this process was paused.
-
-    After a pause, the event loop handles expired timers before the replies that have arrived.
-    Without the extension, a pause of this machine would look like a failure of every target.
-    """
-    loop = asyncio.get_running_loop()
-    due = loop.time() + seconds
-
-    def expire() -> None:
-        now = loop.time()
-        limit.reschedule(now + min(max(0.0, now - due), seconds))
-
-    async with asyncio.timeout(None) as limit:
-        handle = loop.call_later(seconds, expire)
-        try:
-            yield
-        finally:
-            handle.cancel()
 
 
 _LOCAL_RESOURCES = {

@@ -48,7 +48,6 @@ def servers_down(
         str(OverrideTarget(region, pool)),
         text,
         "" if remaining >= threshold * count else "page",
-        f"gslb servers --region {region}",
         since=min(since for _, since in down.values()),
     )
 
@@ -57,4 +56,4 @@ def region_capacity_short(region: str, healthy: float, threshold: float) -> Iter
     """Report if the `healthy` share of a region's servers, by weight, is below `threshold`."""
     if healthy < threshold:
         text = f"{healthy:.0%} of the servers of {region} can be used, by their weights"
-        yield Problem("capacity_short", region, text, command=f"gslb servers --region {region}")
+        yield Problem("capacity_short", region, text)

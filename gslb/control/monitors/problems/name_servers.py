@@ -34,12 +34,11 @@ class NameServerView(NamedTuple):
 
 
 def silent_name_servers(
-    zone: str, views: Mapping[str, Mapping[NameServerAddress, NameServerView]]
+    views: Mapping[str, Mapping[NameServerAddress, NameServerView]],
 ) -> Iterator[Problem]:
     """Report the name servers that most observers, or only some, can't reach.
 
     Args:
-        zone: The zone to name in the suggested command.
         views: The views of each observer. A node's view of itself is ignored, because those queries
             pass no firewall.
     """
@@ -65,7 +64,7 @@ def silent_name_servers(
         server.host for errors in silent.values() for server in errors if server.transport == "UDP"
     }
     for component, errors in silent.items():
-        yield _silent_problem(zone, component, errors, len(answering))
+        yield _silent_problem(component, errors, len(answering))
 
 
 def _is_silent(views: Mapping[str, NameServerView]) -> bool:
@@ -91,7 +90,7 @@ def _component(server: NameServerAddress, views: Iterable[NameServerView]) -> st
 
 
 def _silent_problem(
-    zone: str, component: str, errors: Mapping[NameServerAddress, str], answering: int
+    component: str, errors: Mapping[NameServerAddress, str], answering: int
 ) -> Problem:
     """Return the problem for one name server; `answering` others still answer over UDP."""
     transports = {server.transport for server in errors}
@@ -99,5 +98,4 @@ def _silent_problem(
     addresses = ", ".join(sorted({server.address for server in errors}))
     text = f"{component} doesn't answer DNS at {addresses}{over}: {min(errors.values())}"
     pages = "UDP" in transports and answering < 2
-    command = f"gslb delegation {zone} --verify"
-    return Problem("name_server_unreachable", component, text, "page" if pages else "", command)
+    return Problem("name_server_unreachable", component, text, "page" if pages else "")

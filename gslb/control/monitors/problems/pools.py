@@ -37,7 +37,6 @@ def pool_problems(
         common_source: Describes what nearly all failed requests to a pool share, or returns "".
         common_fault: Describes how all servers of a pool fail alike, or returns "".
     """
-    command = f"gslb servers --region {region}"
     for pool, traffic in summary.pools.items():
         component = f"{region}/{pool}"
         if _exceeds_error_rate(traffic, summary.window_s, rules):
@@ -46,12 +45,12 @@ def pool_problems(
                 text += f", nearly all of them {source}"
             if fault := common_fault(pool):
                 text += f"; {fault}"
-            yield Problem("error_rate", component, text, command=command)
+            yield Problem("error_rate", component, text)
         if _exceeds_latency(traffic, summary.window_s, rules):
             percentile = rules.latency.percentile
             latency_s = getattr(traffic, percentile)
             text = f"pool {pool} is slow at {{nodes}}: {percentile} is {latency_s:.2f} s"
-            yield Problem("latency", component, text, command=command)
+            yield Problem("latency", component, text)
 
 
 def _failed_share(traffic: RequestStatistics) -> float:

@@ -40,8 +40,7 @@ class RegionLosses:
             if is_starting and name not in self._seen_up:
                 continue
             text = f"region {name} is down: {region.reason}"
-            command = f"gslb history --subject {name}"
-            problems.append(Problem("region_down", name, text, command=command))
+            problems.append(Problem("region_down", name, text))
         return problems
 
 
@@ -52,7 +51,6 @@ def held_regions(reasons: Mapping[str, str]) -> Iterator[Problem]:
             "region_held",
             name,
             f"region {name} keeps its state: {reason}",
-            command="gslb status",
         )
 
 
@@ -80,7 +78,7 @@ def cluster_capacity_short(
             available += weight * region_status.share
     if total and available < threshold * total:
         text = f"only {available / total:.0%} of the regions' capacity can take clients"
-        yield Problem("capacity_short", "cluster", text, "page", command="gslb status")
+        yield Problem("capacity_short", "cluster", text, "page")
 
 
 def addresses_down(targets_by_region: Mapping[str, Targets]) -> Iterator[Problem]:
@@ -92,7 +90,6 @@ def addresses_down(targets_by_region: Mapping[str, Targets]) -> Iterator[Problem
                     "address_down",
                     f"{region} {address}",
                     f"{address} of region {region} is down, and excluded from answers: {reason}",
-                    command=f"gslb history --subject {region}",
                 )
 
 
@@ -103,7 +100,7 @@ def missing_evidence(
     # If a region node observes only one other region, that region is lost, and the edges report it.
     if health.isolated and (is_edge or len(health.observations) > 1):
         text = f"no region can be reached from {{nodes}}; {health.failures()}"
-        yield Problem("isolated", "regions", text, command="gslb status")
+        yield Problem("isolated", "regions", text)
     elif status.stale and not is_starting:
         text = "the last known state of a region is in use at {nodes}: there is no fresh evidence"
-        yield Problem("stale_state", "regions", text, command="gslb status")
+        yield Problem("stale_state", "regions", text)

@@ -32,7 +32,6 @@ def fences_down(services: Iterable[Service], status: Status) -> Iterator[Problem
             fence,
             f"all regions in the fence of {some_names(names)} for {some_names(all_locations)} "
             f"are down: {fence}",
-            command="gslb status",
         )
 
 
@@ -46,5 +45,4 @@ def unclear_leaders(leaders: Mapping[str, Leadership]) -> Iterator[Problem]:
             "several_leaders" if several else "no_leader",
             service,
             f"{service} has {'several leaders' if several else 'no leader'}: {leader.reason}",
-            command=f"gslb history --subject {service}",
         )

@@ -211,7 +211,6 @@ def problems_of(region: str, faults: Iterable[ServerFault]) -> Iterator[Problem]
                 rule,
                 component,
                 "; ".join((comparison, *fault.notes)),
-                command=f"gslb drain {component}",
             )
 
 

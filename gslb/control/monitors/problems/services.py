@@ -37,7 +37,6 @@ def _service_down(service: Service, region: str, reason: str, status: Status) ->
         service_key(service.name, region),
         f"{text}: {reason}",
         level="page" if len(remaining) <= 1 else "",
-        command=f"gslb history --subject {service.name}",
     )
 
 

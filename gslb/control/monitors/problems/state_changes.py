@@ -73,4 +73,4 @@ def flapping_servers(region: str, counts: Mapping[str, int], threshold: int) -> 
 
 def _flapping(component: str, kind: str, name: str, count: int) -> Problem:
     text = f"{kind} {name} changed its state {count} times in ten minutes"
-    return Problem("flapping", component, text, command=f"gslb history --subject {name}")
+    return Problem("flapping", component, text)

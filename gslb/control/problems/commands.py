@@ -1,0 +1,99 @@
+"""Builds the command that is suggested for a problem, on the node that shows or sends it.
+
+Operators run these commands with their token, and any part of a reported problem may come from a
+compromised node. So no command travels in a report, and every argument is a name that this node
+knows by itself. No command has an address, or queries one particular other node, since that node
+would get the token. And none acts on "this host", as `gslb reload` does, because the operator may
+be on any host.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from gslb.config.schema.config import Config
+from gslb.control.problems.merge import ClusterProblem
+from gslb.health.overrides import Override
+from gslb.model.identifiers import NodeId, OverrideTarget
+
+_OVERRIDE_RULES = frozenset({"override_forgotten", "forced_up", "failback_pending"})
+_OUTLIER_RULES = frozenset({"server_slow", "server_failing"})
+# These commands query the region's own node, so they are suggested only there.
+_REGION_COMMANDS = {
+    "servers_down": "servers",
+    "capacity_short": "servers",
+    "error_rate": "servers",
+    "latency": "servers",
+    "scaling_suspended": "scaling",
+    "unknown_servers": "scaling",
+}
+
+
+@dataclass(frozen=True, slots=True)
+class CommandBuilder:
+    """Builds commands from what one node knows.
+
+    Attributes:
+        node: The name of this node.
+        config: Its configuration.
+        overrides: Its active overrides.
+    """
+
+    node: str
+    config: Config
+    overrides: Sequence[Override]
+
+    def command_for(self, problem: ClusterProblem) -> str:
+        """Return the command to run next, quoted for a shell; "" if none would help."""
+        arguments = self._remedy(problem) or self._inspection(problem)
+        return shlex.join(["gslb", *arguments]) if arguments else ""
+
+    def _remedy(self, problem: ClusterProblem) -> list[str]:
+        """Return the arguments of a command that changes something, if there is a safe one."""
+        target = problem.component
+        if problem.stale:
+            return []
+        if problem.rule in _OUTLIER_RULES and self._is_known_server(problem):
+            return ["drain", target]
+        if problem.rule in _OVERRIDE_RULES and self._may_end_override(problem):
+            overrides = [override for override in self.overrides if override.target == target]
+            if problem.rule == "forced_up":
+                overrides = [override for override in overrides if override.action == "up"]
+            else:
+                overrides = [override for override in overrides if not override.expires_ms]
+            if any(override.weight is None for override in overrides):
+                return ["undrain", target]
+            if overrides:
+                return ["weight", target, "auto"]
+        return []
+
+    def _is_known_server(self, problem: ClusterProblem) -> bool:
+        """Return whether the component is a server that is configured, or that this node uses."""
+        target = OverrideTarget.parse(problem.component)
+        balancer = self.config.balancers.get(target.region)
+        if balancer is None or target.service or target.pool not in balancer.pools:
+            return False
+        if self.node in problem.nodes:
+            return bool(target.server)
+        return any(server.name == target.server for server in balancer.pools[target.pool].servers)
+
+    def _may_end_override(self, problem: ClusterProblem) -> bool:
+        """Return whether this node sees the problem itself, or the target's own region does."""
+        region = OverrideTarget.parse(problem.component).region
+        reporters = {NodeId.parse(node).name for node in problem.nodes}
+        return self.node in problem.nodes or region in reporters
+
+    def _inspection(self, problem: ClusterProblem) -> list[str]:
+        """Return the arguments of a command that only shows more about the component."""
+        config = self.config
+        own_name = NodeId.parse(self.node).name
+        name = OverrideTarget.parse(problem.component.partition(" ")[0]).region
+        if problem.rule == "name_server_unreachable" and config.zones:
+            return ["delegation", next(iter(config.zones)), "--verify"]
+        if problem.rule in _REGION_COMMANDS and name == own_name and name in config.balancers:
+            return [_REGION_COMMANDS[problem.rule], "--region", name]
+        if any(name in names for names in (config.regions, config.edges, config.services)):
+            return ["history", "--subject", name]
+        return []
